@@ -280,7 +280,7 @@ def view(
 
 
 def check(
-    history: Annotated[Path, Argument(help="A history.jsonl, also one that others wrote: see Histories.")],
+    history: Annotated[Path, Argument(help="A history or its directory, also of other tools: see Histories.")],
     *,
     time_limit: Annotated[
         str | None, Option(help="UNKNOWN for what is undecided by then, e.g. 30s; reading counts.")

@@ -206,7 +206,7 @@ def test_where_others_have_several_under_way_nobody_gave_up(tmp_path: Path) -> N
         (event(45, 8, "ok", "write", 7), "line 7 is an answer (ok) to a write of client 8, and no such request"),
         (
             event(45, 8, "invoke", "get"),
-            "line 7: the model kv has no operation 'get'; did you mean 'read'? It has: cas,",
+            "line 7: the model kv has no operation 'get'; did you mean 'read'? As it is, it is for --model string-kv.",
         ),
         (event(45, 8, "invoke", "wirte", 1), "did you mean 'write'?"),
         (event(45, 8, "invoke", "txn", [["r", "boat"]]), "no operation 'txn', which is for --model list-append"),

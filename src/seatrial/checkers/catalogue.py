@@ -28,6 +28,7 @@ from seatrial.checkers.raft_invariants import RaftInvariants
 from seatrial.checkers.replica_equality import ReplicaEquality
 from seatrial.checkers.rw_register import RwRegister
 from seatrial.checkers.sessions import Sessions
+from seatrial.checkers.string_kv import STRING_OPERATIONS, StringKv
 from seatrial.checkers.transactional import Transactional
 from seatrial.checkers.transactions import TRANSACTION
 from seatrial.checkers.watches import WATCH_OPERATIONS, Watches
@@ -118,6 +119,7 @@ MODELS: Final[Mapping[str, Model]] = {
         CompactedLog,
         COMPACTED_OPERATIONS,
     ),
+    "string-kv": Model("linearizable strings with get, put and append, as in Porcupine", StringKv, STRING_OPERATIONS),
     "sessions": Model(
         "monotonic reads and read-your-writes of each client, where reads may be stale", Sessions, REGISTER_OPERATIONS
     ),
@@ -130,10 +132,12 @@ OPERATIONS: Final[Mapping[str, str]] = {
     "delete": "none; the same as to write null",
     "cas": "compare-and-set: `[expected, new]`, with null for no value. A `fail` says that it was not done. Only with "
     '`"error": "mismatch"` does it also say that the value was not the expected one',
+    "get": "ok: the string; empty, or null, where the key has none",
     "add": "an element that is added once; of a counter a number, which may be negative",
     "enqueue": "an element, another one each time",
     "dequeue": "ok: the element, or null where the queue was empty",
-    "append": "a number or text of its own for each record; ok: `[offset, value]`, offset null where unknown",
+    "append": "a number or text of its own for each record; ok: `[offset, value]`, offset null where unknown. "
+    "In `string-kv`: what is added to the string",
     "poll": "ok: what a consumer was given next, `[[offset, value], …]`",
     "final-read": "ok: all that `node` has, `[[offset, value], …]`",
     "assign": "none; the client's position was set anew, for `key` or for all",
@@ -155,7 +159,7 @@ OPERATIONS: Final[Mapping[str, str]] = {
     '`{"from": …, "told": [[[revision, key, value], …], …]}`',
     "compact": "the revision up to which the past may be forgotten",
     "put": 'a keyed record, `{"key": …, "value": …}`, with a number of its own, or null to delete the key, and '
-    '`"aborts": true` in a transaction that is aborted; ok: `[offset, …]`',
+    '`"aborts": true` in a transaction that is aborted; ok: `[offset, …]`. In `string-kv`: the new string',
     "scan": "ok: a whole partition, `[[offset, key, value], …]`",
     "final-scan": "ok: the same of `node`, or of the leader, when nobody writes any more",
     "drain": "ok: all that a queue had left, `[element, …]`; or what a group had left, "

@@ -35,6 +35,11 @@ names of the fields, with commas, semicolons or tabs between its cells, where an
 in UTF-8 or UTF-16, and compressed (gzip, bzip2, xz, zstd, zip). If the last line is cut off, the rest is judged, with a
 warning. A damaged line before it is an error. A record that stands there twice, as where exports overlap, counts once.
 
+**Other tools' runs.** A directory stands for the history in it: a run of Seatrial's, a test of Jepsen's or Maelstrom's,
+or their `store`, of which the latest test is taken. Jepsen's `jepsen.log` and `history.txt` are read too, and so are
+Porcupine's logs: those of etcd with `--model cas-register`, those with get, put and append with `--model string-kv`.
+Maelstrom's `lin-kv` takes the model `kv`, `txn-list-append` takes `list-append`, `txn-rw-register` `rw-register`.
+
 **Values as others write them.** Where no record has a key and each value is `[key, value]`, as in Jepsen's
 `independent` workloads, the keys are taken from there. Where numbers were written and only text was read, the text is
 taken for numbers. What was read as `""`, `"nil"` or `"null"` is no value, unless somebody wrote that. A
@@ -80,6 +85,7 @@ from seatrial.checkers.stored_values import NOTHING, translate
 from seatrial.history import History, Op
 
 LOG_BYTES_MIN: Final = 1 << 20  # of a file with logs, from which importing NumPy pays
+HISTORY_NAMES: Final = ("history.jsonl", "history.edn", "history.txt", "jepsen.log")  # the most exact first
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,6 +97,17 @@ class StoredHistory:
     warnings: Sequence[str]
     undecided: dict[str | None, str]
     unusable: set[str | None]
+
+
+def history_in(path: Path) -> Path:
+    """The file itself, or the history that a directory stands for.  Raises OSError, UnreadableHistory."""
+    if not path.is_dir():
+        return path
+    for directory in (path, path / "latest"):
+        for name in HISTORY_NAMES:
+            if (directory / name).is_file():
+                return directory / name
+    raise UnreadableHistory(f"it is a directory, and neither it nor its latest/ has {' or '.join(HISTORY_NAMES)}")
 
 
 def load(path: Path, operations: Collection[str] = ()) -> StoredHistory:

@@ -1,4 +1,4 @@
-"""The records of a stored history, each with its line: as JSON, as EDN, or as the rows of a table.
+"""The records of a stored history, each with its line: as JSON, as EDN, as a table, or as Jepsen's log.
 
 Rule: a record that the end of the file cut off is dropped with a warning that names its line; any other damage is an
 error that names it.
@@ -17,7 +17,7 @@ from typing import Final, TypeAlias
 
 import msgspec
 
-from seatrial.checkers import stored_edn, stored_table
+from seatrial.checkers import stored_edn, stored_jepsen_log, stored_table
 from seatrial.checkers.stored_text import StoredText, UnreadableHistory
 from seatrial.history import Json, OpType
 
@@ -189,9 +189,12 @@ def _values(text: bytes, line: int, records: StoredRecords) -> Iterator[tuple[in
         return _objects(decoded, line, records, stored_edn.BETWEEN, stored_edn.decode)
     if decoded and not records.ops and not decoded.lstrip().startswith(("{", "[")):
         rows = stored_table.rows(decoded)
-        if rows is None:
-            raise UnreadableHistory("neither JSON nor EDN, nor a table whose header has type, f and client", line)
-        return rows
+        if rows is not None:
+            return rows
+        if stored_jepsen_log.is_log(decoded):
+            return stored_jepsen_log.events(decoded, records.warnings)
+        why = "neither JSON nor EDN, nor a table whose header has type, f and client, nor a log of Jepsen's"
+        raise UnreadableHistory(why, line)
     return _objects(decoded, line, records, _BETWEEN, json.JSONDecoder().raw_decode)
 
 

@@ -107,7 +107,7 @@ def _unknown_operations(history: History, name: str, known: Model) -> dict[str |
     if not strange or not known.operations:
         return {}
     of_registers = bool(known.operations & REGISTER_OPERATIONS)
-    elsewhere = frozenset[str]().union(*(model.operations for model in MODELS.values()))
+    elsewhere = frozenset[str]().union(*(model.operations for model in MODELS.values())) - {"get"}  # a read, misnamed
     of_others = {f for f in strange & elsewhere if (f in REGISTER_OPERATIONS) != of_registers}
     doubtful = strange if of_registers else strange - (elsewhere - of_others)
     own_keys = {key for f, key in history.first_of() if f in known.operations}
@@ -122,7 +122,9 @@ def _unknown(f: str, name: str, known: Model) -> str:
     meant = _ALSO_CALLED.get(f.replace("_", "-")) or nearest(f, known.operations)
     hint = f"; did you mean {meant!r}?" if meant in known.operations else "."
     others = [other for other, model in MODELS.items() if f in model.operations]
-    if others:
+    if others and f in _ALSO_CALLED and meant in known.operations:
+        hint += f" As it is, it is for --model {' or '.join(others)}."
+    elif others:
         hint = f", which is for --model {' or '.join(others)}."
     return f"the model {name} has no operation {f!r}{hint} It has: {', '.join(sorted(known.operations))}"
 

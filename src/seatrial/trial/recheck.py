@@ -17,7 +17,7 @@ from seatrial.checkers.budget import OutOfBudget, budget
 from seatrial.checkers.catalogue import UnknownModel, by_model
 from seatrial.checkers.catalogue import model as model_named
 from seatrial.checkers.isolation import LEVELS
-from seatrial.checkers.stored import load
+from seatrial.checkers.stored import history_in, load
 from seatrial.checkers.stored_text import UnreadableHistory
 from seatrial.checkers.stored_verdict import judge
 from seatrial.checkers.transactional import Transactional
@@ -44,6 +44,7 @@ def check_command(
         known = by_model(model)
         if consistency is not None:
             _require_level(consistency, known)
+        path = history_in(path)
         with budget(seconds=time_limit_s, memory_bytes=memory_limit_bytes):
             stored = load(path, model_named(model).operations)
             warnings, events = stored.warnings, len(stored.ops)
