@@ -18,6 +18,7 @@ import psutil
 import pytest
 
 from seatrial.cluster.disk_calls import unavailable
+from seatrial.cluster.disk_images import unavailable as without_images
 from seatrial.cluster.namespaces.network import unavailable as without_namespaces
 from seatrial.cluster.ports import split_address
 
@@ -107,6 +108,24 @@ def test_namespaces_end_with_the_harness(request: pytest.FixtureRequest, how: st
     assert_nothing_left(printed, below)
     assert not own & set(networks_now().values())
     assert {path.name for path in Path("/sys/class/net").iterdir()} == interfaces
+
+
+@pytest.mark.skipif(without_images() is not None, reason=str(without_images()))
+def test_images_end_with_the_harness(request: pytest.FixtureRequest) -> None:
+    harness, printed, below = start_harness(request, TESTDATA / "dummy.toml", "mounted")
+
+    def loop_devices() -> int:
+        found = 0
+        for file in Path("/sys/block").glob("loop*/loop/backing_file"):
+            with contextlib.suppress(OSError):
+                found += printed["root"] in file.read_text()
+        return found
+
+    assert loop_devices() == 3
+    harness.kill()
+    harness.wait(DEADLINE_S)
+    assert_nothing_left(printed, below)
+    poll("the loop devices are free", lambda: not loop_devices())
 
 
 def networks_now() -> dict[int, str]:

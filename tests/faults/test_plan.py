@@ -227,7 +227,11 @@ def test_where_nobody_tells_who_leads_only_faults_at_leaders_are_refused() -> No
 
 
 def test_all_kinds_are_those_that_the_cluster_can_suffer() -> None:
-    assert set(FAULTS) - set(every_kind(nodes=5, has={*REAL, *NEEDS, "clients", "packets"})) == {"bit-flip", "truncate"}
+    assert set(FAULTS) - set(every_kind(nodes=5, has={*REAL, *NEEDS, "clients", "packets"})) == {
+        "bit-flip",
+        "truncate",
+        "ext4-power-failure",
+    }
     on_machines = {name for name, fault in FAULTS.items() if fault.needs in {*NEEDS, "clients", "packets"}}
     assert set(FAULTS) - set(every_kind(nodes=3, has={"links"})) == {"majorities-ring", "messages", *on_machines}
     assert set(every_kind(nodes=1, has={"links"})) == {"kill", "kill-all", "terminate", "pause", "restart", "cpu"}

@@ -1,6 +1,6 @@
 """What the nodes of this machine can be made to suffer, each by itself, though they share it.
 
-Rule: nothing here takes root, and nothing touches what is not the node's.
+Rule: nothing here but ext4 images takes root, and nothing touches what is not the node's.
 """
 
 from __future__ import annotations
@@ -14,7 +14,8 @@ from functools import partial
 from pathlib import Path
 from typing import Final, Literal
 
-from seatrial.cluster import clock_patch, disk_calls, held, limits, output_stall
+from seatrial.cluster import clock_patch, disk_calls, disk_images, held, limits, output_stall
+from seatrial.cluster.completion import to_the_end
 from seatrial.cluster.damage import Damage, damaged
 from seatrial.cluster.disk_calls import DiskCalls
 from seatrial.cluster.machines import NEEDS, WRITTEN_BACK_S, CallKind, Machines, simulation_lacks
@@ -33,11 +34,13 @@ TAKES: Final = {
     "output": "Linux, x86-64",
     "clocks": "Linux, x86-64",
     "power": "Linux 5.19, x86-64",
+    "images": "Linux, root",
 }
 _UNAVAILABLE: Final[Mapping[str, Callable[[], str | None]]] = {
     "disks": disk_calls.unavailable,
     "calls": disk_calls.unavailable,
     "power": disk_calls.unavailable,
+    "images": disk_images.unavailable,
     "files": lambda: None,
     "limits": limits.unavailable,
     "output": held.unavailable,
@@ -84,6 +87,7 @@ class LocalMachines(Machines):
         self._open_disks = partial(DiskCalls, processes, logs)
         self._disks: DiskCalls | None = None
         self._directory = logs.parent
+        self.images = disk_images.DiskImages() if "images" in needs and machine_lacks("images") is None else None
 
     def close(self) -> None:
         """When the nodes have ended."""
@@ -109,7 +113,8 @@ class LocalMachines(Machines):
             await self._calls().watch(node, self._data(node), family(self._pid(node)), lasting=lasting)
 
     def lacks(self, need: str) -> str | None:
-        if need in needed_at_start(WATCHED) - self._needs and (need == "power" or not self._needs):
+        unwatched = need in needed_at_start(WATCHED) - self._needs and (need == "power" or not self._needs)
+        if unwatched or (need == "images" and self.images is None):
             return machine_lacks(need) or (
                 f"{NEEDS[need]} takes nodes that were started for it: "
                 f'ClusterSpec(needs=["{need}"]), in pytest @pytest.mark.cluster(needs=["{need}"])'
@@ -161,6 +166,15 @@ class LocalMachines(Machines):
             await asyncio.sleep(written_back_s)
         await asyncio.gather(*(self._kill(node) for node in nodes))
         return sum([await disks.power_off(node, written_back_s) for node in nodes])
+
+    async def power_off_images(self, nodes: Sequence[int]) -> int:
+        self.check("images")
+        assert self.images is not None
+        await asyncio.gather(*(self._kill(node) for node in nodes))
+        if self._disks:
+            for node in nodes:
+                await self._disks.power_off(node, 0)  # takes nothing back, and lets go of the node's files
+        return sum(await asyncio.gather(*(to_the_end(self.images.power_off(self._data(node))) for node in nodes)))
 
     def skewed_clock(
         self, node: int, counted: Counter[str], *, offset_ms: float, drift_ppm: int

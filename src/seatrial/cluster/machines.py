@@ -23,6 +23,7 @@ NEEDS: Final = {
     "limits": "a limit of memory or open files",
     "output": "output that nobody reads",
     "power": "a power failure, which loses what was not synced",
+    "images": "an ext4 image of a node's own",
 }
 
 CallKind: TypeAlias = Literal["write", "sync", "fsync", "fdatasync", "ftruncate", "fallocate"]
@@ -33,7 +34,7 @@ WRITTEN_BACK_S: Final = 1.0
 
 def simulation_lacks(need: str) -> str | None:
     """Why simulated nodes cannot have this; None where they can."""
-    if need not in ("limits", "calls", "files", "output"):
+    if need not in ("limits", "calls", "files", "output", "images"):
         return None
     return f"{NEEDS[need]} takes real processes: use --env local, in pytest --cluster-env=local"
 
@@ -110,3 +111,7 @@ class Machines(ABC):
         What they wrote more than `written_back_s` seconds before is on their disks, synced or not; what is there in the
         simulator is up to its own chance.  How many writes are lost.
         """
+
+    async def power_off_images(self, nodes: Sequence[int]) -> int:
+        """As `power_off`, where the kernel's own ext4 decides what is lost.  How many files are not as they were."""
+        raise Unavailable(simulation_lacks("images"))

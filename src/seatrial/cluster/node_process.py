@@ -231,14 +231,18 @@ class Processes:
         self._directories.add(directory)
         self._tell_guardian(f"d {directory}")
 
-    async def close(self) -> None:
-        """Kill what is alive, remove the directories, end the guardian.  Never raises for what is already gone."""
+    async def kill_all(self) -> None:
+        """Kill what is alive, and wait for its end."""
         alive = sorted(self._alive, key=lambda process: process.pid)
         for process in alive:
             process.end(signal.SIGKILL)
         async with asyncio.timeout(CLOSE_TIMEOUT_S):
             for process in alive:
                 await process.wait()
+
+    async def close(self) -> None:
+        """Kill what is alive, remove the directories, end the guardian.  Never raises for what is already gone."""
+        await self.kill_all()
         for directory in sorted(self._directories):
             shutil.rmtree(directory, ignore_errors=True)
             if not directory.exists():

@@ -101,6 +101,9 @@ class Nodes(NodeGroup):
         """What the node's processes enter first (`node_process.die_with_parent`)."""
         return ()
 
+    async def _configured(self, node: int) -> None:
+        """Called when the node's directory is ready for its start."""
+
     async def _spawned(self, node: int, pid: int) -> None:
         """Called between the start of a node's process and the wait for its answer."""
 
@@ -166,6 +169,7 @@ class Nodes(NodeGroup):
         command = self.driver.command(this.place)
         logs = self.run.node(node)
         this.place.directory.mkdir(parents=True, exist_ok=True)
+        await self._configured(node)
         argv, inherited = self._wrapped(node, command.argv)
         process = self.processes.spawn(
             f"node {node}",

@@ -7,13 +7,14 @@ from __future__ import annotations
 
 import signal
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from contextlib import AbstractAsyncContextManager
+from contextlib import AbstractAsyncContextManager, AsyncExitStack
 from typing import Any
 
 import httpx
 
 from seatrial.cluster import disk_calls
 from seatrial.cluster.cluster import Cluster
+from seatrial.cluster.completion import to_the_end
 from seatrial.cluster.drivers.base import Driver, NodePlace
 from seatrial.cluster.errors import ClusterError, NodeExited
 from seatrial.cluster.links import Links, Message
@@ -57,12 +58,14 @@ class ProcessCluster(Nodes, Cluster):
         return 0 if state.state == "down" else state.pid
 
     async def close(self) -> None:
-        try:
-            await super().close()
-        finally:
-            self._local.close()
+        async with AsyncExitStack() as stack:
             if self._network is not None:
-                self._network.close()
+                stack.callback(self._network.close)
+            stack.callback(self._local.close)
+            stack.push_async_callback(super().close)
+            if self._local.images is not None:  # before directories are removed
+                await self.processes.kill_all()
+                await self._local.images.close()
 
     def crashes(self) -> list[NodeExited]:
         """As ever; but once nobody answers for the nodes' disks, all their calls fail, and no exit is their fault."""
@@ -92,6 +95,11 @@ class ProcessCluster(Nodes, Cluster):
         await super().start(node, timeout)
         for filters in list(self._filters):
             await filters.started(node)
+
+    async def wipe(self, node: int) -> None:
+        if self._local.images is not None and self.node_state(node).state == "down":
+            await self._local.images.release(self.data_directory(node))
+        await super().wipe(node)
 
     async def _end(self, node: int, number: signal.Signals, timeout: float) -> ExitReport:
         if self.node_state(node).state == "running":
@@ -137,6 +145,10 @@ class ProcessCluster(Nodes, Cluster):
 
     def _namespace(self, node: int) -> Sequence[int]:
         return () if self._network is None else self._network.namespace(node)
+
+    async def _configured(self, node: int) -> None:
+        if self._local.images is not None:
+            await to_the_end(self._local.images.mount(self.data_directory(node)))
 
     async def _spawned(self, node: int, pid: int) -> None:
         if self._proxies is not None:

@@ -96,7 +96,8 @@ async def _live(asked: Asked, stopped: asyncio.Event) -> int:
         nodes=asked.nodes,
         options=_options(asked),
         directory=asked.directory,
-        needs=needed_at_start([need for need in NEEDS if machine_lacks(need) is None]),
+        # No images: nobody else would see the files of --directory, and they would be lost with this process.
+        needs=needed_at_start([need for need in NEEDS if need != "images" and machine_lacks(need) is None]),
         well_known=True,
     ) as cluster:
         if cluster.driver.tells_leader:

@@ -238,6 +238,22 @@ class PowerFailure(Fault):
         effect.counted["nodes_lost_power"] = sum(cluster.node_state(node).incarnation > before[node] for node in nodes)
 
 
+class Ext4PowerFailure(Fault):
+    """Cut the targets' power on a real ext4: also mapped memory and new names are lost where nobody synced them."""
+
+    name: ClassVar[str] = "ext4-power-failure"
+    needs: ClassVar[str] = "images"
+    crash: ClassVar[bool] = True
+    by_name: ClassVar[bool] = True  # so that `all` means the same to root as to anybody
+
+    async def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
+        effect = Effect()
+        effect.counted["files_changed"] = await cluster.machines.power_off_images(nodes)
+        effect.counted["file_systems_recovered"] = len(nodes)
+        yield effect
+        await start_again(cluster, nodes)
+
+
 class BitFlip(Fault):
     """Kill the targets, flip a bit in one of their files that match, and start them again."""
 

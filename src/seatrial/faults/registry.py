@@ -46,6 +46,7 @@ FAULTS: Mapping[str, type[Fault]] = {
         machine.ClockSkew,
         machine.ClockJump,
         machine.PowerFailure,
+        machine.Ext4PowerFailure,
         machine.BitFlip,
         machine.Truncate,
     )

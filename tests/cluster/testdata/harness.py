@@ -1,7 +1,7 @@
 """A harness that starts a cluster, prints its process ids and directory as JSON, and then ends in some way.
 
 usage: harness.py SYSTEM how [ENVIRONMENT], with how: wait (for a signal), held (the same, with node 1 in a call to its
-disk), cut (with node 1 cut off), down (before any node has started), raise, or silent
+disk), cut (with node 1 cut off), down (before any node has started), mounted (on ext4 images), raise, or silent
 (the same, while nobody reads the output of node 1)
 """
 
@@ -17,7 +17,7 @@ from seatrial.cluster.spec import ClusterSpec
 
 
 async def main(system: str, how: str, environment: str = "local") -> None:
-    needs = ["disks"] if how == "held" else []
+    needs = {"held": ["disks"], "mounted": ["images"]}.get(how, [])
     spec = ClusterSpec(system=system, needs=needs, environment=environment)
     async with spawn_cluster(spec, boot=how != "down") as cluster, AsyncExitStack() as stack:
         pids = [pid for node in cluster.nodes if (pid := cluster.node_state(node).pid)]

@@ -11,7 +11,8 @@ from typing import Final
 
 from seatrial.cluster.namespaces.netlink import Netlink
 
-_NEW_USER, _NEW_NETWORK = 0x10000000, 0x40000000
+_NEW_USER, _NEW_NETWORK, _NEW_MOUNTS = 0x10000000, 0x40000000, 0x20000
+_ONE_WAY = 0x84000  # MS_REC | MS_SLAVE
 _libc = ctypes.CDLL(None, use_errno=True) if sys.platform == "linux" else None
 
 ALLOW: Final = (
@@ -49,6 +50,13 @@ def new_network() -> int:
     assert _libc is not None
     _checked(_libc.unshare(_NEW_NETWORK))
     return os.open("/proc/self/ns/net", os.O_RDONLY | os.O_CLOEXEC)
+
+
+def own_mounts() -> None:
+    """What this thread mounts from now on is seen by it alone, and by what it starts.  Raises OSError."""
+    assert _libc is not None
+    _checked(_libc.unshare(_NEW_MOUNTS))
+    _checked(_libc.mount(b"none", b"/", None, ctypes.c_ulong(_ONE_WAY), None))
 
 
 def enter_network(namespace: int) -> None:
