@@ -7,6 +7,8 @@ nothing else there.  Knows nothing of how anything is done, and imports nothing 
 from __future__ import annotations
 
 import sys
+from collections.abc import Callable
+from functools import partial
 from json import dumps
 from pathlib import Path
 from typing import Annotated, Any, NoReturn
@@ -108,12 +110,16 @@ def run(
     shrink: Annotated[
         bool, Option("--shrink", help="After INVALID, search for the fewest faults that still show it.")
     ] = False,
+    repeat: Annotated[int | None, Option(help="So many runs, seed after seed; those not VALID are kept.")] = None,
+    budget: Annotated[str | None, Option(help="As --repeat, until so much time is over, e.g. 30m.")] = None,
+    jobs: Annotated[int, Option(help="How many of these runs at a time.")] = 1,
+    on: Annotated[str | None, Option(help="Run them on the workers of this Dask scheduler.")] = None,
     view: Annotated[bool, Option("--view", help="Show the run in a browser while it goes on.")] = False,
     junit: Annotated[Path | None, Option(help="Write the verdict as JUnit XML too, for CI.")] = None,
     json: Json = False,
 ) -> int:
     """Run a trial: a cluster, clients, faults, a verdict and a report."""
-    from seatrial.trial.command import read_plan, run_command
+    from seatrial.trial.command import asked_trial, read_plan
 
     if etcd_version is not None and system not in (None, "etcd"):
         raise BadTrial(f"--etcd-version goes with --system etcd, not with {system}")
@@ -134,14 +140,31 @@ def run(
         "options": None if option is None else dict(map(_key_and_value, option)),
     }
     base = Trial.load(trial_file) if trial_file is not None else None
-    then = None
-    if shrink:
-        from seatrial.search.trials import shrink_run
+    trial = asked_trial(base, {key: value for key, value in changes.items() if value is not None})
+    command = _one_or_many(repeat, budget, jobs, on, view=view, keep_going=keep_going)
+    return command(trial, out=out, json=json, junit_file=junit, then=_shrinker(json) if shrink else None)
 
-        then = shrink_run
-    given = {key: value for key, value in changes.items() if value is not None}
-    page = _page() if view else None
-    return run_command(base, given, out=out, json=json, keep_going=keep_going, junit_file=junit, then=then, page=page)
+
+def _one_or_many(
+    runs: int | None, budget: str | None, jobs: int, on: str | None, *, view: bool, keep_going: bool
+) -> Callable[..., int]:
+    if (runs, budget, jobs, on) == (None, None, 1, None):
+        from seatrial.trial.command import run_command
+
+        return partial(run_command, keep_going=keep_going, page=_page() if view else None)
+    from seatrial.search.repeat import Repeats, repeat_command
+
+    if view:
+        raise BadTrial("--view shows one run; leave out --repeat and --budget")
+    budget_s = None if budget is None else parse_duration(budget)
+    repeats = Repeats(runs=runs, budget_s=budget_s, jobs=jobs, on=on, keep_going=keep_going)
+    return partial(repeat_command, repeats=repeats)
+
+
+def _shrinker(json: bool) -> Any:
+    from seatrial.search.trials import shrink_run
+
+    return partial(shrink_run, out=sys.stderr if json else sys.stdout)
 
 
 def _page() -> Any:

@@ -1,4 +1,4 @@
-"""A verdict as JUnit XML, which continuous integration shows: a test case for each checker.
+"""A verdict as JUnit XML, which continuous integration shows: a test case for each checker, or for each seed.
 
 INVALID is a failure, UNKNOWN an error: nothing was proved, and that is no pass.
 """
@@ -24,7 +24,7 @@ def junit(verdict: Mapping[str, Any]) -> bytes:
         if checker["validity"] == "INVALID":
             lines = [f"{anomaly['name']}: {anomaly['message']}" for anomaly in checker["anomalies"]]
             failure = ElementTree.SubElement(case, "failure", message=_text(lines[0]))
-            failure.text = _text("\n".join([*lines, "", f"replay: {verdict['replay']}"]))
+            failure.text = _text("\n".join([*lines, "", f"replay: {checker.get('replay') or verdict['replay']}"]))
         elif checker["validity"] == "UNKNOWN":
             ElementTree.SubElement(case, "error", message=_text(checker["reason"]))
     written: bytes = ElementTree.tostring(suite, encoding="utf-8", xml_declaration=True)

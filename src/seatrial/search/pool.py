@@ -25,7 +25,7 @@ _PR_SET_PDEATHSIG: Final = 1
 
 
 def in_batches(
-    items: Iterable[Item], function: Callable[[Item], Result], jobs: int
+    items: Iterable[Item], function: Callable[[Item], Result], jobs: int, *, batch: int = BATCH, ahead: int = AHEAD
 ) -> Iterator[tuple[Item, Result | str]]:
     """Each item with its result, or with how its process died (a sentence).
 
@@ -38,18 +38,18 @@ def in_batches(
         with _Pool(max(1, jobs)) as pool:
             running: dict[Future[list[Result]], list[Item]] = {}
             while True:
-                while not died and len(running) < AHEAD * jobs and (batch := list(islice(waiting, BATCH))):
-                    running[pool.submit(_all_of, function, batch)] = batch
+                while not died and len(running) < ahead * jobs and (some := list(islice(waiting, batch))):
+                    running[pool.submit(_all_of, function, some)] = some
                 if not running:
                     break
                 done, _ = wait(running, return_when=FIRST_COMPLETED)
                 for future in done:
-                    batch = running.pop(future)
+                    some = running.pop(future)
                     if isinstance(future.exception(), BrokenProcessPool):
                         died = True
-                        suspects += batch
+                        suspects += some
                     else:
-                        yield from zip(batch, future.result(), strict=True)
+                        yield from zip(some, future.result(), strict=True)
         if not died:
             return
         yield from _one_by_one(suspects, function)

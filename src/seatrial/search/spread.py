@@ -1,6 +1,6 @@
-"""The cases of a search on other machines, by a Dask cluster: `seatrial sim --seeds 1000000 --on tcp://scheduler:8786`.
+"""A search on other machines, by a Dask cluster: `--on tcp://scheduler:8786` of `seatrial sim` and `seatrial run`.
 
-A worker runs each batch in a process of its own, as one machine does all of them, so the outcomes are the same.
+A worker runs each batch of cases in a process of its own, as one machine does, so the outcomes are the same.
 
 Rule: a batch whose worker is lost is done again by another; workers whose sources differ from ours are refused.
 """
@@ -8,22 +8,29 @@ Rule: a batch whose worker is lost is done again by another; workers whose sourc
 from __future__ import annotations
 
 import hashlib
+import math
 import os
 import pickle
+import queue
 import subprocess
 import sys
+import time
 from collections.abc import Callable, Iterable, Iterator
+from concurrent.futures import CancelledError
+from functools import partial
 from importlib import import_module
 from itertools import islice
 from pathlib import Path
 from typing import Any, Final
 
-from seatrial.search.pool import begin_below
+from seatrial.search.pool import Item, Result, begin_below
 from seatrial.sim.case import Case, Level, Outcome
 
 BATCH: Final = 40
 AHEAD: Final = 2  # batches on their way for each thread of a worker
 CONNECT_S: Final = 10
+COUNT_EVERY_S: Final = 2
+WITHOUT_WORKERS_S: Final = 300
 PACKAGE: Final = Path(__file__).resolve().parent.parent
 
 
@@ -31,33 +38,67 @@ class NoWorkers(OSError):
     """The scheduler cannot be reached, has no workers, or such as cannot be used."""
 
 
-def outcomes_on(
-    scheduler: str, cases: Iterable[Case], level: Level, run: Callable[[Case], Outcome]
-) -> Iterator[tuple[Case, Outcome]]:
-    """Each case with its outcome, as they end.  Raises NoWorkers."""
+def on_workers(
+    scheduler: str, function: Callable[[Item], Result], items: Iterable[Item], *, ahead: int = AHEAD
+) -> Iterator[tuple[Item, Result]]:
+    """Each item with its result, as they end.  Workers that come later get their share.  Raises NoWorkers."""
     try:
         dask: Any = import_module("distributed")
     except ImportError as error:
         raise NoWorkers(f"--on takes Dask: pip install 'seatrial[dask]' ({error})") from error
-    waiting = iter(cases)
-    ours = sources()
+    waiting, ours = iter(items), sources()
+    running: dict[Any, Item] = {}
+    ended: queue.SimpleQueue[Any] = queue.SimpleQueue()
     try:
         with dask.Client(scheduler, timeout=CONNECT_S) as client:
-            workers = client.nthreads()
-            if not workers:
-                raise NoWorkers(f"{scheduler} has no workers")
-
-            def submitted() -> Iterator[Any]:
-                for batch in iter(lambda: list(islice(waiting, BATCH)), []):
-                    yield client.submit(run_batch, pickle.dumps((batch, level, run)), ours, pure=False)
-
-            new = submitted()
-            running = dask.as_completed(islice(new, AHEAD * sum(workers.values())))
-            for future in running:
-                yield from pickle.loads(future.result())
-                running.update(list(islice(new, 1)))
-    except (OSError, TimeoutError) as error:
+            for threads in _threads(client, scheduler):
+                for item in islice(waiting, max(0, ahead * threads - len(running))):
+                    future = client.submit(_call, pickle.dumps((function, item)), ours, pure=False)
+                    running[future] = item
+                    future.add_done_callback(ended.put)
+                if not running:
+                    return
+                try:
+                    future = ended.get(timeout=COUNT_EVERY_S)
+                except queue.Empty:
+                    continue
+                yield running.pop(future), future.result(timeout=WITHOUT_WORKERS_S)
+    except (OSError, CancelledError, dask.KilledWorker) as error:
         raise error if isinstance(error, NoWorkers) else NoWorkers(f"{scheduler}: {error}") from error
+
+
+def _threads(client: Any, scheduler: str) -> Iterator[int]:
+    """Again and again, how many threads its workers have, or had last.  Raises NoWorkers."""
+    threads, counted, seen = 0, -math.inf, -math.inf
+    while True:
+        if (now := time.monotonic()) - counted >= COUNT_EVERY_S:
+            if client.status != "running":
+                raise NoWorkers(f"{scheduler} has gone")
+            counted = now
+            if there := sum(client.nthreads().values()):
+                threads, seen = there, now
+            elif now - seen > WITHOUT_WORKERS_S:
+                since = f" any more, since {WITHOUT_WORKERS_S} s" if threads else ""
+                raise NoWorkers(f"{scheduler} has no workers{since}")
+        yield threads
+
+
+def _call(asked: bytes, theirs: str) -> Any:
+    """On a worker.  Raises NoWorkers where it has other sources."""
+    if sources() != theirs:
+        raise NoWorkers("a worker has another version of seatrial: install the same on all machines")
+    function, item = pickle.loads(asked)
+    return function(item)
+
+
+def outcomes_on(
+    scheduler: str, cases: Iterable[Case], level: Level, run: Callable[[Case], Outcome]
+) -> Iterator[tuple[Case, Outcome]]:
+    """Each case with its outcome, as they end.  Raises NoWorkers."""
+    waiting = iter(cases)
+    batches = iter(lambda: list(islice(waiting, BATCH)), [])
+    for _, pickled in on_workers(scheduler, partial(_run_batch, level, run), batches):
+        yield from pickle.loads(pickled)
 
 
 def sources() -> str:
@@ -68,12 +109,10 @@ def sources() -> str:
     return seen.hexdigest()
 
 
-def run_batch(asked: bytes, theirs: str) -> bytes:
-    """On a worker: the pickled outcomes.  Raises NoWorkers where it has other sources."""
-    if sources() != theirs:
-        raise NoWorkers("a worker has another version of seatrial: install the same on all machines")
+def _run_batch(level: Level, run: Callable[[Case], Outcome], cases: list[Case]) -> bytes:
+    """On a worker: the pickled outcomes."""
     argv = [sys.executable, "-m", "seatrial.search.spread", str(os.getpid())]
-    done = subprocess.run(argv, input=asked, capture_output=True)
+    done = subprocess.run(argv, input=pickle.dumps((cases, level, run)), capture_output=True)
     if done.returncode != 0:
         raise RuntimeError(f"a worker could not run its cases: {done.stderr.decode(errors='replace')[-2000:]}")
     return done.stdout

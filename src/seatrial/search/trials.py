@@ -1,35 +1,39 @@
-"""`seatrial run --shrink`: after INVALID, the fewest faults and the shortest time that still show it.
+"""`seatrial run --shrink`: after INVALID, the fewest faults, the shortest times and the least load that still show it.
 
 Each candidate is a run of its own.  On real processes one plan may fail in this run and not in the next, so a candidate
 is given up only after three; at the end the smallest plan is run again and told as "4 of 5".  In the simulator one run
-says all.
+says all.  A candidate is first run without the pauses where faults were left out, which takes a fraction of the time.
 Rule: a candidate counts only if the same checker finds the same anomaly.
 """
 
 from __future__ import annotations
 
+import shlex
 import shutil
 import sys
-from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Final
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Any, Final, TextIO
 
-import msgspec
+from msgspec.structs import replace
 
 from seatrial.ending import explain
 from seatrial.report.console import Console
 from seatrial.rundir import CannotRecord, RunDirectory
-from seatrial.search.shrink import shrink_list
 from seatrial.trial.command import carried_out
 from seatrial.trial.conduct import CouldNotRun
-from seatrial.trial.model import Trial
+from seatrial.trial.model import BadTrial, Trial
 from seatrial.trial.run import plan_of
 
-# By environment: runs before a candidate is given up, and of the smallest at the end.
-TRIES: Final = {"sim": 1, "local": 3, "netns": 3}
+# By environment: runs of a candidate without its pauses (one with them follows), and of the smallest at the end.
+TRIES: Final = {"sim": 1, "local": 2, "netns": 2}
 MEASURED: Final = {"sim": 1, "local": 5, "netns": 5}
-AFTER_S: Final = 2.0  # what a shortened run goes on for behind its last fault
+AFTER_US: Final = 2_000_000  # what a shortened run goes on for behind its last fault
+PAUSE_US_MAX: Final = 2_000_000  # before the first fault, and between two
+HALVED_US_MIN: Final = 1_000_000  # faults that are shorter stay as they are
 
 Plan = Sequence[dict[str, Any]]
+# Runs a trial once: None where it did not fail; else how many faults of its plan had begun before the run ended.
+Attempt = Callable[[Trial], int | None]
 
 
 def found_in(verdict: Mapping[str, Any]) -> set[tuple[str, str]]:
@@ -37,69 +41,111 @@ def found_in(verdict: Mapping[str, Any]) -> set[tuple[str, str]]:
     return {(c["checker"], a["name"]) for c in verdict.get("checkers", ()) for a in c["anomalies"]}
 
 
-class TrialShrinker:
-    """The smallest trial so far, of a run that was INVALID.  say: told of each run."""
+def smaller_trials(trial: Trial, attempt: Attempt) -> Iterator[Trial]:
+    """Ever smaller trials that failed, until no candidate does.  All faults of the trial are in its `plan`."""
+    tried: list[Trial] = []
 
-    def __init__(self, run: RunDirectory, verdict: Mapping[str, Any], say: Callable[[str], None]) -> None:
-        stored = Trial.load(run.trial)
-        _, plan = plan_of(stored)
-        self.trial = msgspec.structs.replace(stored, faults=(), plan=tuple(plan.to_data()))
-        self._place = RunDirectory(run.root / "shrinking")
+    def next_smaller(trial: Trial) -> Trial | None:
+        for candidate in _candidates(trial):
+            packed = _ending_soon(replace(candidate, plan=_without_pauses(candidate.plan)))
+            runs = [run for run in [*[packed] * TRIES[trial.environment], candidate] if run not in (trial, *tried)]
+            for run in runs[:1] if trial.environment == "sim" and packed == candidate else runs:
+                tried.append(run)
+                if (begun := attempt(run)) is not None:
+                    return replace(run, plan=run.plan[:begun])
+        return None
+
+    while (smaller := next_smaller(trial)) is not None:
+        yield (trial := smaller)
+
+
+def _candidates(trial: Trial) -> Iterator[Trial]:
+    """The likeliest and cheapest first.  A run ends with its violation, so its last faults are the first suspects."""
+    plan = trial.plan
+    for count in (count for count in (1, 2, 3) if count < len(plan)):
+        yield _ending_soon(replace(trial, plan=plan[-count:]))
+    yield trial  # without its pauses
+    chunk = (len(plan) + 1) // 2
+    while chunk:
+        for start in range(0, len(plan), chunk):
+            yield replace(trial, plan=plan[:start] + plan[start + chunk :])
+        chunk //= 2
+    yield _ending_soon(trial)
+    for left_out in trial.workloads:
+        if others := tuple(name for name in trial.workloads if name != left_out):
+            yield replace(trial, workloads=others)
+    for place, fault in enumerate(plan):
+        if fault["duration_us"] >= HALVED_US_MIN:
+            halved = fault | {"duration_us": fault["duration_us"] // 2}
+            yield replace(trial, plan=(*plan[:place], halved, *plan[place + 1 :]))
+
+
+def _without_pauses(plan: Plan) -> tuple[dict[str, Any], ...]:
+    """Faults that overlap or follow each other closely stay as they are to one another."""
+    packed, end_us, saved_us = [], 0, 0
+    for fault in plan:
+        saved_us += max(0, fault["at_us"] - end_us - PAUSE_US_MAX)
+        end_us = max(end_us, fault["at_us"] + fault["duration_us"])
+        packed.append(fault | {"at_us": fault["at_us"] - saved_us})
+    return tuple(packed)
+
+
+def _ending_soon(trial: Trial) -> Trial:
+    end_us = max((fault["at_us"] + fault["duration_us"] for fault in trial.plan), default=0) + AFTER_US
+    return replace(trial, duration_s=min(end_us / 1e6, trial.duration_s))
+
+
+def _as_it_went(plan: Plan, run: RunDirectory) -> tuple[dict[str, Any], ...]:
+    """The plan up to the last fault that began, with the nodes that chance picked: a fault's number decides them, and
+    changes where others are left out."""
+    hit = {event.id: list(event.targets) for event in run.load_faults() if event.type == "inject"}
+    return tuple(
+        fault | {"target": hit[number]} if fault["target"] == "one" and len(hit.get(number, ())) == 1 else fault
+        for number, fault in enumerate(plan[: max(hit, default=-1) + 1])
+    )
+
+
+class _Runs:
+    """An `Attempt` that runs trials in one place, and says how each went."""
+
+    def __init__(self, place: RunDirectory, verdict: Mapping[str, Any]) -> None:
+        self._place = place
         self._wanted = found_in(verdict)
-        self._say = say
-        self.runs = 0
+        self._count = 0
 
-    def shrink(self) -> None:
-        """Fewer faults, then less time."""
-        given_up: set[str] = set()
-
-        def still_fails(plan: Plan) -> bool:
-            if repr(plan) in given_up:
-                return False
-            fails = self._fails(msgspec.structs.replace(self.trial, plan=tuple(plan)))
-            if not fails:
-                given_up.add(repr(plan))
-            return fails
-
-        kept = shrink_list(self.trial.plan, still_fails)
-        self.trial = msgspec.structs.replace(self.trial, plan=tuple(kept))
-        if kept:
-            end_s = max(fault["at_us"] + fault["duration_us"] for fault in kept) / 1e6 + AFTER_S
-            shorter = msgspec.structs.replace(self.trial, duration_s=min(end_s, self.trial.duration_s))
-            if shorter.duration_s < self.trial.duration_s and self._fails(shorter):
-                self.trial = shorter
-
-    def measure(self) -> str:
-        """In how many more runs the smallest trial fails: "4 of 5"."""
-        runs = MEASURED[self.trial.environment]
-        return f"{sum(self._fails_now(self.trial) for _ in range(runs))} of {runs}"
-
-    def _fails(self, trial: Trial) -> bool:
-        return any(self._fails_now(trial) for _ in range(TRIES[trial.environment]))
-
-    def _fails_now(self, trial: Trial) -> bool:
-        self.runs += 1
+    def __call__(self, trial: Trial) -> int | None:
+        self._count += 1
         shutil.rmtree(self._place.root, ignore_errors=True)
+        begun = None
         try:
             verdict = carried_out(trial, self._place, Console(sys.stderr, quiet=True), quiet=True)
-        except (CouldNotRun, CannotRecord) as error:
-            self._say(f"run {self.runs}: {len(trial.plan)} faults: could not run: {explain(error)}")
-            return False
+            if found_in(verdict) & self._wanted:
+                begun = len(_as_it_went(trial.plan, self._place))
+            told = str(verdict["validity"]) if begun is None else "fails"
+        except (CouldNotRun, CannotRecord, BadTrial) as error:
+            told = f"could not run: {explain(error) if isinstance(error, OSError) else error}"
         finally:
             shutil.rmtree(self._place.root, ignore_errors=True)
-        fails = bool(found_in(verdict) & self._wanted)
-        told = "fails" if fails else str(verdict["validity"])
-        self._say(f"run {self.runs}: {len(trial.plan)} faults in {trial.duration_s:.3g} s: {told}")
-        return fails
+        size = f"{len(trial.plan)} faults in {trial.duration_s:.3g} s"
+        print(f"run {self._count}: {size}: {told}", file=sys.stderr, flush=True)
+        return begun
 
 
-def shrink_run(run: RunDirectory, verdict: Mapping[str, Any]) -> None:
-    """Write smallest.toml into the run directory, and say what it has."""
-    shrinker = TrialShrinker(run, verdict, lambda line: print(line, file=sys.stderr, flush=True))
-    faults = len(shrinker.trial.plan)
-    shrinker.shrink()
-    again = shrinker.measure()
+def shrink_run(run: RunDirectory, verdict: Mapping[str, Any], *, out: TextIO) -> None:
+    """Write smallest.toml into the run directory, at each step, and say in the end what it has."""
+    stored = Trial.load(run.trial)
+    plan = plan_of(stored)[1].to_data()
+    attempt = _Runs(RunDirectory(run.root / "shrinking"), verdict)
     smallest = run.root / "smallest.toml"
-    shrinker.trial.save(smallest)
-    print(f"smallest  {len(shrinker.trial.plan)} of {faults} faults, found again in {again} runs")
-    print(f"          seatrial run {smallest}")
+    steps = [replace(stored, faults=(), plan=_as_it_went(plan, run))]
+    steps[0].save(smallest)
+    for trial in smaller_trials(steps[0], attempt):
+        steps.append(trial)
+        trial.save(smallest)
+    runs = MEASURED[stored.environment]
+    for trial in reversed(steps):  # one that failed once by luck is of no use to anybody
+        trial.save(smallest)
+        if failed := sum(attempt(trial) is not None for _ in range(runs)):
+            break
+    print(f"smallest  {len(trial.plan)} of {len(plan)} faults, found again in {failed} of {runs} runs", file=out)
+    print(f"          seatrial run {shlex.quote(str(smallest))}", file=out)

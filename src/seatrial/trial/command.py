@@ -36,8 +36,7 @@ from seatrial.trial.run import lacks, run_trial
 
 
 def run_command(
-    base: Trial | None,
-    changes: dict[str, Json],
+    trial: Trial,
     *,
     out: Path | None,
     json: bool,
@@ -46,19 +45,15 @@ def run_command(
     then: Callable[[RunDirectory, Mapping[str, Json]], None] | None = None,
     page: Callable[[RunDirectory], AbstractContextManager[str]] | None = None,
 ) -> int:
-    """Build the trial from a file's fields and the options that override them, run it, print the verdict.
+    """Run the trial, and print the verdict.
 
     page: shows the run while it lasts, at the address that it gives.  then: called after INVALID.
     Raises BadTrial for what makes no sense.  Returns the exit status.
     """
-    if base is None and "seed" not in changes:
-        changes = changes | {"seed": fresh_seed()}
-    trial = build_trial(base, changes)
-    run = RunDirectory(out if out is not None else _fresh_directory(trial))
+    run = RunDirectory(out if out is not None else fresh_directory(trial))
     if run.history.exists():
         raise BadTrial(f"{run.root} already holds a run; give another --out")
-    if junit_file is not None and not junit_file.parent.is_dir():
-        raise BadTrial(f"--junit {junit_file}: there is no directory {junit_file.parent}")
+    require_place_for_junit(junit_file)
     console = Console(sys.stderr, quiet=json)
     console.begin(trial.command(run.trial))
     try:
@@ -91,6 +86,17 @@ def run_command(
     if then is not None and verdict["validity"] == "INVALID":
         then(run, verdict)
     return EXIT_STATUS[Validity[verdict["validity"]]]
+
+
+def asked_trial(base: Trial | None, changes: dict[str, Json]) -> Trial:
+    """A file's fields and the options that override them; a seed is drawn where neither has one.  Raises BadTrial."""
+    return build_trial(base, changes if base is not None else {"seed": fresh_seed()} | changes)
+
+
+def require_place_for_junit(file: Path | None) -> None:
+    """Before the run, and not after it.  Raises BadTrial."""
+    if file is not None and not file.parent.is_dir():
+        raise BadTrial(f"--junit {file}: there is no directory {file.parent}")
 
 
 def carried_out(
@@ -174,7 +180,8 @@ def read_plan(path: Path) -> tuple[dict[str, Json], ...]:
         raise BadTrial(f"{path}: {error}") from error
 
 
-def _fresh_directory(trial: Trial) -> Path:
+def fresh_directory(trial: Trial) -> Path:
+    """Where a run goes without --out."""
     stamp = datetime.now().strftime("%Y%m%d-%H%M%S")
     system = re.sub(r"[^\w.-]+", "-", Path(trial.system).name)  # which may be a file's
     return Path("runs") / f"{stamp}-{system}-{trial.seed}"

@@ -2,15 +2,53 @@
 
 from __future__ import annotations
 
+import itertools
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
 
+from seatrial.search.trials import smaller_trials
 from seatrial.trial.model import Trial
 
 LAUNCH = [sys.executable, "-c", "from seatrial.launcher import main; main()"]
+
+
+def thirty_faults(environment):
+    plan = [{"kind": f"fault-{n}", "at_us": (1 + 3 * n) * 10**6, "duration_us": 2 * 10**6} for n in range(30)]
+    return Trial(environment=environment, duration_s=95, plan=tuple(plan))
+
+
+@pytest.mark.parametrize(("environment", "one_in"), [("sim", 1), ("local", 3)])
+def test_two_faults_far_apart_are_found_and_moved_together_though_not_each_run_shows_them(environment, one_in):
+    chances = itertools.count(1)
+
+    def attempt(trial):
+        lasts = {fault["kind"]: fault["duration_us"] for fault in trial.plan}
+        shows = lasts.get("fault-4", 0) >= 10**6 and "fault-20" in lasts and "kv" in trial.workloads
+        return list(lasts).index("fault-20") + 1 if shows and next(chances) % one_in == 0 else None
+
+    *_, smallest = smaller_trials(thirty_faults(environment), attempt)
+    assert [(fault["kind"], fault["duration_us"]) for fault in smallest.plan] == [
+        ("fault-4", 1_000_000),
+        ("fault-20", 500_000),
+    ]
+    assert smallest.workloads == ("kv",)
+    assert smallest.duration_s < (10 if one_in == 1 else 65)
+
+
+def test_a_fault_that_has_to_come_late_keeps_its_time():
+    def attempt(trial):
+        return len(trial.plan) if any(fault["at_us"] > 60 * 10**6 for fault in trial.plan) else None
+
+    *_, smallest = smaller_trials(thirty_faults("local"), attempt)
+    assert [fault["at_us"] for fault in smallest.plan] == [88 * 10**6]
+
+
+def test_what_takes_no_fault_is_left_without_any():
+    *_, smallest = smaller_trials(thirty_faults("local"), lambda trial: len(trial.plan))
+    assert (smallest.plan, smallest.duration_s) == ((), 2)
 
 
 @pytest.mark.slow

@@ -80,6 +80,22 @@ def test_no_seed_is_missed_though_the_workers_are_killed_in_turn(cluster: Cluste
     assert spread.done == len(SEEDS)
 
 
+def test_a_trial_takes_its_files_to_the_workers_and_what_failed_comes_back(cluster, tmp_path, monkeypatch, capsys):
+    cluster.work()
+    (home := tmp_path / "home").mkdir()
+    monkeypatch.chdir(home)
+    Path("mine.py").write_text(
+        "from seatrial.api import Anomaly\ndef never(run):\n    yield Anomaly(name='mine', message='no')\n"
+    )
+    _until_there(cluster, 1)
+    words = ["run", "--nodes", "1", "--workload", "kv", "--checker", "mine.py:never", "--duration", "1s", "--seed", "4"]
+    assert run_arguments([*words, "--repeat", "1", "--on", cluster.address, "--out", "runs", "--json"]) == 1
+    (run,) = json.loads(capsys.readouterr().out)["runs"]
+    assert run["anomalies"] == [{"name": "mine", "message": "no"}]
+    assert "--checker mine.py:never --duration 1s --seed 4" in Path(run["report"]).read_text()
+    assert run_arguments(["check", "runs/seed-4"]) == 0
+
+
 def _until_there(cluster: Cluster, workers: int) -> None:
     from distributed import Client
 

@@ -1,0 +1,38 @@
+# Copy to .github/workflows/, and say in TRIAL what to try, such as --system my-system.toml.
+name: seatrial
+on:
+  pull_request:
+  schedule:
+    - cron: "17 2 * * *"
+permissions:
+  contents: read
+env:
+  TRIAL: --system own --faults all --duration 60s
+jobs:
+  trial:
+    runs-on: ubuntu-latest
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.12"
+      - run: pip install seatrial
+      - name: One trial for a pull request, a search at night
+        env:
+          SEARCH: ${{ github.event_name == 'schedule' && '--budget 30m' || '' }}
+        shell: bash
+        run: |
+          read -ra options <<< "$TRIAL $SEARCH"
+          status=0
+          seatrial run "${options[@]}" --out trial --junit trial.xml | tee verdict.txt || status=$?
+          sed 's/^/    /' verdict.txt >> "$GITHUB_STEP_SUMMARY"
+          exit "$status"
+      - uses: actions/upload-artifact@v4
+        if: always()
+        with:
+          name: trial
+          path: |
+            trial.xml
+            trial
+            !trial/**/nodes/*/data
