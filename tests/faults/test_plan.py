@@ -9,7 +9,7 @@ from itertools import pairwise
 from typing import Any
 
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from seatrial.cluster.machines import NEEDS
@@ -67,6 +67,7 @@ def test_the_demo_has_three_of_each_of_its_faults_in_thirty_seconds(seed: int) -
 
 
 @given(seeds, st.integers(0, 60), st.booleans())
+@example(7498647, 0, True)
 def test_every_fault_that_three_nodes_can_suffer_has_its_place(seed: int, more_s: int, machines: bool) -> None:
     """In thirty seconds, which is how long a trial takes that nobody gives a duration."""
     kinds = every_kind(nodes=3, has={*REAL, *NEEDS, "clients"} if machines else REAL)

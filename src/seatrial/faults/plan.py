@@ -162,18 +162,23 @@ def generate(
     if not choices:
         return FaultPlan()
     pace = pace or pace_of(choices)
+    kinds = {choice.kind for choice in choices}
+    crashes = [choice for choice in choices if by_name(choice.kind).crash]
     for percent in range(100, QUICKEST - 1, -5):
-        plan = _generate(choices, duration_us, seed, pace.quickened(percent / 100), tells_leader)
-        if {choice.kind for choice in choices} <= {fault.kind for fault in plan.faults}:
-            break
-    return plan
+        plan = _generate(choices, crashes, duration_us, seed, pace.quickened(percent / 100), tells_leader)
+        if kinds <= {fault.kind for fault in plan.faults}:
+            return plan
+    # The crashes meanwhile take time too, and a place for every kind comes first.
+    plain = _generate(choices, (), duration_us, seed, pace.quickened(QUICKEST / 100), tells_leader)
+    return plain if kinds <= {fault.kind for fault in plain.faults} else plan
 
 
-def _generate(choices: Sequence[Choice], duration_us: int, seed: int, pace: Pace, tells_leader: bool) -> FaultPlan:
+def _generate(
+    choices: Sequence[Choice], crashes: Sequence[Choice], duration_us: int, seed: int, pace: Pace, tells_leader: bool
+) -> FaultPlan:
     rng = Rng(seed).child("plan")
     faults: list[PlannedFault] = []
     bag: list[Choice] = []
-    crashes = [choice for choice in choices if by_name(choice.kind).crash]
     at_us = rng.integer(*FIRST_AT_US)
     while True:
         if not bag:
