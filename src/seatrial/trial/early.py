@@ -1,7 +1,8 @@
 """Looks for a violation while a run goes on, so that the run ends with it.
 
-A process of its own reads the run's records as they come.  Registers are judged by their latest operations, so that a
-violation is told within a second however long the run is; all else is judged again and again from the beginning.
+A process of its own reads the run's records as they come.  Registers, logs and Raft's invariants are judged by their
+latest records, so that a violation is told within a second however long the run is; all else is judged again and again
+from the beginning.
 Rule: only what stays a violation whatever comes later has a say here, and the verdict is made of the whole run all the
 same.  Clients and nodes hardly feel it: it is idle four fifths of the time at least, and gives way to them.
 """
@@ -15,7 +16,7 @@ import sys
 import time
 from collections.abc import AsyncIterator, Callable, Sequence
 from pathlib import Path
-from typing import Final, TypeGuard
+from typing import Final
 
 from seatrial.checkers.adding import Adding
 from seatrial.checkers.base import Checker, Evidence, Validity, run_checkers
@@ -27,6 +28,7 @@ from seatrial.checkers.linearizability import Linearizability
 from seatrial.checkers.log_sessions import LogSessions
 from seatrial.checkers.partition_log import PartitionLog
 from seatrial.checkers.raft_invariants import RaftInvariants
+from seatrial.checkers.recent_logs import RecentLogs
 from seatrial.checkers.recent_registers import RecentRegisters
 from seatrial.checkers.transactional import Transactional
 from seatrial.checkers.watches import Watches
@@ -56,6 +58,7 @@ PAUSE_S: Final = 0.3
 PAUSE_S_MAX: Final = 0.6
 PAUSE_PER_CHECK: Final = 4
 CHECK_S_MAX: Final = 20.0
+STATUSES_KEPT: Final = 3_000
 NICENESS: Final = 10
 
 
@@ -101,15 +104,16 @@ def violation_in(evidence: Evidence, checkers: Sequence[Checker]) -> str:
 
 
 class Watch:
-    """Judges the records of a run that goes on: registers by their latest operations, all else by all there is."""
+    """Judges the records of a run that goes on: registers and logs by their latest operations, others by all."""
 
     def __init__(self, run: RunDirectory) -> None:
         trial = Trial.load(run.trial)
         checkers = checkers_of(trial)
-        self.registers = {one.name: (one.prefix, RecentRegisters()) for one in checkers if _is_of_registers(one)}
+        self._recent = {one.name: found for one in checkers if (found := _by_the_latest(one))}
         self.kept: list[Op] = []  # for the other checkers
-        self._others = [one for one in checkers if one.name not in self.registers]
-        self._needs_history = any(not isinstance(one, RaftInvariants) for one in self._others)
+        self._others = [one for one in checkers if one.name not in self._recent]
+        of_history = [one for one in self._others if not isinstance(one, RaftInvariants)]
+        self._kept_prefixes = tuple(one.prefix if isinstance(one, ScopedChecker) else "" for one in of_history)
         self._nodes = tuple(range(1, trial.nodes + 1))
         self._ops, self._statuses = RecordReader(run.history, Op), RecordReader(run.status, StatusSample)
         self._said: list[StatusSample] = []
@@ -118,18 +122,18 @@ class Watch:
     def look(self) -> str:
         """The first violation in what is there by now; empty where there is none."""
         for op in self._ops.more():
-            owners = [recent for prefix, recent in self.registers.values() if (op.key or "").startswith(prefix)]
-            for recent in owners:
-                recent.add(op)
-            if not owners and self._needs_history:
+            for prefix, recent in self._recent.values():
+                if (op.key or "").startswith(prefix):
+                    recent.add(op)
+            if (op.key or "").startswith(self._kept_prefixes):
                 self.kept.append(op)
-        for name, (_, recent) in self.registers.items():
+        for name, (_, recent) in self._recent.items():
             if found := recent.violation():
                 return f"{name}: {found}"
         began = time.monotonic()
         if began < self._next:
             return ""
-        self._said += self._statuses.more()
+        self._said = self._said[-STATUSES_KEPT:] + self._statuses.more()
         evidence = Evidence(history=History.paired(self.kept, None), statuses=self._said, nodes=self._nodes)
         with contextlib.suppress(OutOfBudget), budget(seconds=CHECK_S_MAX):
             if found := violation_in(evidence, self._others):
@@ -138,8 +142,13 @@ class Watch:
         return ""
 
 
-def _is_of_registers(checker: Checker) -> TypeGuard[ScopedChecker]:
-    return isinstance(checker, ScopedChecker) and checker.checker == Linearizability()
+def _by_the_latest(checker: Checker) -> tuple[str, RecentRegisters | RecentLogs] | None:
+    """What its keys begin with, and what stands in for it; None where it takes the whole history."""
+    if isinstance(checker, ScopedChecker) and checker.checker == Linearizability():
+        return checker.prefix, RecentRegisters()
+    if isinstance(checker, ScopedChecker) and isinstance(checker.checker, PartitionLog):
+        return checker.prefix, RecentLogs(checker.checker)
+    return None
 
 
 def first_violation(run: RunDirectory, sleep: Callable[[float], None] = time.sleep) -> str:
