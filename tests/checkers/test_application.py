@@ -50,6 +50,7 @@ def test_records_that_cannot_be_told_apart_prove_nothing() -> None:
 def test_how_long_the_output_stood_still_is_told_of_each_fault() -> None:
     outputs = [Passed(id=str(time), partition=0, offset=time, time_ms=time) for time in (0, 10, 20, 90, 100, 110, 160)]
     assert stood_still(outputs, [(25, "first"), (105, "second")]) == {"first": 65, "second": 50}
+    assert stood_still(outputs, [(25, "kill"), (105, "kill")]) == {"kill": 65, "kill (2)": 50}
 
 
 def seen(*looks: tuple[int, int, int]) -> list[Progress]:

@@ -177,8 +177,10 @@ def stood_still(outputs: Sequence[Passed], faults: Sequence[tuple[int, str]]) ->
     times = sorted(record.time_ms for record in outputs)
     ordered = sorted(faults)
     longest = {}
+    seen: Counter[str] = Counter()
     for number, (began, what) in enumerate(ordered, start=1):
         ended = ordered[number][0] if number < len(ordered) else float("inf")
         gaps = [after - max(before, began) for before, after in pairwise(times) if after > began and before < ended]
-        longest[what] = max(gaps, default=0)
+        seen[what] += 1
+        longest[what if seen[what] == 1 else f"{what} ({seen[what]})"] = max(gaps, default=0)
     return longest

@@ -19,7 +19,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import time
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from typing import Any
@@ -30,7 +29,6 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, Response, StreamingResponse
 from starlette.routing import Route
 
-from seatrial.checkers.application import stood_still
 from seatrial.cluster.errors import ClusterError
 from seatrial.cluster.status import NodeStatus
 from seatrial.control.faults_under_way import FaultsUnderWay
@@ -209,7 +207,8 @@ class ControlApi:
         records that were asked for are sent."""
         wanted = struct_of_json(await request.body(), VerdictRequest)
         await self.sending.ended()
-        found, outputs = await application_verdict(
+        records = self._cluster.records
+        found = await application_verdict(
             self._cluster.bootstrap_servers,
             wanted.input,
             wanted.output,
@@ -218,16 +217,15 @@ class ControlApi:
             exactly_once=wanted.exactly_once,
             settle_s=wanted.settle_s,
             commits=self._cluster.commits,
+            records=records,
         )
-        records = self._cluster.records
-        began_ms = (time.time_ns() - records.now_ns()) // 1_000_000
-        faults = [(began_ms + e.time_ns // 1_000_000, e.description) for e in records.faults if e.type == "inject"]
+        stats = dict(found.stats)
         told = {
             "validity": found.validity.name,
             "reason": found.reason,
             "anomalies": [{"name": a.name, "message": a.message, **a.detail} for a in found.anomalies],
-            "stats": dict(found.stats),
-            "stood_still_ms": stood_still(outputs, faults),
+            "stats": stats,
+            "stood_still_ms": stats.pop("stood_still_ms"),
         }
         self._application = {"input": wanted.input, "output": wanted.output, "time_ns": records.now_ns(), **told}
         return JSONResponse(told)

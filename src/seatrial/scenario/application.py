@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import AsyncIterator, Callable, Sequence
+import time
+from collections.abc import AsyncIterator, Callable
+from dataclasses import replace
 from typing import Any
 
 from aiokafka import AIOKafkaConsumer, TopicPartition
@@ -12,12 +14,13 @@ from aiokafka.admin import AIOKafkaAdminClient
 from aiokafka.client import AIOKafkaClient
 from aiokafka.errors import KafkaError
 
-from seatrial.checkers.application import Passed, judge_application
+from seatrial.checkers.application import Passed, judge_application, stood_still
 from seatrial.checkers.base import Verdict
 from seatrial.history import Json
 from seatrial.scenario.commits import CommitWatch
 from seatrial.scenario.errors import Unavailable
 from seatrial.scenario.patience import retry
+from seatrial.scenario.records import Records
 from seatrial.workloads.kafka_asyncio import shared_settings, started, stopped
 from seatrial.workloads.kafka_asyncio_final import Incomplete, high_watermark
 from seatrial.workloads.kafka_security import for_aiokafka, login_of
@@ -140,9 +143,10 @@ async def application_verdict(
     exactly_once: bool,
     settle_s: float,
     commits: CommitWatch,
-) -> tuple[Verdict, Sequence[Passed]]:
-    """Once everything has its output, or nothing has come for so long; and the output.  commits: what was seen of the
-    group at its work; nobody looks any more then."""
+    records: Records,
+) -> Verdict:
+    """Once everything has its output, or nothing has come for so long.  commits: what was seen of the group at its
+    work; nobody looks any more then.  records: with the faults, for how long the output stood still after each."""
     identify = identified_by(id) if isinstance(id, str) else id
     inputs, outputs = Topic(servers, source, identify), Topic(servers, output, identify)
     loop = asyncio.get_running_loop()
@@ -162,7 +166,9 @@ async def application_verdict(
         exactly_once=exactly_once,
         progress=[] if group is None else commits.progress(group, source, output),
     )
-    return verdict, outputs.records
+    began_ms = (time.time_ns() - records.now_ns()) // 1_000_000
+    faults = [(began_ms + e.time_ns // 1_000_000, e.description) for e in records.faults if e.type == "inject"]
+    return replace(verdict, stats={**verdict.stats, "stood_still_ms": stood_still(outputs.records, faults)})
 
 
 async def _committed(servers: str, topic: str, group: str) -> dict[int, int]:

@@ -212,7 +212,7 @@ class ScenarioCluster(RecordedCluster):
         is an anomaly too.
         """
         __tracebackhide__ = True
-        verdict, _ = await application_verdict(
+        verdict = await application_verdict(
             self.bootstrap_servers,
             source,
             output,
@@ -221,6 +221,7 @@ class ScenarioCluster(RecordedCluster):
             exactly_once=exactly_once,
             settle_s=settle_s,
             commits=self.commits,
+            records=self.records,
         )
         self.records.verdicts += [verdict]
         demand_valid([verdict])
