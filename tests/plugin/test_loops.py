@@ -1,23 +1,24 @@
-"""What an ordinary test sees of the loop that runs beside it."""
+"""The loop of a test changes threads, and what was started on it lives on."""
 
-from __future__ import annotations
+import os
+import subprocess
 
-import pytest
-
-from seatrial.checkers.base import Validity, Verdict
+from seatrial.cluster.node_process import die_with_parent
 from seatrial.plugin.loops import TestLoop
-from seatrial.scenario.errors import CheckFailed
-from seatrial.scenario.judging import demand_valid
 
 
-def test_of_a_check_that_failed_only_the_line_of_the_test_is_shown() -> None:
-    async def check() -> None:
-        demand_valid([Verdict(checker="mine", validity=Validity.UNKNOWN, reason="nothing to check")])
+def test_a_node_that_an_ordinary_function_started_outlives_that_function():
+    async def start():
+        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+        return subprocess.Popen(  # noqa: ASYNC220 (as nodes are started)
+            ["sh", "-c", "read go; sleep 0.1; echo alive"], **pipes, preexec_fn=die_with_parent(os.getpid())
+        )
+
+    async def ask(process):
+        return process.communicate(b"\n", timeout=60)[0]
 
     loop = TestLoop()
     try:
-        with pytest.raises(CheckFailed) as failed:
-            loop.call(check())
+        assert loop.run(ask(loop.call(start()))) == b"alive\n"
     finally:
         loop.close()
-    assert [place.path.name for place in failed.traceback.filter(failed)] == ["test_loops.py"]

@@ -1,7 +1,8 @@
 """One event loop for the coroutines and the ordinary functions of a test on real processes.
 
 Rule: coroutines run in the thread of the test, as in any program; while an ordinary function runs, the loop goes on in
-a thread of its own, so that what was begun (records that are being sent, say) goes on too.
+a thread of its own, so that what was begun (records that are being sent, say) goes on too.  That thread lives
+as long as the loop: the kernel kills a node when the thread ends that started it (`node_process.die_with_parent`).
 """
 
 from __future__ import annotations
@@ -10,8 +11,9 @@ import asyncio
 import functools
 import inspect
 from collections.abc import Callable, Coroutine
-from contextlib import AbstractAsyncContextManager
-from threading import Thread
+from contextlib import AbstractAsyncContextManager, suppress
+from queue import SimpleQueue
+from threading import Event, Thread
 from types import TracebackType
 from typing import Any
 
@@ -28,6 +30,10 @@ class TestLoop:
     def __init__(self) -> None:
         self._runner = asyncio.Runner()
         self._thread: Thread | None = None
+        self._turns: SimpleQueue[Event | None] = (
+            SimpleQueue()
+        )  # of the other thread, each set at its end; None: no more
+        self._turn: Event | None = None
 
     def run(self, coroutine: Coroutine[Any, Any, Any]) -> Any:
         """In this thread."""
@@ -37,8 +43,17 @@ class TestLoop:
     def go_on(self) -> None:
         """In the other thread, until something is `run` in this one."""
         if self._thread is None:
-            self._thread = Thread(target=self._runner.get_loop().run_forever, name="cluster", daemon=True)
+            self._thread = Thread(target=self._take_turns, args=[self._runner.get_loop()], name="cluster", daemon=True)
             self._thread.start()
+        if self._turn is None:
+            self._turn = Event()
+            self._turns.put(self._turn)
+
+    def _take_turns(self, loop: asyncio.AbstractEventLoop) -> None:
+        while turn := self._turns.get():
+            with suppress(SystemExit, KeyboardInterrupt):  # of a task: it ends the turn, and not the thread
+                loop.run_forever()
+            turn.set()
 
     def call(self, coroutine: Coroutine[Any, Any, Any]) -> Any:
         """From an ordinary function, in any thread."""
@@ -50,15 +65,18 @@ class TestLoop:
             raise failed.with_traceback(None) from None  # a verdict: how we came to it is no help
 
     def _stand_still(self) -> None:
-        if self._thread is not None:
+        if self._turn is not None:
             loop = self._runner.get_loop()
             loop.call_soon_threadsafe(loop.stop)
-            self._thread.join()
-            self._thread = None
+            self._turn.wait()
+            self._turn = None
 
     def close(self) -> None:
         self._stand_still()
         self._runner.close()
+        if self._thread is not None:
+            self._turns.put(None)
+            self._thread.join()
 
 
 Call = Callable[[Coroutine[Any, Any, Any]], Any]
