@@ -2,7 +2,7 @@
 
 Each candidate is a run of its own.  On real processes one plan may fail in this run and not in the next, so a candidate
 is given up only after three; at the end the smallest plan is run again and told as "4 of 5".  In the simulator one run
-says all.  A candidate is first run without the pauses where faults were left out, which takes a fraction of the time.
+says all.  Candidates are first run without the pauses where faults were left out, which takes a fraction of the time.
 Rule: a candidate counts only if the same checker finds the same anomaly.
 """
 
@@ -12,6 +12,7 @@ import shlex
 import shutil
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from itertools import product
 from typing import Any, Final, TextIO
 
 from msgspec.structs import replace
@@ -24,8 +25,8 @@ from seatrial.trial.conduct import CouldNotRun
 from seatrial.trial.model import BadTrial, Trial
 from seatrial.trial.run import plan_of
 
-# By environment: runs of a candidate without its pauses (one with them follows), and of the smallest at the end.
-TRIES: Final = {"sim": 1, "local": 2, "netns": 2}
+# By environment: runs before a candidate is given up, and of the smallest at the end.
+TRIES: Final = {"sim": 1, "local": 3, "netns": 3}
 MEASURED: Final = {"sim": 1, "local": 5, "netns": 5}
 AFTER_US: Final = 2_000_000  # what a shortened run goes on for behind its last fault
 PAUSE_US_MAX: Final = 2_000_000  # before the first fault, and between two
@@ -44,15 +45,18 @@ def found_in(verdict: Mapping[str, Any]) -> set[tuple[str, str]]:
 def smaller_trials(trial: Trial, attempt: Attempt) -> Iterator[Trial]:
     """Ever smaller trials that failed, until no candidate does.  All faults of the trial are in its `plan`."""
     tried: list[Trial] = []
+    tries = TRIES[trial.environment]
 
     def next_smaller(trial: Trial) -> Trial | None:
-        for candidate in _candidates(trial):
-            packed = _ending_soon(replace(candidate, plan=_without_pauses(candidate.plan)))
-            runs = [run for run in [*[packed] * TRIES[trial.environment], candidate] if run not in (trial, *tried)]
-            for run in runs[:1] if trial.environment == "sim" and packed == candidate else runs:
-                tried.append(run)
-                if (begun := attempt(run)) is not None:
-                    return replace(run, plan=run.plan[:begun])
+        candidates = list(_candidates(trial))
+        packed = [_ending_soon(replace(one, plan=_without_pauses(one.plan))) for one in candidates]
+        # Each once before any has a second chance: another one that fails is as good.
+        for runs in (packed, candidates):
+            for chance, run in product(range(tries), runs):
+                if run != trial and tried.count(run) <= chance:
+                    tried.append(run)
+                    if (begun := attempt(run)) is not None:
+                        return replace(run, plan=run.plan[:begun])
         return None
 
     while (smaller := next_smaller(trial)) is not None:
@@ -64,7 +68,6 @@ def _candidates(trial: Trial) -> Iterator[Trial]:
     plan = trial.plan
     for count in (count for count in (1, 2, 3) if count < len(plan)):
         yield _ending_soon(replace(trial, plan=plan[-count:]))
-    yield trial  # without its pauses
     chunk = (len(plan) + 1) // 2
     while chunk:
         for start in range(0, len(plan), chunk):

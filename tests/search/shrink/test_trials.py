@@ -38,12 +38,12 @@ def test_two_faults_far_apart_are_found_and_moved_together_though_not_each_run_s
     assert smallest.duration_s < (10 if one_in == 1 else 65)
 
 
-def test_a_fault_that_has_to_come_late_keeps_its_time():
+def test_a_fault_that_has_to_come_late_stays_late():
     def attempt(trial):
         return len(trial.plan) if any(fault["at_us"] > 60 * 10**6 for fault in trial.plan) else None
 
     *_, smallest = smaller_trials(thirty_faults("local"), attempt)
-    assert [fault["at_us"] for fault in smallest.plan] == [88 * 10**6]
+    assert [fault["at_us"] > 60 * 10**6 for fault in smallest.plan] == [True]
 
 
 def test_what_takes_no_fault_is_left_without_any():
