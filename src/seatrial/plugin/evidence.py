@@ -132,6 +132,9 @@ def _verdict_of_test(failure: str, error: BaseException | None, directory: Path)
     if (reason := _why_unknown(error, directory)) is not None:
         return Verdict(checker="test", validity=Validity.UNKNOWN, reason=reason)
     said = [line[2:].strip() for line in failure.splitlines() if line.startswith("E ")] or failure.strip().splitlines()
+    if isinstance(error, CheckFailed):  # the report's first line: what was found, and not the exception's name
+        invalid = [one for one in error.verdicts if one.validity is Validity.INVALID]
+        said = [f"{one.checker}: {one.anomalies[0].message}" for one in invalid] or said
     anomaly = Anomaly(name="test-failed", message=said[0], detail={"failure": failure})
     return Verdict(checker="test", validity=Validity.INVALID, anomalies=(anomaly,))
 

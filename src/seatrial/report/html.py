@@ -130,12 +130,15 @@ def _figures(records: RunRecords, bins: Bins, faults: Sequence[FaultRow]) -> lis
     outcomes = bins.outcomes
     finals = [operation for operation in records.operations if operation.is_final]
     groups = len(group_names(records.statuses))
-    tiles = [
+    of_clients = [
         ("Acknowledged under load", thousands(outcomes[OpType.OK]), f"of {thousands(sum(outcomes.values()))} tried"),
         ("Refused", thousands(outcomes[OpType.FAIL]), "surely did not happen"),
         ("Unknown", thousands(outcomes[OpType.INFO]), "may have happened"),
         ("Latency, median", milliseconds(p50), f"99th percentile {milliseconds(p99)}"),
         ("Longest pause", duration(gap_ns), f"without an acknowledgement, at {seconds(gap_at_ns)}"),
+    ]
+    tiles = [
+        *(of_clients if records.operations else ()),  # an application's own are not recorded
         ("Faults that bit", f"{sum(f.outcome == 'bit' for f in injected)}", f"of {len(injected)} injected"),
         (
             "Leader changes",
