@@ -28,6 +28,7 @@ from seatrial.trial.run import plan_of
 # By environment: runs before a candidate is given up, and of the smallest at the end.
 TRIES: Final = {"sim": 1, "local": 3, "netns": 3}
 MEASURED: Final = {"sim": 1, "local": 5, "netns": 5}
+STEPS_BACK: Final = 2
 AFTER_US: Final = 2_000_000  # what a shortened run goes on for behind its last fault
 PAUSE_US_MAX: Final = 2_000_000  # before the first fault, and between two
 HALVED_US_MIN: Final = 1_000_000  # faults that are shorter stay as they are
@@ -61,6 +62,21 @@ def smaller_trials(trial: Trial, attempt: Attempt) -> Iterator[Trial]:
 
     while (smaller := next_smaller(trial)) is not None:
         yield (trial := smaller)
+
+
+def most_useful(steps: Sequence[Trial], attempt: Attempt, runs: int) -> tuple[Trial, int]:
+    """The last of these that fails in most of so many runs, and in how many: a step may have been taken by luck.
+
+    Of a bug that seldom shows in any of them: the best of the last few.
+    """
+    best = steps[-1], 0
+    for back, trial in enumerate(reversed(steps)):
+        failed = sum(attempt(trial) is not None for _ in range(runs))
+        if failed > best[1]:
+            best = trial, failed
+        if best[1] > (runs // 2 if back < STEPS_BACK else 0):
+            break
+    return best
 
 
 def _candidates(trial: Trial) -> Iterator[Trial]:
@@ -146,9 +162,7 @@ def shrink_run(run: RunDirectory, verdict: Mapping[str, Any], *, out: TextIO) ->
         steps.append(trial)
         trial.save(smallest)
     runs = MEASURED[stored.environment]
-    for trial in reversed(steps):  # one that failed once by luck is of no use to anybody
-        trial.save(smallest)
-        if failed := sum(attempt(trial) is not None for _ in range(runs)):
-            break
+    trial, failed = most_useful(steps, attempt, runs)
+    trial.save(smallest)
     print(f"smallest  {len(trial.plan)} of {len(plan)} faults, found again in {failed} of {runs} runs", file=out)
     print(f"          seatrial run {shlex.quote(str(smallest))}", file=out)

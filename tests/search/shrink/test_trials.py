@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from seatrial.search.trials import smaller_trials
+from seatrial.search.trials import most_useful, smaller_trials
 from seatrial.trial.model import Trial
 
 LAUNCH = [sys.executable, "-c", "from seatrial.launcher import main; main()"]
@@ -49,6 +49,15 @@ def test_a_fault_that_has_to_come_late_stays_late():
 def test_what_takes_no_fault_is_left_without_any():
     *_, smallest = smaller_trials(thirty_faults("local"), lambda trial: len(trial.plan))
     assert (smallest.plan, smallest.duration_s) == ((), 2)
+
+
+@pytest.mark.parametrize(
+    ("fails", "chosen"), [([5, 5, 5, 3], 3), ([5, 5, 4, 1], 2), ([5, 1, 2, 1], 2), ([1, 0, 0, 0], 0)]
+)
+def test_a_step_that_failed_by_luck_is_taken_back(fails, chosen):
+    steps, run = [Trial(seed=step) for step in range(4)], itertools.cycle(range(5))
+    found = most_useful(steps, lambda trial: 0 if next(run) < fails[trial.seed] else None, 5)
+    assert found == (steps[chosen], fails[chosen])
 
 
 @pytest.mark.slow
