@@ -154,3 +154,44 @@ def test_ids_that_were_not_used_for_long_are_forgotten_unless_a_transaction_is_o
         assert set(shard.machine.transactions) == {"tx"}
 
     run(scenario)
+
+
+def test_a_coordinator_that_may_be_deposed_takes_no_commit_for_a_repeat() -> None:
+    """In the old protocol the next transaction, which its successor has open, has the same epoch."""
+
+    async def scenario(shard: FakeTransactionShard) -> None:
+        producer = await begun(shard)
+        await shard.coordinator.join("tx", producer, [HERE], may_add=True)
+        for _ in range(2):
+            assert (await shard.coordinator.end("tx", producer, commits=True, renews=False)).error == E.NONE
+        shard.log.is_readable = False
+        assert (await shard.coordinator.end("tx", producer, commits=True, renews=False)).error == E.NOT_COORDINATOR
+
+    run(scenario)
+
+
+def test_a_coordinator_that_may_be_deposed_fences_nobody() -> None:
+    async def scenario(shard: FakeTransactionShard) -> None:
+        await begun(shard)
+        later = Pair(100, 1)
+        for shard.log.is_readable, error in ((True, E.PRODUCER_FENCED), (False, E.NOT_COORDINATOR)):
+            assert (await shard.coordinator.join("tx", later, [HERE], may_add=True)).error == error
+            assert (await shard.coordinator.begin_producer("tx", later, 1000)).error == error
+
+    run(scenario)
+
+
+def test_a_partition_that_was_verified_for_one_transaction_is_not_let_into_the_next() -> None:
+    async def scenario(shard: FakeTransactionShard) -> None:
+        producer = await begun(shard)
+        await shard.coordinator.join("tx", producer, [HERE], may_add=True)
+        confirmed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        shard.log.read_barrier = lambda: confirmed  # type: ignore[method-assign]
+        verifying = asyncio.ensure_future(shard.coordinator.join("tx", producer, [HERE], may_add=False))
+        await turns()
+        await shard.coordinator.end("tx", producer, commits=False, renews=False)
+        assert await shard.coordinator.join("tx", producer, [THERE], may_add=True) == Joined(E.NONE, 2)
+        confirmed.set_result(None)
+        assert await verifying == Joined(E.CONCURRENT_TRANSACTIONS)
+
+    run(scenario)

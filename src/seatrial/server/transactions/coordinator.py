@@ -3,6 +3,7 @@
 Rule: a decision is appended to the Raft log in the order in which it was made, and is answered, and told to those who
 took part, after its commit.  When the lead is lost, everything that waits is told NOT_COORDINATOR; the next coordinator
 goes on with the ends that are under way, and gives open transactions their whole time again.
+An answer that appends nothing is a linearizable read: a coordinator may be deposed without knowing it.
 Knows nothing of requests, and of how those who took part are reached.
 """
 
@@ -31,6 +32,7 @@ from seatrial.marks import reached
 from seatrial.server.groups.decisions import Decisions
 
 SETTLED_WAIT_S: Final = 0.5  # for an end that is under way, before a client is told to come again: kafkajs does not
+CONFIRM_S: Final = 2.0  # for a majority to confirm that this node still leads
 RETRY_S: Final = 0.02  # first pause before somebody is told again how a transaction ended ...
 RETRY_S_MAX: Final = 0.5  # ... and the longest
 EXPIRY_CHECK_S: Final = 3600.0
@@ -113,10 +115,11 @@ class Coordinator:
         self, transactional_id: str, producer: Pair, wanted: Collection[Participant], *, may_add: bool
     ) -> Joined:
         known = await self._when_settled(transactional_id)
-        error = await self._carry_out(transactional_id, rules.join(known, producer, wanted, may_add=may_add))
+        decision = rules.join(known, producer, wanted, may_add=may_add)
+        error = await self._carry_out(transactional_id, decision)
         # Whatever was decided meanwhile is not what this producer has joined.
-        now = self._known(transactional_id)
-        if error or now is None or now.producer != producer or now.state != TransactionState.OPEN:
+        joined, now = decision.changed or known, self._known(transactional_id)
+        if error or joined is None or now is None or now.number != joined.number or now.state != TransactionState.OPEN:
             return Joined(error or ErrorCode.CONCURRENT_TRANSACTIONS)
         return Joined(ErrorCode.NONE, now.number)
 
@@ -129,11 +132,7 @@ class Coordinator:
         return await self._renewed(transactional_id, decision)
 
     async def known(self) -> Mapping[str, Transaction] | ErrorCode:
-        reading = self._log.read_barrier()
-        await asyncio.wait((reading, self._closing), timeout=2.0, return_when=asyncio.FIRST_COMPLETED)
-        if not reading.done() or reading.exception() is not None or self._closing.done():
-            return ErrorCode.NOT_COORDINATOR
-        return self._machine.transactions
+        return self._machine.transactions if await self._still_leads() else ErrorCode.NOT_COORDINATOR
 
     def expire(self) -> None:
         """Forget the ids that were not used for long, now and every so often."""
@@ -184,7 +183,18 @@ class Coordinator:
             if not written.done():
                 reached("a coordinator of transactions lost its lead while somebody waited for it")
                 return ErrorCode.NOT_COORDINATOR
+        if decision.changed is None and not await self._still_leads():
+            return ErrorCode.NOT_COORDINATOR
         return decision.error
+
+    async def _still_leads(self) -> bool:
+        """Whether no successor had decided anything when this was called."""
+        reading = self._log.read_barrier()
+        await asyncio.wait((reading, self._closing), timeout=CONFIRM_S, return_when=asyncio.FIRST_COMPLETED)
+        if not reading.done():
+            reading.cancel()
+            return False
+        return reading.exception() is None and not self._closing.done()
 
     def _decide(self, transactional_id: str, changed: Transaction) -> None:
         before = self._known(transactional_id)
