@@ -16,7 +16,7 @@ sys.path.append(str(Path(__file__).parents[1] / "kafka"))
 from fake_groups import reaching
 from kafka_records import batch
 
-from seatrial.kafka.backend import TransactionalBatch, TransactionRefused
+from seatrial.kafka.backend import ProposalDropped, TransactionalBatch, TransactionRefused
 from seatrial.kafka.errors import ErrorCode
 from seatrial.kafka.group_settings import TRANSACTIONS_TOPIC
 from seatrial.kafka.records import TRANSACTIONAL
@@ -158,6 +158,20 @@ def test_a_batch_that_may_not_join_and_one_that_was_fenced_are_refused(run: Call
         with pytest.raises(TransactionRefused) as refused:  # a batch outside of the transaction
             scene.led.known_as(current.producer_id, current.epoch, 1)
         assert refused.value.error == E.INVALID_TXN_STATE
+
+    run(scenario)
+
+
+def test_a_batch_that_waits_behind_a_zombies_is_not_fenced_with_it(run: Callable[[Scenario], None]) -> None:
+    async def scenario(scene: Scene) -> None:
+        fenced = scene.producer
+        await scene.begin()
+        current, scene.producer = scene.producer, fenced
+        late = scene.write(0)
+        scene.producer = current
+        outcomes = await asyncio.gather(late, scene.write(0), return_exceptions=True)
+        assert [type(outcome) for outcome in outcomes] == [TransactionRefused, ProposalDropped]
+        assert (await scene.write(0)).base_offset == 0
 
     run(scenario)
 

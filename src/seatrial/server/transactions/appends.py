@@ -121,7 +121,7 @@ class TransactionalAppends:
         for one in waiting:
             if one.outcome.done():
                 continue  # withdrawn
-            if error is None and one.batch.producer_epoch != batch.producer_epoch:
+            if one.batch.producer_epoch != batch.producer_epoch:  # the answer, yes or no, is not about this one
                 error = backend.ProposalDropped("a batch of another epoch came before this one")
             if error is None:
                 try:
