@@ -46,6 +46,7 @@ OFTEN: Final = {"cut": 0.6, "crash": 0.7, "pause": 0.5, "membership": 0.4, "filt
 SELDOM: Final = 0.3
 GROUPING: Final = 0.1  # share of the full level's cases in which a consumer group reads
 TRANSACTING: Final = 0.1  # ... in which records are transformed in transactions
+RAW: Final = 0.1  # ... in which requests of transactions come late and twice
 COMPACTING: Final = 0.1  # ... in which a compacted topic is written and read
 LARGE: Final = 0.15  # share of the full level's cases in which some values are large
 LARGE_BYTES: Final = (2_000, 500_000)
@@ -98,6 +99,7 @@ def draw_case(
         load = _with_group(rng.child("group"), _with_large_values(rng.child("large"), load))
         load = _with_pipelining(rng.child("pipelining"), load)
         load = _with_transactions(rng.child("transactions"), load)
+        load = _with_raw_producers(rng.child("raw producers"), load)
         load = _with_compaction(rng.child("compaction"), load)
         case = msgspec.structs.replace(case, load=load)
     case = _within_budget(case)
@@ -272,6 +274,15 @@ def _with_transactions(rng: Rng, load: Load) -> Load:
         return load
     rate = round(log_uniform(rng, 10, 40), 1)
     return msgspec.structs.replace(load, transformers=rng.integer(1, 2), transaction_rate=rate)
+
+
+def _with_raw_producers(rng: Rng, load: Load) -> Load:
+    if not rng.chance(RAW):
+        return load
+    rate, spare = round(log_uniform(rng, 15, 100), 1), rng.choice((0, 0, 1))
+    return msgspec.structs.replace(
+        load, raw_producers=rng.integer(1, 3), raw_rate=rate, spare_producers=spare, raw_compacted=rng.chance(0.3)
+    )
 
 
 def _with_compaction(rng: Rng, load: Load) -> Load:

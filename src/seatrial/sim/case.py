@@ -102,6 +102,10 @@ class Load(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     group_rate: float = 40.0  # operations a second of the group's clients, those that append for it included
     transformers: int = 0  # in transactions, of which there are none without any (full)
     transaction_rate: float = 30.0  # operations a second of their clients, in all
+    raw_producers: int = 0  # of transactions whose requests come late and twice, in both protocols (full)
+    raw_rate: float = 60.0  # operations a second of these and of their readers, in all
+    raw_compacted: bool = False  # their topic is compacted
+    spare_producers: int = 0  # their partitions remember only so many more producers than these; 0: as shipped
     compacted_writers: int = 0  # to a compacted topic, which there is not without any (full)
     compacted_rate: float = 40.0  # operations a second of its clients, in all
     topics: int = 1
@@ -116,6 +120,11 @@ class Load(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     def deletes(self) -> bool:
         """Records are deleted, by whatever way."""
         return self.retains or self.deletions > 0
+
+    @property
+    def transacts(self) -> bool:
+        """Some clients write in transactions."""
+        return self.transformers + self.raw_producers + self.compacted_writers > 0
 
     @property
     def retains(self) -> bool:

@@ -34,3 +34,10 @@ def test_a_swarm_has_transactions_in_some_cases() -> None:
     assert 8 <= sum(load.transformers > 0 for load in loads) <= 40
     assert {load.transformers for load in loads} == {0, 1, 2}
     assert not any(draw_case(seed, "core").load.transformers for seed in range(50))
+
+
+def test_a_swarm_has_raw_producers_in_some_cases_with_each_of_their_settings() -> None:
+    loads = [load for seed in range(200) if (load := draw_case(seed, "full").load).raw_producers]
+    assert 8 <= len(loads) <= 40
+    assert {load.spare_producers for load in loads} == {0, 1}
+    assert {load.raw_compacted for load in loads} == {False, True}

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
+from seatrial.checkers.atomic_commit import AtomicCommit
 from seatrial.checkers.base import Checker, Evidence, Validity, Verdict, run_checkers
 from seatrial.checkers.compacted_log import CompactedLog
 from seatrial.checkers.exactly_once import ExactlyOnce
@@ -23,6 +24,7 @@ from seatrial.sim.case import Violation
 from seatrial.sim.full.kv_load import PREFIX
 from seatrial.workloads.kafka_compacted import TOPIC as COMPACTED_TOPIC
 from seatrial.workloads.kafka_groups import TOPIC as GROUPS_TOPIC
+from seatrial.workloads.kafka_raw_producer import TOPIC as RAW_TOPIC
 from seatrial.workloads.kafka_transactions import PREFIX as TRANSACTIONS_PREFIX
 from seatrial.workloads.scoped import ScopedChecker
 
@@ -40,6 +42,7 @@ def judge(
         ScopedChecker(PartitionLog(asked_only=not retains), "log", "t"),
         ScopedChecker(GroupOffsets(), "groups", f"{GROUPS_TOPIC}/"),
         ScopedChecker(ExactlyOnce(), "transactions", TRANSACTIONS_PREFIX),
+        ScopedChecker(AtomicCommit(), RAW_TOPIC, RAW_TOPIC),
         ScopedChecker(CompactedLog(), "compacted", f"{COMPACTED_TOPIC}/"),
         RaftInvariants(),
         ReplicaEquality(),

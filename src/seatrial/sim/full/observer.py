@@ -1,7 +1,7 @@
 """Looks into the nodes while they run: what every replica applied, who led when, what nobody caught.
 
-Rule: it changes nothing that a node does, except that a case's Raft settings, which the server's options do not offer,
-are put in here before a group is opened.  The first violation of each promise is kept.
+Rule: it changes nothing that a node does, except that a case's settings which the server's options do not offer (of
+Raft, of the table of producers) are put in here.  The first violation of each promise is kept.
 Checked at every step: one leader a term (Raft §5.2), a new leader holds all that was applied (§5.4), the same entry at
 the same index on every replica (§5.4.3), entries applied without a gap, votes known again after a restart (figure 2).
 The statuses that it samples are judged by the checkers when the run is over.
@@ -30,7 +30,9 @@ from seatrial.server.replica import Machine, Replica, ReplicaOptions
 from seatrial.sim.case import Case, Violation
 from seatrial.sim.full.consumer_promises import ConsumerPromises
 from seatrial.sim.full.promises import Promises
+from seatrial.sim.full.transaction_promises import TransactionPromises
 from seatrial.sim.world import World
+from seatrial.workloads.kafka_raw_producer import TOPIC as RAW_TOPIC
 
 ANOTHER_REPLICA: Final = 1_000  # added to a node's id for each replica of a group that it deleted before
 DAMAGE_STATUSES: Final = frozenset({11, 13})  # how a process exits that will not serve what it found on its disk
@@ -110,6 +112,7 @@ class Observer:
         self._applied: dict[GroupId, Applied] = {}
         self._leaders: dict[tuple[GroupId, int], int] = {}
         self._promises = Promises()
+        self._transactions = TransactionPromises()
         self._removals: Counter[tuple[int, GroupId]] = Counter()
         self.elections = 0
 
@@ -200,12 +203,18 @@ class Observer:
             max_uncommitted_bytes=raft.max_uncommitted_bytes,
         )
 
-    def _observed(self, node_id: int, replica: Replica, applied: Callable[[], object]) -> ObservedMachine:
+    def _observed(self, node_id: int, replica: Replica, after_apply: Callable[[], object]) -> ObservedMachine:
         known = self._applied.setdefault(replica.group, Applied())
         expected: int | None = replica.last_applied + 1
+        machine, load = replica.machine, self._case.load
+        is_crowded = load.spare_producers > 0 and replica.name.startswith(RAW_TOPIC)
+        new: Entry | None = None  # being applied, and by no replica before
 
         def show(entry: Entry) -> None:
-            nonlocal expected
+            nonlocal expected, new
+            new = entry if load.transacts and entry.index not in known.entries else None
+            if is_crowded and isinstance(machine, PartitionLog):  # each time, for a snapshot brings a new table
+                machine.producers._limit = load.raw_producers + load.spare_producers
             if expected is not None and entry.index != expected:
                 self.report(
                     "applied-in-order",
@@ -218,7 +227,12 @@ class Observer:
             nonlocal expected
             expected = None
 
-        machine = replica.machine
+        def applied() -> object:
+            if new is not None:
+                for name, text in self._transactions.broken(replica.name, machine, new):
+                    self.report(name, f"after entry {new.index} of {replica.name}: {text}", group=replica.name)
+            return after_apply()
+
         if isinstance(machine, GroupsMachine):
             promises = ConsumerPromises()
 

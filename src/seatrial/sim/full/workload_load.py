@@ -1,4 +1,4 @@
-"""Whole workloads in a run, each on a host of its own: `groups`, `transactions` and `compacted`, where a case has them.
+"""Whole workloads in a run, each on a host of its own: of groups, transactions and compaction, where a case has them.
 
 Their clients do what they do in a trial, and in the end what they left is read.  A case without them has not even the
 hosts.
@@ -16,6 +16,7 @@ from seatrial.sim.case import Load
 from seatrial.workloads.base import Endpoint, SetupFailed, Workload
 from seatrial.workloads.kafka_compacted import CompactedWorkload
 from seatrial.workloads.kafka_groups import GroupsWorkload
+from seatrial.workloads.kafka_raw_transactions import RawTransactionsWorkload
 from seatrial.workloads.kafka_transactions import TransactionsWorkload
 from seatrial.workloads.recorder import Recorder
 from seatrial.workloads.runner import run_final, run_workload
@@ -47,6 +48,14 @@ def workloads_of(load: Load, replication: int) -> Mapping[str, Workload]:
     if load.compacted_writers:
         found["compacted"] = CompactedWorkload(
             partitions=1, replication=replication, writers=load.compacted_writers, rate=load.compacted_rate
+        )
+    if load.raw_producers:
+        found["raw-transactions"] = RawTransactionsWorkload(
+            producers=load.raw_producers,
+            replication=replication,
+            rate=load.raw_rate,
+            forgets=load.spare_producers > 0,
+            compacts=load.raw_compacted,
         )
     return found
 

@@ -1,0 +1,146 @@
+"""Atomic commit: a transaction's records and its offset count together, once, and as its producer was told.
+
+Needs, under the key of a producer:
+    transact      {"number", "writes": [partition, …], "offsets", "end": "commit", "abort" or "none"}.  Its records are
+                  "number.0", "number.1", …; with "offsets" it commits its number, which rises, for the producer's
+                  group.  One that was refused for good ends with {"refused", "may_be_fenced"}.
+    read-offset   ok: the group's stable offset, or -1; `fence` likewise
+and under the key of a partition:
+    read          ok: {"from", "to", "records": [[offset, text], …], "stable", "high_watermark"} of one fetch
+    final-read    ok: all committed records
+Rule: a transaction of which nobody heard the outcome may count or not, but whole.  Knows nothing of clients.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import chain, islice
+from typing import Final, NamedTuple
+
+from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
+from seatrial.history import Op, OpType
+
+ANOMALIES_MAX: Final = 20
+
+
+class _Transaction(NamedTuple):
+    begun: Op
+    commits: bool | None  # None: nobody heard how it ended
+    acknowledged: int | None  # index of the answer, if it was ok
+
+
+class AtomicCommit:
+    """A `Checker`."""
+
+    name = "atomic-commit"
+
+    def check(self, evidence: Evidence) -> Verdict:
+        pairs = list(evidence.history.pairs())
+        transactions = {
+            begun.value["number"]: _transaction(begun, over) for begun, over in pairs if begun.f == "transact"
+        }
+        answered = [(begun, over) for begun, over in pairs if over is not None and over.type is OpType.OK]
+        reads = [over for _, over in answered if over.f == "read"]
+        finals = {_partition(over): over for _, over in answered if over.f == "final-read"}
+        is_whole = all(set(one.begun.value["writes"]) <= finals.keys() for one in transactions.values())
+        there = Counter(text for final in finals.values() for _, text in final.value) if is_whole else None
+        found = chain(
+            _aborted_reads(transactions, [*reads, *finals.values()]),
+            () if there is None else _effects(transactions, there),
+            _reads(reads, finals),
+            *(_offset(transactions, there, *pair) for pair in answered if pair[0].f in ("read-offset", "fence")),
+            _refusals([over for _, over in pairs if over is not None and over.type is not OpType.OK]),
+        )
+        if anomalies := tuple(islice(found, ANOMALIES_MAX)):
+            return Verdict(checker=self.name, validity=Validity.INVALID, anomalies=anomalies)
+        if not is_whole:
+            reason = "not all partitions were read in the end: a transaction may be lost"
+            return Verdict(checker=self.name, validity=Validity.UNKNOWN, reason=reason)
+        return Verdict(checker=self.name, validity=Validity.VALID)
+
+
+def _transaction(begun: Op, over: Op | None) -> _Transaction:
+    if begun.value["end"] != "commit" or (over is not None and over.type is OpType.FAIL):
+        return _Transaction(begun, False, None)
+    if over is None or over.type is OpType.INFO:
+        return _Transaction(begun, None, None)
+    return _Transaction(begun, True, over.index)
+
+
+def _partition(op: Op) -> int:
+    return int(str(op.key).rpartition("/")[2])
+
+
+def _anomaly(name: str, message: str, *ops: Op) -> Anomaly:
+    last = ops[-1]
+    return Anomaly(name=name, message=message, ops=tuple(op.index for op in ops), key=last.key, time_ns=last.time_ns)
+
+
+def _aborted_reads(transactions: Mapping[int, _Transaction], reads: Sequence[Op]) -> Iterator[Anomaly]:
+    for read in reads:
+        for offset, text in read.value["records"] if read.f == "read" else read.value:
+            number = int(text.partition(".")[0])
+            if transactions[number].commits is False:
+                message = f"transaction {number} was not committed, and was read at offset {offset} of {read.key}"
+                yield _anomaly("aborted-read", message, transactions[number].begun, read)
+
+
+def _effects(transactions: Mapping[int, _Transaction], there: Counter[str]) -> Iterator[Anomaly]:
+    for number, (begun, commits, _) in transactions.items():
+        counts = [there[f"{number}.{place}"] for place in range(len(begun.value["writes"]))]
+        if any(count > 1 for count in counts):
+            yield _anomaly("effect-twice", f"a record of transaction {number} is there {max(counts)} times", begun)
+        elif any(counts) and not all(counts):
+            message = f"of transaction {number} there are {sum(counts)} records, and not {len(counts)}"
+            yield _anomaly("torn-transaction", message, begun)
+        elif commits and not all(counts):
+            yield _anomaly("lost-transaction", f"transaction {number} was committed, and nothing of it is there", begun)
+
+
+def _reads(reads: Sequence[Op], finals: Mapping[int, Op]) -> Iterator[Anomaly]:
+    """A fetch shows of its offsets just what is there in the end, and calls nothing stable that is not there yet."""
+    for read in reads:
+        first, end, stable = read.value["from"], read.value["to"], read.value["stable"]
+        if stable > read.value["high_watermark"]:
+            message = f"{read.key} was called stable up to {stable}, and ended at {read.value['high_watermark']}"
+            yield _anomaly("stable-beyond-the-end", message, read)
+        final = finals.get(_partition(read))
+        if final is None:
+            continue
+        expected = [record for record in final.value if first <= record[0] < end]
+        if read.value["records"] != expected:
+            message = f"from {first} to {end} {read.key} had {read.value['records']}, and in the end {expected}"
+            yield _anomaly("inconsistent-read", message, final, read)
+
+
+def _offset(
+    transactions: Mapping[int, _Transaction], there: Counter[str] | None, asked: Op, read: Op
+) -> Iterator[Anomaly]:
+    """A stable offset is that of the last transaction that counts; where nobody heard, its records tell."""
+    may_be = {-1}
+    for number, (begun, commits, acknowledged) in transactions.items():
+        if begun.key != read.key or not begun.value["offsets"] or begun.index > read.index:
+            continue
+        counts = commits
+        if commits is None and there is not None and begun.value["writes"]:
+            counts = f"{number}.0" in there
+        is_over = read.f == "fence" or (acknowledged is not None and acknowledged < asked.index)
+        if counts and is_over:
+            may_be = {number}
+        elif counts is not False:
+            may_be.add(number)
+    if read.value < min(may_be):
+        message = f"the stable offset of {read.key} was {read.value} after {min(may_be)} had been committed"
+        yield _anomaly("stale-offset", message, read)
+    elif read.value not in may_be:
+        message = f"the stable offset of {read.key} was {read.value}, which no committed transaction has"
+        yield _anomaly("aborted-offset", message, read)
+
+
+def _refusals(failed: Sequence[Op]) -> Iterator[Anomaly]:
+    """Only a successor or a timeout stops a producer: neither a zombie does, nor its own repeated request."""
+    for over in failed:
+        if over.value and over.value["refused"] and not over.value["may_be_fenced"]:
+            message = f"{over.key} had no successor and no timeout, and {over.error}"
+            yield _anomaly("refused-without-cause", message, over)
