@@ -91,6 +91,14 @@ FAMILIES: Final[Mapping[str, Family]] = {
         meaning="as hand-overs, with clients that read, transform and write in transactions.",
         draw=full.transaction_hand_overs,
     ),
+    "late-requests": Family(
+        meaning="as hand-overs, with transactions of both protocols whose requests come late and twice.",
+        draw=full.late_requests,
+    ),
+    "deposed-coordinators": Family(
+        meaning="as late-requests, where one node is cut off for long, and believes that it still leads.",
+        draw=full.deposed_coordinators,
+    ),
     "group-hand-overs": Family(
         meaning="as hand-overs, where members of a consumer group consume, commit, leave and join.",
         draw=full.group_hand_overs,

@@ -232,6 +232,34 @@ def transaction_hand_overs(seed: int, level: Level) -> Case:
     return msgspec.structs.replace(hand_overs(seed, level), load=load)
 
 
+def late_requests(seed: int, level: Level) -> Case:
+    """As hand-overs, with transactions whose requests come late and twice; in some cases those between nodes too."""
+    rng = Rng(seed).child("late requests")
+    case = hand_overs(seed, level)
+    faults = case.faults + (replays(seed, level).faults if rng.chance(0.25) else ())
+    load = Load(
+        clients=1,
+        rate=4,
+        keys=1,
+        kafka_rate=0,
+        partitions=1,
+        raw_producers=3,
+        raw_rate=200,
+        spare_producers=rng.choice((0, 0, 1)),
+        raw_compacted=rng.chance(0.3),
+    )
+    return msgspec.structs.replace(case, load=load, faults=tuple(sorted(faults, key=lambda fault: fault.at_us)))
+
+
+def deposed_coordinators(seed: int, level: Level) -> Case:
+    """As late-requests, where one node is cut off from its peers for long, and believes that it still leads."""
+    rng = Rng(seed).child("deposed coordinators")
+    case = late_requests(seed, level)
+    cut = isolate(rng.integer(500_000, 900_000), 5_000_000, rng.integer(1, 3), 3)
+    raft = msgspec.structs.replace(case.raft, check_quorum=False)
+    return msgspec.structs.replace(case, duration_us=6_000_000, raft=raft, faults=(cut,))
+
+
 def compactions(seed: int, level: Level) -> Case:
     """As hand-overs, half as often, where all that clients do is to write and read a compacted topic."""
     rng = Rng(seed).child("compactions")

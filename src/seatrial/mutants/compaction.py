@@ -63,4 +63,14 @@ COMPACTION_MUTANTS: Final = (
         level="full",
         cases="compactions",
     ),
+    Mutant(
+        name="marker-before-its-records",
+        summary="Compaction forgets that a transaction was aborted while records of it are left.",
+        source="after KAFKA-8351; here the list of aborted transactions tells what Kafka's markers do",
+        module=_KEEPING,
+        before="        if self._is_aborted(base_offset, attributes, producer_id):\n",
+        after="        if False:\n",
+        level="full",
+        cases="late-requests",
+    ),
 )
