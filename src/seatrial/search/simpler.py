@@ -45,11 +45,8 @@ def _less_to_do(case: Case) -> Iterator[Load]:
             yield replace(load, operations_max=most)
     if load.operations_max == 0:  # nothing is done: how it would have been done is noise
         yield replace(Load(), operations_max=0)
-    for name in (
-        ("payload_bytes", "large_bytes", "pipelined_bytes", "members", "transformers", "compacted_writers")
-        if case.level == "full"
-        else ("payload_bytes", *KAFKA)
-    ):
+    extras = ("large_bytes", "pipelined_bytes", "members", "transformers", "raw_producers", "compacted_writers")
+    for name in ("payload_bytes", *(extras if case.level == "full" else KAFKA)):
         yield replace(load, **{name: getattr(Load(), name)})
     for name in ("clients", "keys") if case.level == "core" else ("clients", "keys", "topics", "partitions"):
         if getattr(load, name) > 1:
