@@ -183,6 +183,8 @@ def sim(
         str | None,
         Option(help="Search for so long, e.g. 30m; with --save DIR, from where the last search into it stopped."),
     ] = None,
+    breed: Annotated[bool, Option("--breed", help="Make most cases from those that reached rare marks.")] = False,
+    bred_from: Annotated[str, Option(help="With --seed: the seeds of a bred case's ancestors, as printed.")] = "",
     level: Annotated[str, Option(help="full: the server as shipped; core: Raft alone, fastest.")] = "full",
     duration: Annotated[str | None, Option(help="Of virtual time with faults, e.g. 60s (10s).")] = None,
     nodes: Annotated[int | None, Option(help="How many nodes, instead of a drawn number.")] = None,
@@ -214,6 +216,8 @@ def sim(
             seed=seed,
             seeds=seeds,
             first_seed=first_seed,
+            breed=breed,
+            bred_from=_numbers("--bred-from", bred_from, "seeds"),
             budget_s=None if budget is None else parse_duration(budget),
             level=level,  # type: ignore[arg-type]  # an unknown one is refused by name
             duration_s=None if duration is None else parse_duration(duration),
@@ -424,10 +428,10 @@ def proxy() -> int:
     raise AssertionError("the launcher takes `proxy`")
 
 
-def _numbers(option: str, text: str) -> tuple[int, ...]:
+def _numbers(option: str, text: str, what: str = "node ids") -> tuple[int, ...]:
     numbers = words(text)
     if not all(number.isdigit() for number in numbers):
-        raise BadTrial(f"{option} {text}: write node ids with commas between them, such as {option} 4,5")
+        raise BadTrial(f"{option} {text}: write {what} with commas between them, such as {option} 4,5")
     return tuple(map(int, numbers))
 
 

@@ -16,6 +16,7 @@ from typing import Any, Final
 import msgspec
 
 from seatrial.inputs.names import unknown
+from seatrial.search.breeding import Corpus, Line
 from seatrial.search.console import Console, describe_outcome, describe_report, describe_shrinking
 from seatrial.search.coverage import never_reached
 from seatrial.search.hunt import OF_THE_SIMULATOR, Draw, Failing, Report, hunt, validity_of
@@ -51,6 +52,8 @@ class Asked:
 
     case_file: Path | None = None
     seed: int | None = None
+    bred_from: Line = ()
+    breed: bool = False
     seeds: int = SEEDS
     first_seed: int = 0
     budget_s: float | None = None
@@ -97,6 +100,10 @@ def _refuse_nonsense(asked: Asked) -> None:
         raise BadCase(unknown("level", asked.level, ("core", "full")))
     if asked.trace and not one:
         raise BadCase("--trace shows one run; give --seed N or a case file")
+    if asked.bred_from and asked.seed is None:
+        raise BadCase("--bred-from replays one case that --breed made; give its --seed N too")
+    if asked.breed and (one or asked.mutant):
+        raise BadCase("--breed is for a search over many seeds; leave out --seed, the case file and --mutant")
     if asked.coverage and (one or asked.mutant):
         raise BadCase("--coverage asks what many seeds reached; leave out --seed, the case file and --mutant")
     if asked.budget_s is not None and (one or asked.mutant):
@@ -136,7 +143,8 @@ def _one_case(asked: Asked, console: Console) -> int:
         case, replay = load_case(asked.case_file), f"seatrial sim {shlex.quote(str(asked.case_file))}"
     else:
         assert asked.seed is not None
-        case, replay = asked.draw().case(asked.seed), asked.draw().command(asked.seed)
+        case = asked.draw().case(asked.seed, asked.bred_from)
+        replay = asked.draw().command(asked.seed, bred_from=asked.bred_from)
     if (outside := over_budget(case)) is not None:
         console.say(f"beyond what Raft claims to survive, so a violation need not be a bug: {outside}")
     with single_runner(case.level) as runner:
@@ -196,6 +204,7 @@ def _hunt(asked: Asked, console: Console) -> int:
     notebook = Notebook(asked.save, draw) if asked.save is not None and asked.budget_s is not None else None
     try:
         first = max(asked.first_seed, notebook.next_seed() if notebook is not None else 0)
+        corpus = (notebook.corpus() if notebook is not None else Corpus()) if asked.breed else None
     except Unreadable as error:
         raise BadCase(str(error)) from error
     seeds = range(first, first + (asked.seeds if asked.budget_s is None else SEEDS_OF_A_BUDGET))
@@ -208,7 +217,15 @@ def _hunt(asked: Asked, console: Console) -> int:
             notebook.note(report)
 
     try:
-        report = hunt(seeds, draw, jobs=asked.jobs, on=asked.on, seconds_max=asked.budget_s, on_progress=on_progress)
+        report = hunt(
+            seeds,
+            draw,
+            jobs=asked.jobs,
+            on=asked.on,
+            seconds_max=asked.budget_s,
+            corpus=corpus,
+            on_progress=on_progress,
+        )
     except KeyboardInterrupt:
         console.close()
         for unfinished in so_far:
@@ -246,7 +263,7 @@ def _one_of_each(failing: list[Failing]) -> list[Failing]:
 
 
 def _shrink_found(failing: Failing, draw: Draw, asked: Asked, console: Console) -> dict[str, Any]:
-    case = draw.case(failing.seed)
+    case = draw.case(failing.seed, failing.bred_from)
     with single_runner(case.level) as runner:
         smaller, violation = _shrunk(runner, case, asked, console)
     result = {"seed": failing.seed, "case": msgspec.to_builtins(smaller), "violation": msgspec.to_builtins(violation)}

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import signal
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import partial, reduce
 from itertools import takewhile
 from types import FrameType
 from typing import Any, Final
@@ -20,6 +21,7 @@ from typing import Any, Final
 import msgspec
 
 from seatrial.env import RealClock
+from seatrial.search.breeding import Corpus, Line, child_of
 from seatrial.search.pool import in_batches
 from seatrial.search.spread import outcomes_on
 from seatrial.search.swarm import DURATION_US, draw_case
@@ -41,11 +43,14 @@ class Draw(msgspec.Struct, frozen=True, kw_only=True):
     duration_us: int | None = None
     nodes: int | None = None
 
-    def case(self, seed: int) -> Case:
-        return draw_case(seed, self.level, duration_us=self.duration_us, nodes=self.nodes)
+    def case(self, seed: int, bred_from: Line = ()) -> Case:
+        drawn = partial(draw_case, level=self.level, duration_us=self.duration_us, nodes=self.nodes)
+        return reduce(child_of, map(drawn, (*bred_from, seed)))
 
-    def command(self, seed: int, *options: str) -> str:
+    def command(self, seed: int, *options: str, bred_from: Line = ()) -> str:
         words = ["seatrial", "sim", "--seed", str(seed)]
+        if bred_from:
+            words += ["--bred-from", ",".join(map(str, bred_from))]
         if self.level != "full":
             words += ["--level", self.level]
         if self.duration_us not in (None, DURATION_US):
@@ -62,6 +67,7 @@ class Failing(msgspec.Struct, frozen=True, kw_only=True):
     violation: Violation
     digest: str
     replay: str
+    bred_from: Line = ()
 
 
 class Report(msgspec.Struct, kw_only=True):
@@ -140,11 +146,12 @@ def hunt(
     jobs: int = 1,
     on: str | None = None,
     seconds_max: float | None = None,
+    corpus: Corpus | None = None,
     on_progress: Callable[[Report], None] = lambda report: None,
 ) -> Report:
     """Run every seed, or what fits into `seconds_max`; `on_progress` is called with the report after each.
 
-    on: the scheduler of a Dask cluster, in place of so many processes here.
+    on: the scheduler of a Dask cluster, in place of so many processes here.  corpus: to breed from; it grows.
 
     Failing seeds come sorted.  Raises OSError where processes cannot be started, and SourcesChanged where a replay
     differs after an edit.
@@ -156,12 +163,18 @@ def hunt(
     report = Report(level=draw.level, first_seed=first, next_seed=first, seeds=len(seeds), seconds_max=seconds_max)
     ahead: set[int] = set()
     again: dict[int, Outcome] = {}
+    parents: dict[int, Line] = {}  # of the seeds that are under way, or will be run again
+
+    def case_of(seed: int) -> Case:
+        if seed not in parents:
+            parents[seed] = () if corpus is None else corpus.parent_for(seed)
+        return draw.case(seed, parents[seed])
 
     def in_time(seed: int) -> bool:
         return seconds_max is None or clock.now_us() - began_us < seconds_max * 1e6
 
     def carried_out(chosen: Iterable[int], run: Run) -> Iterator[tuple[Case, Outcome]]:
-        cases = map(draw.case, chosen)
+        cases = map(case_of, chosen)
         return outcomes(cases, draw.level, run, jobs) if on is None else outcomes_on(on, cases, draw.level, run)
 
     for case, outcome in carried_out(takewhile(in_time, seeds), run_quietly):
@@ -171,9 +184,13 @@ def hunt(
             ahead.remove(report.next_seed)
             report.next_seed += 1
         if outcome.violations:
-            report.failing.append(_failing(draw, case, outcome, outcome.violations[0]))
+            report.failing.append(_failing(draw, case, parents[case.seed], outcome, outcome.violations[0]))
+        elif corpus is not None:  # the children of a failing case would show the same bug again and again
+            corpus.note((*parents[case.seed], case.seed), outcome.marks)
         if outcome.violations or case.seed % REPLAY_ONE_IN == 0:
             again[case.seed] = outcome
+        else:
+            del parents[case.seed]
         report.seconds = (clock.now_us() - began_us) / 1e6
         on_progress(report)
     report.seeds = report.done
@@ -184,7 +201,8 @@ def hunt(
                 raise SourcesChanged(
                     "the sources were edited while the seeds ran, so replays prove nothing; run it again"
                 )
-            report.failing.append(_failing(draw, case, outcome, _not_deterministic(again[case.seed], outcome)))
+            differs = _not_deterministic(again[case.seed], outcome)
+            report.failing.append(_failing(draw, case, parents[case.seed], outcome, differs))
             on_progress(report)
     report.failing.sort(key=lambda failing: failing.seed)
     report.seconds = (clock.now_us() - began_us) / 1e6
@@ -192,8 +210,9 @@ def hunt(
     return report
 
 
-def _failing(draw: Draw, case: Case, outcome: Outcome, violation: Violation) -> Failing:
-    return Failing(seed=case.seed, violation=violation, digest=outcome.digest, replay=draw.command(case.seed))
+def _failing(draw: Draw, case: Case, parent: Line, outcome: Outcome, violation: Violation) -> Failing:
+    replay = draw.command(case.seed, bred_from=parent)
+    return Failing(seed=case.seed, violation=violation, digest=outcome.digest, replay=replay, bred_from=parent)
 
 
 def _not_deterministic(first: Outcome, second: Outcome) -> Violation:

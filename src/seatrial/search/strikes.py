@@ -9,13 +9,14 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, TypeVar
 
 from seatrial.env import Rng
 from seatrial.sim.case import Fault, Level
 from seatrial.sim.faults import KINDS
 from seatrial.transport.filters.table import RULES
 
+T = TypeVar("T")
 Link = tuple[int, int]
 PLAIN_RULES: Final = ("drop-", "lose-", "delay-", "reorder-", "hold-", "duplicate-", "replay-")
 BURST_US_MIN: Final = 500
@@ -59,7 +60,7 @@ def draw_fault(
 
     lasting_us: about the middle of the durations.  bursts_us: behind which times it strikes; none: whenever.
     """
-    name = _kind(rng, weights)
+    name = weighted(rng, weights)
     kind = KINDS[name]
     at_us = _when(rng, duration_us, lasting_us, bursts_us)
     lasting = log_uniform(rng, lasting_us / SPREAD, lasting_us * SPREAD) if kind.lasting else 0
@@ -90,7 +91,8 @@ def _when(rng: Rng, duration_us: int, lasting_us: float, bursts_us: Sequence[int
     return min(duration_us - 1, rng.choice(bursts_us) + int(log_uniform(rng, BURST_US_MIN, BURST_US_MIN + lasting_us)))
 
 
-def _kind(rng: Rng, weights: Mapping[str, float]) -> str:
+def weighted(rng: Rng, weights: Mapping[T, float]) -> T:
+    """One of the keys, each as likely as its weight says."""
     left = rng.random() * sum(weights.values())
     for name, weight in weights.items():
         left -= weight

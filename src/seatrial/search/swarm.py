@@ -18,7 +18,7 @@ import msgspec
 
 from seatrial.env import Rng
 from seatrial.inputs.names import unknown
-from seatrial.search.strikes import Population, draw_fault, log_uniform
+from seatrial.search.strikes import Population, draw_fault, log_uniform, weighted
 from seatrial.sim import budget
 from seatrial.sim.case import Case, Disk, Fault, Level, Load, Network, Raft
 from seatrial.sim.faults import KINDS
@@ -72,7 +72,7 @@ def draw_case(
         if kind not in KINDS:
             raise ValueError(unknown("kind of fault", kind, KINDS))
     rng = Rng(seed).child("swarm")
-    size = nodes if nodes is not None else _weighted(rng.child("nodes"), SIZES[level])
+    size = nodes if nodes is not None else weighted(rng.child("nodes"), SIZES[level])
     possible = _possible_kinds(level, size)
     enabled = (
         _enabled_kinds(rng, possible)
@@ -104,15 +104,6 @@ def draw_case(
         case = msgspec.structs.replace(case, load=load)
     case = _within_budget(case)
     return _with_honest_clocks(msgspec.structs.replace(case, faults=_faults(rng, case, enabled)))
-
-
-def _weighted(rng: Rng, weights: dict[int, int]) -> int:
-    left = rng.random() * sum(weights.values())
-    for value, weight in weights.items():
-        left -= weight
-        if left < 0:
-            return value
-    return next(iter(weights))
 
 
 def _sometimes(rng: Rng, probability: float, low: float, high: float) -> int:
