@@ -8,6 +8,8 @@ added as an archive of the same under its commit's name.
 from __future__ import annotations
 
 import ast
+import asyncio
+import io
 import json
 import re
 import signal
@@ -19,6 +21,8 @@ from pathlib import Path
 import httpx
 import pytest
 from confluent_kafka import OFFSET_INVALID, Consumer, TopicPartition
+
+from seatrial.scenario import local
 
 ROOT = Path(__file__).parents[2]
 LAUNCH = [sys.executable, "-c", "from seatrial.launcher import main; main()"]
@@ -73,7 +77,6 @@ def test_a_stored_run_is_shown_judged_and_replayed(release: Path) -> None:
 
 @pytest.mark.slow
 def test_stored_data_is_served(release: Path) -> None:
-    """300 records in each of two topics, a group's offsets, and 100 keys."""
     process = subprocess.Popen([*LAUNCH, "up", "--directory", "data"], cwd=release, stdout=subprocess.PIPE, text=True)
     try:
         assert process.stdout is not None
@@ -83,24 +86,62 @@ def test_stored_data_is_served(release: Path) -> None:
             assert line, said
         http = re.findall(r"http://[\d.:]+", said)[0]
         servers = said.rpartition("bootstrap.servers=")[2].strip()
-        settings = {"group.id": "billing", "enable.auto.commit": False, "enable.partition.eof": True}
-        consumer = Consumer({"bootstrap.servers": servers, **settings})
-        for topic, partitions in (("shop-orders", 3), ("audit-log", 1)):
-            for partition in range(partitions):
-                numbers = range(partition, 300, partitions)
-                consumer.assign([TopicPartition(topic, partition, 0)])
-                records = consumer.consume(len(numbers) + 1, timeout=20)[:-1]
-                assert [record.value() for record in records] == [
-                    f"{topic} value {number} {'é' * (number % 40)}".encode() for number in numbers
-                ]
-                assert [record.timestamp()[1] for record in records] == [1_700_000_000_000 + n for n in numbers]
-        committed = consumer.committed([TopicPartition("shop-orders", partition) for partition in range(3)], timeout=60)
-        assert [offset.offset for offset in committed] == [50, 100, OFFSET_INVALID]
-        consumer.close()
-        with httpx.Client(base_url=http, follow_redirects=True) as client:
-            for number in range(100):
-                assert client.get(f"/api/v1/kv/key-{number}").text == f"value {number} ünï"
+        assert_all_is_there(servers, http)
         process.send_signal(signal.SIGINT)
         assert process.wait(timeout=20) in (0, 130)
     finally:
         process.kill()
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(300)
+def test_one_node_after_the_other_is_upgraded_under_load(
+    release: Path, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    commit = request.node.callspec.params["release"].stem
+    archive = subprocess.run(["git", "archive", "--format=zip", commit, "src"], cwd=ROOT, capture_output=True)
+    if archive.returncode:
+        pytest.skip(f"the sources of {commit} are not in this checkout's history")
+    zipfile.ZipFile(io.BytesIO(archive.stdout)).extractall(release)
+
+    async def upgrade() -> None:
+        async with local(directory=release / "data", boot=False) as cluster:
+            with monkeypatch.context() as old:
+                old.setenv("PYTHONPATH", str(release / "src"))
+                old.delenv("PYTHONDONTWRITEBYTECODE", raising=False)
+                await cluster.start_all()
+            assert (release / "src/seatrial/server/__pycache__").exists(), "it is the release that runs"
+            async with cluster.traffic(kv=True, log=True) as traffic:
+                for node in cluster.nodes:
+                    await traffic.progress(more=50, timeout=60)
+                    await cluster.restart(node)
+                    await cluster.members.transfer(
+                        node, group=cluster.kv.group, timeout=60
+                    )  # old nodes follow a new one
+                await traffic.progress(more=50, timeout=60)
+            await traffic.assert_valid()
+            assert not cluster.crashes()
+            assert_all_is_there(str(cluster.bootstrap_servers), cluster.addresses(1).http)
+
+    asyncio.run(upgrade())
+
+
+def assert_all_is_there(servers: str, http: str) -> None:
+    """300 records in each of two topics, a group's offsets, and 100 keys."""
+    settings = {"group.id": "billing", "enable.auto.commit": False, "enable.partition.eof": True}
+    consumer = Consumer({"bootstrap.servers": servers, **settings})
+    for topic, partitions in (("shop-orders", 3), ("audit-log", 1)):
+        for partition in range(partitions):
+            numbers = range(partition, 300, partitions)
+            consumer.assign([TopicPartition(topic, partition, 0)])
+            records = consumer.consume(len(numbers) + 1, timeout=20)[:-1]
+            assert [record.value() for record in records] == [
+                f"{topic} value {number} {'é' * (number % 40)}".encode() for number in numbers
+            ]
+            assert [record.timestamp()[1] for record in records] == [1_700_000_000_000 + n for n in numbers]
+    committed = consumer.committed([TopicPartition("shop-orders", partition) for partition in range(3)], timeout=60)
+    assert [offset.offset for offset in committed] == [50, 100, OFFSET_INVALID]
+    consumer.close()
+    with httpx.Client(base_url=http, follow_redirects=True) as client:
+        for number in range(100):
+            assert client.get(f"/api/v1/kv/key-{number}").text == f"value {number} ünï"
