@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import subprocess
 import sys
+import time
 from collections.abc import Iterator
 from typing import Any
 
@@ -56,6 +57,18 @@ def test_a_node_s_buttons_do_and_undo(page: Any, control: httpx.Client, button: 
     page.wait_for_selector(button)
     assert control.get("/faults").json() == []
     assert control.get("/nodes").json()[node - 1]["state"] == "running"
+
+
+def test_a_node_is_restarted_with_nothing_to_undo(page: Any, control: httpx.Client) -> None:
+    before = control.get("/nodes").json()[1]["pid"]
+    with page.expect_response("**/faults"):
+        page.click("#restart-2")
+    deadline = time.monotonic() + 60
+    while under_way := control.get("/faults").json():
+        assert time.monotonic() < deadline, under_way
+        time.sleep(0.1)
+    after = control.get("/nodes").json()[1]
+    assert after["state"] == "running" and after["pid"] != before
 
 
 def test_a_link_is_cut_slowed_down_and_healed_by_keyboard(page: Any, control: httpx.Client) -> None:

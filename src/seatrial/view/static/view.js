@@ -67,6 +67,7 @@ function node(one, told, committed) {
         buttons.push(button(`${fault}-${one.node}`, text, () => begin(fault, { target: [one.node] })));
       }
     }
+    buttons.push(button(`restart-${one.node}`, "Restart", () => begin("restart", { target: [one.node], duration_s: 0 })));
   }
   const lines = [where.map(([name, address]) => (address.startsWith("http") ? address : `${name} ${address}`)).join(" · ")];
   if (one.state === "running") lines.push(`${log.toLocaleString("en")} entries applied${behind ? `, ${behind.toLocaleString("en")} behind` : ""}`);
