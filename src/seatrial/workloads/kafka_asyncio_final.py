@@ -42,6 +42,8 @@ LATEST: Final = -1  # of ListOffsets: the high watermark
 FETCH_WAIT_MS: Final = 250
 FETCH_BYTES: Final = 4 << 20
 HOPELESS: Final = (InvalidTopicError, InvalidPartitionsError)  # however often it is tried
+# A topic's setting where clocks may be hours apart: a broker would refuse what comes from the future.
+ANY_TIME = {"message.timestamp.after.max.ms": str(2**63 - 1)}
 
 
 class Incomplete(Exception):

@@ -20,7 +20,7 @@ from seatrial.env import Rng
 from seatrial.history import Json, OpType
 from seatrial.workloads import kafka_transaction_protocol as protocol
 from seatrial.workloads.base import Client, Completion, Endpoint, Generator, Request
-from seatrial.workloads.kafka_asyncio_final import FETCH_BYTES, create_topic
+from seatrial.workloads.kafka_asyncio_final import ANY_TIME, FETCH_BYTES, create_topic
 from seatrial.workloads.kafka_compacted import CONFIGS as COMPACTED
 from seatrial.workloads.kafka_raw_connections import ANY_NODE, PARTITION, TRANSACTION, RawConnections
 from seatrial.workloads.kafka_raw_producer import (
@@ -96,7 +96,7 @@ class RawTransactionsWorkload:
         self._producers = producers
         self._replication = replication
         self._forgets = forgets
-        self._configs = COMPACTED if compacts else None
+        self._configs = {**ANY_TIME, **(COMPACTED if compacts else {})}
 
     async def setup(self, endpoints: Sequence[Endpoint], *, timeout: float) -> None:
         speaking = speakers(endpoints, self.name)

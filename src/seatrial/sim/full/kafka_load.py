@@ -29,6 +29,7 @@ from seatrial.history import OpType
 from seatrial.sim.case import Load
 from seatrial.sim.full.pipelined_load import PipelinedLoad
 from seatrial.workloads.base import Completion, Request
+from seatrial.workloads.kafka_asyncio_final import ANY_TIME
 from seatrial.workloads.payload import Payload
 from seatrial.workloads.recorder import Recorder
 
@@ -357,9 +358,7 @@ class KafkaLoad:
 def _retention(load: Load) -> dict[str, str]:
     """The topics' settings."""
     wanted = {"retention.bytes": load.retention_bytes, "retention.ms": load.retention_ms}
-    # Clocks are hours apart in some cases, and the server would refuse what comes from the future.
-    any_time = {"message.timestamp.after.max.ms": str(2**63 - 1)}
-    return {name: str(value) for name, value in wanted.items() if value >= 0} | any_time
+    return {name: str(value) for name, value in wanted.items() if value >= 0} | ANY_TIME
 
 
 def _place(key: str) -> TopicPartition:
