@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from seatrial import marks
 from seatrial.env import RealFiles
 from seatrial.raft.ids import GroupId, Index
 from seatrial.storage.errors import DamagedLog
@@ -84,9 +85,11 @@ def test_an_entry_that_has_rotted_is_told_once_and_read_from_then_on(run: Any, i
     async def scenario(bench: Bench) -> None:
         await bench.rounds(2)
         assert not bench.told
+        marks.taken()
         bench.rot(OTHER, index)
         await bench.rounds(3)
         assert bench.told == [(OTHER, index)]
+        assert "the scrubber found a damaged entry" in marks.taken()
         group = bench.storage.open_group(OTHER)
         assert group.stored(Index(index), 50) is None
         with pytest.raises(DamagedLog):

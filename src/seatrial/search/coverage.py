@@ -42,6 +42,10 @@ _COMPACTING: Final = "tests/server/test_compacting.py::test_"
 _REPEATED: Final = "nothing in a case asks again for what has just been changed"
 # What a search gets to seldom or never: why, and the test that brings it about and fails where it is not reached.
 OWNED_BY_TESTS: Final[Mapping[str, tuple[str, str]]] = {
+    "the scrubber found a damaged entry": (
+        "it takes its time, and a case lasts seconds",
+        "tests/storage/test_scrubber.py::test_an_entry_that_has_rotted_is_told_once_and_read_from_then_on",
+    ),
     "an order to campaign was ignored": (
         "leaders order nobody but voters that follow them; none of 5,000 core cases had one who could not obey",
         "tests/raft/test_transfer.py::test_a_timeout_now_is_ignored_where_it_makes_no_sense",
