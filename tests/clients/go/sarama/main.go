@@ -290,6 +290,11 @@ func (c *client) read(ctx context.Context, r asked.Request, config *sarama.Confi
 	}
 	defer consumer.Close()
 	partition, err := consumer.ConsumePartition(r.Topic, 0, r.Offset)
+	// A new leader tells no offsets until it has caught up (KIP-207), and sarama leaves it to its caller to ask again.
+	for errors.Is(err, sarama.ErrOffsetNotAvailable) && ctx.Err() == nil {
+		time.Sleep(100 * time.Millisecond)
+		partition, err = consumer.ConsumePartition(r.Topic, 0, r.Offset)
+	}
 	if err != nil {
 		return nil, err
 	}
