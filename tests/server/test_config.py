@@ -136,6 +136,18 @@ def test_certificates_for_kafka_clients_come_in_pairs() -> None:
     assert (config.kafka_tls_cert, config.kafka_tls_key, config.kafka_tls_ca) == ("c", "k", "")
 
 
+@pytest.mark.parametrize("flag", ["--http-tls-cert", "--http-tls-key"])
+def test_so_do_those_for_http(flag: str) -> None:
+    assert "--http-tls-cert and --http-tls-key go together" in refusal(flag, "file")
+
+
+def test_an_api_on_every_interface_is_told_to_other_nodes_by_a_host_that_they_reach() -> None:
+    everywhere = ("--http-addr", "0.0.0.0:80", "--http-token", "t", "--raft-addr", "[::]:1", "--advertise-kafka", "k:2")
+    assert parsed(*everywhere).advertised_http == ("k", 80)
+    assert parsed(*everywhere, "--advertise-raft", "r:3").advertised_http == ("r", 80)
+    assert parsed("--http-addr", "127.0.0.5:80", "--advertise-raft", "r:3").advertised_http == ("127.0.0.5", 80)
+
+
 def test_what_listens_beyond_loopback_and_knows_no_caller_is_named() -> None:
     """What a node would say in its log and in /healthz; nothing is opened here."""
     assert open_doors(parsed()) == ()

@@ -387,7 +387,7 @@ class Broker:
                 str(config.advertise_raft or config.raft_addr),
                 config.advertise_kafka.host,
                 config.advertise_kafka.port,
-                str(config.http_addr),
+                str(config.advertised_http),
                 config.rack or None,
                 self.directory.number,
                 not self.directory.joined,

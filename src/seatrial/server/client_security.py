@@ -19,6 +19,7 @@ from seatrial.server.config import ServerConfig
 from seatrial.server.listener import KafkaListener
 from seatrial.server.logs import Logger
 from seatrial.server.users import users_of
+from seatrial.transport.tls import TlsFiles
 
 if TYPE_CHECKING:
     from starlette.types import ASGIApp
@@ -47,14 +48,21 @@ class ClientSecurity:
         """metadata: where ACLs and users are once the node runs.  Raises StartError."""
         self._config = config
         self._metadata = metadata
-        self._tls = client_tls(config, files, logger)
+        kafka = TlsFiles(
+            certificate=config.kafka_tls_cert,
+            key=config.kafka_tls_key,
+            authority=config.kafka_tls_ca or None,
+            options="--kafka-tls",
+        )
+        http = TlsFiles(certificate=config.http_tls_cert, key=config.http_tls_key, options="--http-tls")
+        self._tls, self._https = client_tls(kafka, files, logger), client_tls(http, files, logger)
         self.users = users_of(config.users_file, files, metadata, logger)
         self._sasl: SaslSettings | None = None
 
     def guard(self, listener: KafkaListener) -> dict[str, Any]:
         """Have its clients say who they are; what the loop's `create_server` needs for that."""
         config = self._config
-        listener.beside.append(self.users.look)
+        listener.beside += [watched.look for watched in (self.users, self._tls, self._https) if watched is not None]
         listener.greet = self._greet
         if config.kafka_sasl:
             self._sasl = SaslSettings(
@@ -65,10 +73,12 @@ class ClientSecurity:
                 now=listener.now,
                 admit=self._admit,
             )
-        if self._tls is None:
-            return {}
-        listener.beside.append(self._tls.look)
-        return self._tls.listening
+        return {} if self._tls is None else self._tls.listening
+
+    @property
+    def http_listening(self) -> dict[str, Any]:
+        """What the loop's `create_server` needs for the HTTP API."""
+        return {} if self._https is None else self._https.listening
 
     def known_callers(self, app: ASGIApp) -> ASGIApp:
         """The HTTP API for the same users."""

@@ -12,7 +12,6 @@ from functools import partial
 from typing import Any, Final
 
 from seatrial.env import Files
-from seatrial.server.config import ServerConfig
 from seatrial.server.errors import StartError
 from seatrial.server.logs import Logger
 from seatrial.server.watched_files import WatchedFiles
@@ -25,7 +24,7 @@ _USAGE_STATUS: Final = 64  # `process.EXIT_STATUS`
 
 
 class ClientTls:
-    """What Kafka clients are shown, and what is demanded of them."""
+    """What the clients of one listener are shown, and what is demanded of them."""
 
     def __init__(self, files: TlsFiles, read_file: Callable[[str], bytes], logger: Logger) -> None:
         """Raises BadCertificate, OSError."""
@@ -78,16 +77,10 @@ def _refusal_by_clients(files: TlsFiles) -> str | None:
     return None
 
 
-def client_tls(config: ServerConfig, files: Files, logger: Logger) -> ClientTls | None:
-    """None where clients talk in clear.  Raises StartError for files that cannot be used."""
-    if not config.kafka_tls_cert:
+def client_tls(paths: TlsFiles, files: Files, logger: Logger) -> ClientTls | None:
+    """None where no certificate is named.  Raises StartError for files that cannot be used."""
+    if not paths.certificate:
         return None
-    paths = TlsFiles(
-        certificate=config.kafka_tls_cert,
-        key=config.kafka_tls_key,
-        authority=config.kafka_tls_ca or None,
-        options="--kafka-tls",
-    )
     try:
         return ClientTls(paths, partial(read_whole, files), logger)
     except (BadCertificate, OSError) as error:

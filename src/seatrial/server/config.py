@@ -100,6 +100,8 @@ class ServerConfig:
     request_arrival_max_ms: int = 60_000
     http_max_connections: int = 1000
     raft_max_connections: int = 1000
+    http_tls_cert: str = ""  # "": HTTP in clear
+    http_tls_key: str = ""
     http_token: str = ""
     http_users: bool = False
     log_level: str = "info"
@@ -121,6 +123,13 @@ class ServerConfig:
         if self.join is not None:
             return ()
         return tuple(sorted({self.node_id, *self.peers}))
+
+    @property
+    def advertised_http(self) -> Address:
+        """Where other nodes ask: on every interface it is at the host that peers are told, or else Kafka clients."""
+        known = (self.http_addr, self.advertise_raft or self.raft_addr, self.advertise_kafka)
+        host = next((one.host for one in known if one.host not in ("", "0.0.0.0", "::")), self.http_addr.host)
+        return Address(host, self.http_addr.port)
 
 
 @dataclass(frozen=True, slots=True)
@@ -312,6 +321,8 @@ OPTIONS: tuple[Option, ...] = (
         "10080",
         "MIN",
     ),
+    Option("http-tls-cert", str, "certificate for the HTTP API, in PEM: it serves HTTPS", None, "FILE"),
+    Option("http-tls-key", str, "its key, in PEM and not encrypted", None, "FILE"),
     Option("http-token", str, "bearer token for HTTP; needed when --http-addr is not loopback", "", "TOKEN"),
     Option("http-users", read_boolean, "HTTP is for the users of Kafka's clients, by password", "false", "BOOL"),
     Option("log-level", read_choice(*LOG_LEVELS), "least severe event that is logged", "info", "LEVEL"),
@@ -436,6 +447,8 @@ def _checked(values: dict[str, Any]) -> ServerConfig:
             "--kafka-tls-cert and --kafka-tls-key go together, and --kafka-tls-ca needs both: give the certificate for "
             "Kafka clients, its key and, where clients must show one too, that of their authority"
         )
+    if bool(values.get("http_tls_cert")) != bool(values.get("http_tls_key")):
+        raise UsageError("--http-tls-cert and --http-tls-key go together: give the certificate and its key")
     if values["acls"] and not values["super_users"]:
         raise UsageError("--acls needs --super-users: without one nobody could give anybody a right")
     if values["http_users"] and not values["http_token"]:

@@ -19,12 +19,13 @@ class NoAnswer(Exception):
 
 
 async def ask_json(method: str, url: str, body: object, *, token: str, timeout_s: float) -> tuple[int, dict[str, Any]]:
-    """(status, object) of `http://host:port/path`.
+    """(status, object) of `http://host:port/path`; for `https` the authorities of the system are trusted.
 
     Raises:
         NoAnswer: nothing that can be read came back in time; whether the request was carried out is not known.
     """
-    authority, slash, path = url.removeprefix("http://").partition("/")
+    scheme, _, rest = url.partition("://")
+    authority, slash, path = rest.partition("/")
     host, _, port = authority.rpartition(":")
     content = json.dumps(body).encode()
     head = [f"{method} {slash}{path} HTTP/1.1", f"Host: {authority}", "Connection: close"]
@@ -34,15 +35,15 @@ async def ask_json(method: str, url: str, body: object, *, token: str, timeout_s
     request = "\r\n".join([*head, "", ""]).encode() + content
     try:
         async with asyncio.timeout(timeout_s):
-            return _parsed(await _exchange(host.strip("[]"), int(port), request))
+            return _parsed(await _exchange(host.strip("[]"), int(port), request, tls=scheme == "https"))
     except TimeoutError:
         raise NoAnswer(f"{url} did not answer within {timeout_s:g} s") from None
     except (OSError, ValueError, KeyError, IndexError) as error:
         raise NoAnswer(f"{url}: {error}") from error
 
 
-async def _exchange(host: str, port: int, request: bytes) -> bytes:
-    reader, writer = await asyncio.open_connection(host, port)
+async def _exchange(host: str, port: int, request: bytes, *, tls: bool) -> bytes:
+    reader, writer = await asyncio.open_connection(host, port, ssl=tls or None)
     try:
         writer.write(request)
         answer = await reader.read(ANSWER_BYTES_MAX)

@@ -50,7 +50,7 @@ async def join(
         "directory": directory.number,
         "raft_addr": str(config.advertise_raft or config.raft_addr),
         "kafka_addr": str(config.advertise_kafka),
-        "http_addr": str(config.http_addr),
+        "http_addr": str(config.advertised_http),
         "rack": config.rack,
     }
     told = ""

@@ -165,7 +165,8 @@ class MembersApi:
         while not replica.node.is_leader:
             leader = broker.metadata.nodes.get(NodeId(broker.controller_id))
             if leader is not None and PASSED_ON not in request.query_params:
-                url = f"http://{leader.http_address}{request.url.path}?{PASSED_ON}=1"
+                scheme = "https" if broker.config.http_tls_cert else "http"
+                url = f"{scheme}://{leader.http_address}{request.url.path}?{PASSED_ON}=1"
                 try:
                     status, answer = await ask_json(
                         "POST", url, {}, token=broker.config.http_token, timeout_s=DECISION_TIMEOUT_S

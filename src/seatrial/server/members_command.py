@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import ssl
 import sys
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
@@ -148,8 +149,11 @@ async def carry_out(plan: Plan, options: MembersOptions) -> dict[str, Any]:
     """The node's answer; with `wait_s`, the one that says that it was carried out.  Raises Failed."""
     headers = {"Authorization": f"Bearer {options.token}"} if options.token else {}
     base = options.http.rstrip("/")
+    trusted = ssl.create_default_context()  # as nodes do, which `SSL_CERT_FILE` changes
     try:
-        async with httpx.AsyncClient(base_url=base, headers=headers, timeout=ANSWER_S, trust_env=False) as client:
+        async with httpx.AsyncClient(
+            base_url=base, headers=headers, timeout=ANSWER_S, verify=trusted, trust_env=False
+        ) as client:
             answer = await _ask(client, plan.method, plan.path, plan.body)
             deadline = asyncio.get_running_loop().time() + options.wait_s
             while options.wait_s:

@@ -149,7 +149,8 @@ class Node:
 
     def _client_security(self, files: Files) -> ClientSecurity | None:
         config = self.config
-        if not (config.kafka_tls_cert or config.kafka_sasl or config.users_file or config.acls or config.http_users):
+        has_tls = config.kafka_tls_cert or config.http_tls_cert
+        if not (has_tls or config.kafka_sasl or config.users_file or config.acls or config.http_users):
             return None
         from seatrial.server.client_security import ClientSecurity  # only where asked for: nodes should listen soon
 
@@ -295,7 +296,8 @@ class Node:
             known_callers=self._security.known_callers if self._security and self.config.http_users else None,
         )
         self._admin = AdminServer(api, self.logger, self.http)
-        await self._admin.start(self.config.http_addr, self._listen)
+        secured = {} if self._security is None else self._security.http_listening
+        await self._admin.start(self.config.http_addr, partial(self._listen, **secured))
 
     def _spawn(self, work: Any) -> None:
         self._tasks.append(self._loop.create_task(work))

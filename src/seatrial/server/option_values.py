@@ -105,7 +105,7 @@ def read_join(text: str) -> tuple[str, ...]:
     urls = tuple(filter(None, (part.strip().rstrip("/") for part in text.split(","))))
     for url in urls:
         scheme, separator, address = url.partition("://")
-        if scheme != "http" or not separator:
+        if scheme not in ("http", "https") or not separator:
             raise ValueError(f"{url!r} is not http://host:port of a member's HTTP API, nor the word {JOIN_WAIT}")
         read_address(address)
     if not urls:
