@@ -2,10 +2,10 @@
 
 While a simulated host's code runs, time, entropy, process ids and signal handlers are the host's own, and whatever
 would leave the simulation (a thread, a process, a real socket, a sleep, a file written) raises SimEscape where it is
-called, and says what to use instead.  Between callbacks, and for the simulator itself, everything is real.
+called, and says what to use instead.  Between callbacks, in other threads and for the simulator, all is real.
 
 Rule: Python's modules are patched while a world runs, or for good in a process that does nothing else (`install`), and
-dispatch on `current.host`; what cannot be patched is caught by an audit hook.  With the C shim preloaded, time and
+dispatch on who calls; what cannot be patched is caught by an audit hook.  With the C shim preloaded, time and
 entropy are the shim's, and only the rest is patched here.
 This is about the real process: it may import what the simulation may not.
 """
@@ -61,11 +61,12 @@ class Current:
     escapes: every SimEscape that was raised since the last run, also those that a library caught.
     """
 
-    __slots__ = ("_rate", "escapes", "host", "numbers", "shimmed")
+    __slots__ = ("_rate", "_thread", "escapes", "host", "numbers", "shimmed")
 
     def __init__(self) -> None:
         self.host: SimHost | None = None
         self._rate: Rate | None = None  # of the clock that the numbers are of; no two clocks share one
+        self._thread = 0  # in which the host's code runs
         self.escapes: list[SimEscape] = []
         numbers = shim.loaded()
         self.shimmed = numbers is not None
@@ -73,6 +74,7 @@ class Current:
 
     def enter(self, host: SimHost, now_us: int) -> None:
         """From here on it is `host`'s code that runs."""
+        self._thread = threading.get_ident()
         self.host = host
         numbers, rate = self.numbers, host.clock.rate
         if rate is not self._rate:
@@ -81,6 +83,10 @@ class Current:
             numbers[HOST] = host.number
         numbers[WORLD_US] = now_us
         numbers[ACTIVE] = 1
+
+    def calling(self) -> SimHost | None:
+        """The host whose code this is: a library's thread may have its turn in the middle of a host's."""
+        return self.host if threading.get_ident() == self._thread else None
 
     def leave(self) -> None:
         self.numbers[ACTIVE] = 0
@@ -168,7 +174,7 @@ def _make_patches() -> None:
 
 
 def _audit(event: str, arguments: tuple[Any, ...]) -> None:
-    if current.host is None:
+    if current.host is None or current.calling() is None:  # the first is for speed: the hook stays for good
         return
     instead = _INSTEAD.get(event)
     if instead is not None:
@@ -195,7 +201,7 @@ def _patched(module: Any, name: str, simulated: Callable[..., Any]) -> None:
     real = getattr(module, name)
 
     def dispatch(*arguments: Any, **named: Any) -> Any:
-        host = current.host
+        host = current.calling()
         return real(*arguments, **named) if host is None else simulated(host, *arguments, **named)
 
     dispatch.__name__ = dispatch.__qualname__ = name
@@ -235,7 +241,7 @@ def _patch_clocks() -> None:
 
         @classmethod
         def now(cls, tz: datetime.tzinfo | None = None) -> Any:
-            host = current.host
+            host = current.calling()
             return real.now(tz) if host is None else real.fromtimestamp(host.clock.wall_us() / 1e6, tz)
 
         @classmethod
@@ -264,7 +270,7 @@ def _patch_entropy() -> None:
         """Without a seed, one of the host's own: CPython would ask the kernel, in C."""
 
         def __init__(self, seed: Any = None) -> None:
-            host = current.host
+            host = current.calling()
             super().__init__(host.entropy.integer(0, 1 << 52) if seed is None and host is not None else seed)
 
     SimRandom.__name__ = SimRandom.__qualname__ = "Random"

@@ -197,6 +197,25 @@ def test_chance_is_decided_by_the_seed_and_the_host_alone() -> None:
     assert all(one != other for one, other in zip(chances(2), once, strict=True))
 
 
+def test_a_thread_that_was_there_before_is_no_part_of_the_simulation(pair: Any, tmp_path: Path) -> None:
+    def of_a_library() -> tuple[int, float, float]:
+        time.sleep(0)
+        (tmp_path / "metrics").write_text(str(random.random()))
+        return os.getpid(), time.time(), datetime.datetime.now().timestamp()
+
+    async def program() -> tuple[int, float, float]:
+        chance = random.getstate()
+        seen = pool.submit(of_a_library).result(60)  # so that its turn falls into the host's
+        assert random.getstate() == chance
+        return seen
+
+    with concurrent.futures.ThreadPoolExecutor(1) as pool:
+        began = pool.submit(time.time).result()
+        pid, *times = pair.run(program())
+    assert pid == os.getpid()
+    assert times == pytest.approx([began, began], abs=3600)
+
+
 def test_process_ids_are_the_hosts_own(pair: Any) -> None:
     async def pid() -> int:
         return os.getpid()
