@@ -14,7 +14,7 @@ from __future__ import annotations
 import signal
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial, reduce
-from itertools import takewhile
+from itertools import starmap, takewhile
 from types import FrameType
 from typing import Any, Final
 
@@ -165,44 +165,40 @@ def hunt(
     again: dict[int, Outcome] = {}
     parents: dict[int, Line] = {}  # of the seeds that are under way, or will be run again
 
-    def case_of(seed: int) -> Case:
+    def with_parent(seed: int) -> tuple[int, Line]:
         if seed not in parents:
             parents[seed] = () if corpus is None else corpus.parent_for(seed)
-        return draw.case(seed, parents[seed])
+        return seed, parents[seed]
 
     def in_time(seed: int) -> bool:
         return seconds_max is None or clock.now_us() - began_us < seconds_max * 1e6
 
-    def carried_out(chosen: Iterable[int], run: Run) -> Iterator[tuple[Case, Outcome]]:
-        cases = map(case_of, chosen)
-        return outcomes(cases, draw.level, run, jobs) if on is None else outcomes_on(on, cases, draw.level, run)
+    def carried_out(chosen: Iterable[int], run: Run) -> Iterator[tuple[int, Outcome]]:
+        bred = map(with_parent, chosen)
+        return outcomes_here(bred, draw, run, jobs) if on is None else outcomes_on(on, bred, draw, run)
 
-    for case, outcome in carried_out(takewhile(in_time, seeds), run_quietly):
+    for seed, outcome in carried_out(takewhile(in_time, seeds), run_quietly):
         report.add(outcome)
-        ahead.add(case.seed)
+        ahead.add(seed)
         while report.next_seed in ahead:
             ahead.remove(report.next_seed)
             report.next_seed += 1
         if outcome.violations:
-            report.failing.append(_failing(draw, case, parents[case.seed], outcome, outcome.violations[0]))
+            report.failing.append(_failing(draw, seed, parents[seed], outcome, outcome.violations[0]))
         elif corpus is not None:  # the children of a failing case would show the same bug again and again
-            corpus.note((*parents[case.seed], case.seed), outcome.marks)
-        if outcome.violations or case.seed % REPLAY_ONE_IN == 0:
-            again[case.seed] = outcome
+            corpus.note((*parents[seed], seed), outcome.marks)
+        if outcome.violations or seed % REPLAY_ONE_IN == 0:
+            again[seed] = outcome
         else:
-            del parents[case.seed]
+            del parents[seed]
         report.seconds = (clock.now_us() - began_us) / 1e6
         on_progress(report)
     report.seeds = report.done
-    for case, outcome in carried_out(sorted(again), run_with_trace):
+    for seed, outcome in carried_out(sorted(again), run_with_trace):
         report.replayed += 1
-        if outcome.digest != again[case.seed].digest:
-            if fingerprint() != sources:
-                raise SourcesChanged(
-                    "the sources were edited while the seeds ran, so replays prove nothing; run it again"
-                )
-            differs = _not_deterministic(again[case.seed], outcome)
-            report.failing.append(_failing(draw, case, parents[case.seed], outcome, differs))
+        if outcome.digest != again[seed].digest:
+            differs = _not_deterministic(again[seed], outcome, sources)
+            report.failing.append(_failing(draw, seed, parents[seed], outcome, differs))
             on_progress(report)
     report.failing.sort(key=lambda failing: failing.seed)
     report.seconds = (clock.now_us() - began_us) / 1e6
@@ -210,12 +206,15 @@ def hunt(
     return report
 
 
-def _failing(draw: Draw, case: Case, parent: Line, outcome: Outcome, violation: Violation) -> Failing:
-    replay = draw.command(case.seed, bred_from=parent)
-    return Failing(seed=case.seed, violation=violation, digest=outcome.digest, replay=replay, bred_from=parent)
+def _failing(draw: Draw, seed: int, parent: Line, outcome: Outcome, violation: Violation) -> Failing:
+    replay = draw.command(seed, bred_from=parent)
+    return Failing(seed=seed, violation=violation, digest=outcome.digest, replay=replay, bred_from=parent)
 
 
-def _not_deterministic(first: Outcome, second: Outcome) -> Violation:
+def _not_deterministic(first: Outcome, second: Outcome, sources: object) -> Violation:
+    """sources: their fingerprint before the first run.  Raises SourcesChanged."""
+    if fingerprint() != sources:
+        raise SourcesChanged("the sources were edited while the seeds ran, so replays prove nothing; run it again")
     said = "; ".join(
         f"the {word} time {outcome.violations[0].name if outcome.violations else 'VALID'}, digest {outcome.digest}"
         for word, outcome in (("first", first), ("second", second))
@@ -226,6 +225,12 @@ def _not_deterministic(first: Outcome, second: Outcome) -> Violation:
         at_us=0,
         detail={"first": first.digest},
     )
+
+
+def outcomes_here(seeds: Iterable[tuple[int, Line]], draw: Draw, run: Run, jobs: int) -> Iterator[tuple[int, Outcome]]:
+    """Each seed with its outcome, as they end; it is given with what it is bred from."""
+    for case, outcome in outcomes(starmap(draw.case, seeds), draw.level, run, jobs):
+        yield case.seed, outcome
 
 
 def outcomes(cases: Iterable[Case], level: Level, run: Run, jobs: int) -> Iterator[tuple[Case, Outcome]]:

@@ -1,6 +1,6 @@
 """A search on other machines, by a Dask cluster: `--on tcp://scheduler:8786` of `seatrial sim` and `seatrial run`.
 
-A worker runs each batch of cases in a process of its own, as one machine does, so the outcomes are the same.
+A worker draws and runs each batch of cases in a process of its own, as one machine does, so the outcomes are the same.
 
 Rule: a batch whose worker is lost is done again by another; workers whose sources differ from ours are refused.
 """
@@ -21,10 +21,14 @@ from functools import partial
 from importlib import import_module
 from itertools import islice
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from seatrial.search.pool import Item, Result, begin_below
-from seatrial.sim.case import Case, Level, Outcome
+from seatrial.sim.case import Case, Outcome
+
+if TYPE_CHECKING:
+    from seatrial.search.breeding import Line
+    from seatrial.search.hunt import Draw
 
 BATCH: Final = 40
 AHEAD: Final = 2  # batches on their way for each thread of a worker
@@ -92,12 +96,12 @@ def _call(asked: bytes, theirs: str) -> Any:
 
 
 def outcomes_on(
-    scheduler: str, cases: Iterable[Case], level: Level, run: Callable[[Case], Outcome]
-) -> Iterator[tuple[Case, Outcome]]:
-    """Each case with its outcome, as they end.  Raises NoWorkers."""
-    waiting = iter(cases)
+    scheduler: str, seeds: Iterable[tuple[int, Line]], draw: Draw, run: Callable[[Case], Outcome]
+) -> Iterator[tuple[int, Outcome]]:
+    """Each seed with its outcome, as they end; it is given with what it is bred from.  Raises NoWorkers."""
+    waiting = iter(seeds)
     batches = iter(lambda: list(islice(waiting, BATCH)), [])
-    for _, pickled in on_workers(scheduler, partial(_run_batch, level, run), batches):
+    for _, pickled in on_workers(scheduler, partial(_run_batch, draw, run), batches):
         yield from pickle.loads(pickled)
 
 
@@ -109,24 +113,24 @@ def sources() -> str:
     return seen.hexdigest()
 
 
-def _run_batch(level: Level, run: Callable[[Case], Outcome], cases: list[Case]) -> bytes:
+def _run_batch(draw: Draw, run: Callable[[Case], Outcome], seeds: list[tuple[int, Line]]) -> bytes:
     """On a worker: the pickled outcomes."""
     argv = [sys.executable, "-m", "seatrial.search.spread", str(os.getpid())]
-    done = subprocess.run(argv, input=pickle.dumps((cases, level, run)), capture_output=True)
+    done = subprocess.run(argv, input=pickle.dumps((seeds, draw, run)), capture_output=True)
     if done.returncode != 0:
         raise RuntimeError(f"a worker could not run its cases: {done.stderr.decode(errors='replace')[-2000:]}")
     return done.stdout
 
 
 def _main() -> None:
-    from seatrial.search.hunt import outcomes
+    from seatrial.search.hunt import outcomes_here
 
     begin_below(int(sys.argv[1]))
     answer = os.fdopen(os.dup(1), "wb")
     os.dup2(2, 1)  # whatever a case prints is no answer
-    cases, level, run = pickle.load(sys.stdin.buffer)
+    seeds, draw, run = pickle.load(sys.stdin.buffer)
     with answer:
-        pickle.dump(list(outcomes(cases, level, run, 1)), answer)
+        pickle.dump(list(outcomes_here(seeds, draw, run, 1)), answer)
 
 
 if __name__ == "__main__":
