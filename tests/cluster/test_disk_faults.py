@@ -11,6 +11,7 @@ import sys
 import time
 from collections import Counter
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
@@ -18,6 +19,7 @@ import httpx
 import pytest
 
 from seatrial.cluster import call_attach, held
+from seatrial.cluster.call_answers import SYNCS, WRITE
 from seatrial.cluster.disk_calls import NAME, unavailable
 from seatrial.cluster.errors import ClusterError, Unavailable
 from seatrial.cluster.local_machines import needed_at_start
@@ -27,6 +29,7 @@ from seatrial.cluster.spec import ClusterSpec
 from seatrial.env import Rng
 from seatrial.faults.base import injected
 from seatrial.faults.machine import DelayCall, FailCall
+from seatrial.scenario.patience import eventually
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(unavailable() is not None, reason=str(unavailable()))]
 NOTEBOOK = Path(__file__).parent / "testdata" / "notebook.py"
@@ -48,6 +51,22 @@ async def put(cluster: ProcessCluster, node: int = 1) -> str:
     assert at is not None
     async with httpx.AsyncClient(trust_env=False, timeout=20) as http:
         return (await http.put(f"http://{at.address('peer')}/x", content=b"1")).text
+
+
+async def held_put(cluster: ProcessCluster, calls: set[int]) -> asyncio.Future[str]:
+    """A write to node 1, half a second after it has come to one of these system calls."""
+
+    def is_in_the_call() -> bool:
+        for thread in Path(f"/proc/{cluster.node_state(1).pid}/task").iterdir():
+            with suppress(FileNotFoundError, ProcessLookupError):  # it has ended
+                if (thread / "syscall").read_text().split()[0] in map(str, calls):
+                    return True
+        return False
+
+    begun = asyncio.ensure_future(put(cluster))
+    await eventually(is_in_the_call, 15)
+    await asyncio.sleep(0.5)
+    return begun
 
 
 def test_a_full_disk_refuses_writes_of_its_node_alone_until_it_ends() -> None:
@@ -72,8 +91,7 @@ def test_a_slow_disk_delays_syncs_and_lets_them_go_at_its_end() -> None:
             assert time.monotonic() - began >= 0.3
         began = time.monotonic()
         async with cluster.machines.slow_disk(1, 60_000, slowed):
-            held = asyncio.ensure_future(put(cluster))
-            await asyncio.sleep(0.5)
+            held = await held_put(cluster, SYNCS)
             assert not held.done()
         assert await held == ""
         assert time.monotonic() - began < 30
@@ -118,8 +136,7 @@ def test_a_write_that_waits_is_lost_with_its_process() -> None:
         notes = cluster.data_directory(1) / "notes"
         assert await put(cluster) == ""
         async with injected(DelayCall(delay_ms=60_000), cluster, [1], Rng(1)) as injection:
-            waiting = asyncio.ensure_future(put(cluster))
-            await asyncio.sleep(0.3)
+            waiting = await held_put(cluster, {WRITE})
             await cluster.restart(1)
             with pytest.raises(httpx.HTTPError):
                 await waiting
@@ -134,8 +151,7 @@ def test_a_write_that_waits_is_lost_with_its_process() -> None:
 def test_a_node_that_is_held_in_a_call_can_be_killed() -> None:
     async def scenario(cluster: ProcessCluster) -> None:
         async with cluster.machines.slow_disk(1, 60_000, Counter()):
-            held = asyncio.ensure_future(put(cluster))
-            await asyncio.sleep(0.3)
+            held = await held_put(cluster, SYNCS)
             await cluster.kill(1)
             with pytest.raises(httpx.HTTPError):
                 await held

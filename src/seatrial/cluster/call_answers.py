@@ -11,6 +11,9 @@ is not certain that a write was lost, it was not: nobody is blamed for what they
 standard library, and no import of this package (`python -I -S`).
 """
 
+# pathlib takes longer than all the rest, while a node waits.
+# ruff: noqa: PTH115, PTH116
+
 from __future__ import annotations
 
 import contextlib
@@ -29,7 +32,6 @@ import sys
 import time
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
-from pathlib import Path
 
 RECEIVE, SEND, SET_FLAGS = 0xC0502100, 0xC0182101, 0x40082104  # SECCOMP_IOCTL_NOTIF_…
 SYNC_WAKE_UP = 1
@@ -117,7 +119,7 @@ class Call:
 
     def described(self) -> dict[str, int]:
         """Flags and position of the file."""
-        words = Path(f"/proc/{self.thread}/fdinfo/{self.arguments[0]}").read_text().split()
+        words = _read(f"/proc/{self.thread}/fdinfo/{self.arguments[0]}", 256).decode().split()
         return {"flags": int(words[words.index("flags:") + 1], 8), "pos": int(words[words.index("pos:") + 1])}
 
     def covers(self, size: int, described: dict[str, int]) -> tuple[int, int]:
@@ -134,9 +136,15 @@ class Call:
         return offset, third if self.number in (WRITE, PWRITE) else self._vectors(second, third)
 
     def _vectors(self, at: int, count: int) -> int:
-        with Path(f"/proc/{self.thread}/mem").open("rb", buffering=0) as memory:
-            memory.seek(at)
-            return sum(struct.unpack(f"<{2 * count}Q", memory.read(16 * count))[1::2])
+        return sum(struct.unpack(f"<{2 * count}Q", _read(f"/proc/{self.thread}/mem", 16 * count, at))[1::2])
+
+
+def _read(path: str, size: int, at: int = 0) -> bytes:
+    file = os.open(path, os.O_RDONLY)
+    try:
+        return os.pread(file, size, at)
+    finally:
+        os.close(file)
 
 
 class Answers:
@@ -165,7 +173,7 @@ class Answers:
                 else:  # nobody is left under that filter
                     self._poll.unregister(descriptor)
                     del self._nodes[descriptor]
-                    self._waiting = [call for call in self._waiting if call[2] != descriptor]
+                    self._waiting = sorted(call for call in self._waiting if call[2] != descriptor)
                     os.close(descriptor)
             while self._waiting and self._waiting[0][0] <= time.monotonic():
                 _, _, listener, call = heapq.heappop(self._waiting)
@@ -224,7 +232,7 @@ class Answers:
         if call.number in SYNCS_OF_ALL:
             self._forget(node.node)
             return None
-        file = str(Path(call.file).readlink())
+        file = os.readlink(call.file)
         if not file.startswith(node.directory + "/"):
             return None
         described = call.described()
@@ -238,7 +246,7 @@ class Answers:
         return rule
 
     def _remember(self, node: Node, call: Call, described: dict[str, int], *, synced: bool) -> None:
-        status = Path(call.file).stat()
+        status = os.stat(call.file)
         files, key = self._unsynced.setdefault(node.node, {}), (status.st_dev, status.st_ino)
         if synced:
             if key in files:

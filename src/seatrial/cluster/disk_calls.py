@@ -66,7 +66,7 @@ class DiskCalls:
         """The same for a node that runs: these are its processes."""
         for process in processes:
             try:
-                listener = await asyncio.to_thread(call_attach.attach, process)
+                listener = await to_the_end(asyncio.to_thread(call_attach.attach, process))
             except ProcessLookupError:
                 continue
             except OSError as error:

@@ -16,9 +16,12 @@ import sys
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from functools import cache
 from pathlib import Path
 from typing import Final, TypeVar
+
+import psutil
 
 from seatrial.cluster.vdso import image, mapped, unused
 
@@ -68,10 +71,7 @@ class Held:
     """A thread that stands still, and makes the calls that it is told to."""
 
     def __init__(self, pid: int) -> None:
-        try:
-            start, _ = mapped(pid)
-        except (StopIteration, FileNotFoundError) as error:
-            raise ProcessLookupError(errno.ESRCH, "it has ended") from error
+        start = _loaded(pid)
         self.pid = pid
         self._instruction = start + image().index(b"\x0f\x05")
         self._room = start + unused() + BEHIND_CLOCK
@@ -120,6 +120,19 @@ class Held:
         _trace(SET_REGISTERS, self.pid, 0, ctypes.addressof(self._registers))
         _trace(SET_MASK, self.pid, 8, ctypes.addressof(self._mask))
         _trace(DETACH, self.pid)
+
+
+def _loaded(pid: int) -> int:
+    """Where its vDSO begins; one that has just been started has none until its `exec` is through.  Raises OSError."""
+    deadline = time.monotonic() + WITHIN_S
+    with suppress(psutil.NoSuchProcess, FileNotFoundError):
+        while psutil.Process(pid).status() not in (psutil.STATUS_ZOMBIE, psutil.STATUS_DEAD):
+            with suppress(StopIteration):
+                return mapped(pid)[0]
+            if time.monotonic() > deadline:
+                raise OSError(errno.ETIMEDOUT, f"it has had no vDSO for {WITHIN_S:g} s")
+            time.sleep(0.001)
+    raise ProcessLookupError(errno.ESRCH, "it has ended")
 
 
 def _stopped(pid: int) -> int:
