@@ -108,11 +108,11 @@ MEASURES: Final = (
         "three consumers of one partition",
         reading.throughput,
         (
-            Figure("leader_mb_s", "all from the leader, MB/s", at_least(1)),
-            Figure("replicas_mb_s", "each from a replica of its own, MB/s", at_least(1)),
+            Figure("leader_mb_s", "all from the leader, MB/s", at_least(1.5)),
+            Figure("replicas_mb_s", "each from a replica of its own, MB/s", at_least(1.5)),
             Figure("leader_cpu_percent", "CPU of the leader a MB then, % of leader-only", limit(40)),
-            Figure("cpu_ms_per_mb", "CPU of the three, leader-only, ms/MB"),
-            Figure("replicas_cpu_ms_per_mb", "CPU of the three, from replicas, ms/MB"),
+            Figure("cpu_ms_per_mb", "CPU of the three, leader-only, ms/MB", at_most(0.5)),
+            Figure("replicas_cpu_ms_per_mb", "CPU of the three, from replicas, ms/MB", at_most(0.5)),
         ),
     ),
     Measure(
