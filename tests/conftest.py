@@ -1,5 +1,6 @@
 """What all tests share: Hypothesis without a time limit an example, because this machine may be busy, gRPC that leaves
-forks alone, and a garbage collector that does not look through thousands of tests again and again."""
+forks alone, a garbage collector that does not look through thousands of tests again and again, and a process that is
+the same for each."""
 
 from __future__ import annotations
 
@@ -7,7 +8,9 @@ import atexit
 import gc
 import os
 import signal
+from pathlib import Path
 
+import pytest
 from hypothesis import settings
 
 # Nodes are forked from this process, and gRPC's handlers for that can hang in the child before it becomes a node.
@@ -30,3 +33,16 @@ def pytest_collection_finish() -> None:
     gc.enable()
     gc.collect()
     gc.freeze()
+
+
+def _of_the_process():
+    handlers = {number.name: signal.getsignal(number) for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)}
+    return {**handlers, "blocked signals": signal.pthread_sigmask(signal.SIG_BLOCK, []), "directory": Path.cwd()}
+
+
+@pytest.fixture(autouse=True)
+def _process_is_left_as_found():
+    """Else another test fails, and only when it happens to come later in the same worker."""
+    before = _of_the_process()
+    yield
+    assert _of_the_process() == before, "this test changed its process: run what does so in one of its own"

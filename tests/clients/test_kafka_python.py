@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import closing
+
 import pytest
 from client_brokers import Brokers
 from client_claims import Claim, claims_for, hold
@@ -11,8 +14,9 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 
 
 @pytest.fixture(scope="module")
-def client(brokers: Brokers) -> KafkaPythonClient:
-    return KafkaPythonClient(brokers.bootstrap)
+def client(brokers: Brokers) -> Iterator[KafkaPythonClient]:
+    with closing(KafkaPythonClient(brokers.bootstrap)) as client:
+        yield client
 
 
 @pytest.mark.parametrize("one", claims_for(PROFILE), ids=lambda one: one.name)

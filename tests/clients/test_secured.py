@@ -198,7 +198,7 @@ def kcat(secured: Secured, mechanism: str, topic: str, group: str) -> list[bytes
 def java(secured: Secured, mechanism: str, topic: str, group: str) -> list[bytes]:
     where = ("--bootstrap-server", secured.servers, "--topic", topic)
     settings, tools = str(secured.java(mechanism)), "org.apache.kafka.tools"
-    given = b"\n".join(VALUES)
+    given = b"\n".join(VALUES[:1] if topic == "other" else VALUES)  # it waits a second after each refusal
     run_tool(CURRENT.version, f"{tools}.ConsoleProducer", *where, "--command-config", settings, given=given)
     more = ("--from-beginning", "--max-messages", str(len(VALUES)), "--group", group, "--command-config", settings)
     printed = run_tool(CURRENT.version, f"{tools}.consumer.ConsoleConsumer", *where, *more)

@@ -12,11 +12,11 @@ import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGE = ROOT / "docs/your-application.md"
-UP = [sys.executable, "-c", "from seatrial.launcher import main; main()", "up", "--control", "127.0.0.1:18575"]
+UP = [sys.executable, "-c", "from seatrial.launcher import main; main()", "up", "--control", "127.0.0.1:0"]
 TESTS = {"go": "shop_test.go", "node": "shop.test.js", "java": "src/test/java/ShopTest.java"}
 FETCH = {
     "go": "go mod download",
-    "node": "npm install --silent --no-fund --no-audit",
+    "node": "npm install --loglevel=error --engine-strict --no-fund --no-audit",
     "java": "mvn -q -B dependency:resolve",
 }
 RUN = {"go": "go test", "node": "npm test", "java": "mvn -q -B test"}

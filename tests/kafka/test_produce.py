@@ -320,6 +320,7 @@ def test_versions_that_are_advertised_for_old_clients_alone_are_not_served(versi
         Wire(FakeBroker()).start_frame(b"\0\0" + version.to_bytes(2, "big") + b"\0\0\0\1\xff\xff" + bytes(20))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("where", ["topic", "broker"])
 def test_no_setting_lets_in_what_could_not_be_replicated(where: str) -> None:
     async def scenario() -> None:

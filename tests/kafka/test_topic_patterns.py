@@ -79,7 +79,7 @@ def test_what_would_take_too_much_room_is_refused(text: str) -> None:
         TopicPattern(text)
 
 
-@pytest.mark.parametrize("text", ["(a*)*b", "(a|a|aa)+b", "(.?){999}b"])
+@pytest.mark.parametrize("text", ["(a*)*b", "(a|a|aa)+b", pytest.param("(.?){999}b", marks=pytest.mark.slow)])
 def test_no_expression_takes_long(text: str) -> None:
     """A backtracking matcher would not come to an end here."""
     pattern = TopicPattern(text)

@@ -12,8 +12,6 @@ from typing import Any
 
 import pytest
 
-from seatrial.cluster.proxy.process import main
-
 pytestmark = pytest.mark.slow
 
 COMMAND = [sys.executable, "-m", "seatrial.cluster.proxy"]
@@ -29,6 +27,12 @@ def start(*options: str, **streams: Any) -> tuple[subprocess.Popen[bytes], Any]:
     process = subprocess.Popen([*COMMAND, *options], stdout=subprocess.PIPE, stderr=subprocess.PIPE, **streams)
     assert process.stdout is not None
     return process, json.loads(process.stdout.readline())
+
+
+def refusal(status: int, *options: str) -> str:
+    done = subprocess.run([*COMMAND, *options], capture_output=True, text=True, timeout=60)
+    assert done.returncode == status, done.stderr
+    return done.stderr
 
 
 def listens(address: str) -> bool:
@@ -126,19 +130,17 @@ def test_a_configuration_file_and_toxiproxys_own_flags(tmp_path: Path) -> None:
         ("{}", "a JSON list of proxies is needed here"),
     ],
 )
-def test_a_bad_configuration_ends_the_start(tmp_path: Path, capsys: Any, content: str | None, reason: str) -> None:
+def test_a_bad_configuration_ends_the_start(tmp_path: Path, content: str | None, reason: str) -> None:
     config = tmp_path / "c.json"
     if content is not None:
         config.write_text(content)
-    assert main(["--listen", "127.0.0.1:0", "--config", str(config)]) == 64
-    assert reason in capsys.readouterr().err
+    assert reason in refusal(64, "--listen", "127.0.0.1:0", "--config", str(config))
 
 
-def test_a_port_in_use_ends_the_start_and_names_it(capsys: Any) -> None:
+def test_a_port_in_use_ends_the_start_and_names_it() -> None:
     with socket.create_server(("127.0.0.1", 0)) as holder:
         address = f"127.0.0.1:{holder.getsockname()[1]}"
-        assert main(["--listen", address]) == 69
-    assert f"listen tcp {address}: bind: address already in use" in capsys.readouterr().err
+        assert f"listen tcp {address}: bind: address already in use" in refusal(69, "--listen", address)
 
 
 @pytest.mark.parametrize(
@@ -146,27 +148,13 @@ def test_a_port_in_use_ends_the_start_and_names_it(capsys: Any) -> None:
     [
         (["--nonsense"], "unrecognized arguments"),
         (["--seed", "x"], "invalid int value"),
-    ],
-)
-def test_bad_usage_exits_with_64(capsys: Any, arguments: list[str], reason: str) -> None:
-    with pytest.raises(SystemExit) as exited:
-        main(arguments)
-    assert exited.value.code == 64
-    assert reason in capsys.readouterr().err
-
-
-@pytest.mark.parametrize(
-    ("arguments", "reason"),
-    [
         (["--listen", "127.0.0.1:0", "--port", "1"], "either --listen or -host and -port"),
         (["--listen", "127.0.0.1:0", "--parent-pid", str(2**30)], "is not running"),
     ],
 )
-def test_options_that_contradict_are_refused(capsys: Any, arguments: list[str], reason: str) -> None:
-    assert main(arguments) == 64
-    assert reason in capsys.readouterr().err
+def test_bad_usage_exits_with_64(arguments: list[str], reason: str) -> None:
+    assert reason in refusal(64, *arguments)
 
 
-def test_a_listen_address_without_port_is_refused(capsys: Any) -> None:
-    assert main(["--listen", "localhost"]) == 69
-    assert "missing port in address" in capsys.readouterr().err
+def test_a_listen_address_without_port_is_refused() -> None:
+    assert "missing port in address" in refusal(69, "--listen", "localhost")

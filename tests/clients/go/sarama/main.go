@@ -290,8 +290,7 @@ func (c *client) read(ctx context.Context, r asked.Request, config *sarama.Confi
 	}
 	defer consumer.Close()
 	partition, err := consumer.ConsumePartition(r.Topic, 0, r.Offset)
-	// A new leader tells no offsets until it has caught up (KIP-207), and sarama leaves it to its caller to ask again.
-	for errors.Is(err, sarama.ErrOffsetNotAvailable) && ctx.Err() == nil {
+	for leaderChanges(err) && ctx.Err() == nil {
 		time.Sleep(100 * time.Millisecond)
 		partition, err = consumer.ConsumePartition(r.Topic, 0, r.Offset)
 	}
@@ -309,6 +308,12 @@ func (c *client) read(ctx context.Context, r asked.Request, config *sarama.Confi
 		}
 	}
 	return found, nil
+}
+
+// The leader is gone, not known yet, or has not caught up (KIP-207): sarama leaves it to its caller to ask again.
+func leaderChanges(err error) bool {
+	return errors.Is(err, sarama.ErrNotLeaderForPartition) || errors.Is(err, sarama.ErrLeaderNotAvailable) ||
+		errors.Is(err, sarama.ErrOffsetNotAvailable)
 }
 
 func record(one *sarama.ConsumerMessage) asked.Record {
