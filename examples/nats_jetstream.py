@@ -9,11 +9,15 @@ from nats.js.errors import KeyNotFoundError
 from seatrial.api import Client, Driver
 
 
+async def connected(node):
+    return await connect(f"nats://{node.address('client')}", allow_reconnect=False, connect_timeout=1)
+
+
 class Registers(Client):
     """A key of the bucket is a register."""
 
     async def open(self):
-        self.server = await connect(f"nats://{self.node.address('client')}", allow_reconnect=False, connect_timeout=1)
+        self.server = await connected(self.node)
         self.bucket = await self.server.jetstream().key_value("registers")
 
     async def read(self, key):
@@ -54,11 +58,9 @@ class Nats(Driver):
         ]
 
     async def ready(self, node):
-        server = await connect(f"nats://{node.address('client')}", allow_reconnect=False, connect_timeout=1)
-        await server.jetstream().account_info()
-        await server.close()
+        async with await connected(node) as server:
+            await server.jetstream().account_info()
 
     async def form(self, nodes):
-        server = await connect(f"nats://{nodes[0].address('client')}")
-        await server.jetstream().create_key_value(bucket="registers", replicas=len(nodes))
-        await server.close()
+        async with await connected(nodes[0]) as server:
+            await server.jetstream().create_key_value(bucket="registers", replicas=len(nodes))

@@ -18,7 +18,9 @@ from types import FrameType
 from typing import Any, Final, TextIO
 
 UNKNOWN: Final = 2
+EXIT_STATUS: Final = {"INVALID": 1, "UNKNOWN": UNKNOWN, "VALID": 0}  # by verdict, the worst first
 READER_GONE: Final = 141  # 128 and the number of SIGPIPE, as shells have it
+THREADS_S: Final = 5.0  # for threads to end, once the command has
 INTERRUPTED: Final = "interrupted; everything that was started has been stopped"
 
 
@@ -31,9 +33,9 @@ def ended(run: Callable[[], int]) -> int:
     try:
         status = run()
         sys.stdout.flush()
-    except KeyboardInterrupt:
+    except KeyboardInterrupt as why:
         if not any(stream.reader_gone for stream in streams):
-            complain(INTERRUPTED)
+            complain(str(why) or INTERRUPTED)
     except SystemExit as stop:
         status = stop.code if isinstance(stop.code, int) else complain(str(stop.code))
     except BaseException as error:
@@ -46,6 +48,27 @@ def ended(run: Callable[[], int]) -> int:
     if any(stream.reader_gone for stream in streams):
         return READER_GONE
     return UNKNOWN if streams[0].has_failed else status
+
+
+def leave_threads_behind(status: int) -> None:
+    """Python ends when its last thread does, and one of a user's library may never: exit with this status anyway."""
+    if "threading" not in sys.modules:
+        return
+    import threading
+
+    def waited_for() -> list[str]:
+        return [one.name for one in threading.enumerate() if not one.daemon and one is not threading.main_thread()]
+
+    def leave() -> None:
+        if names := waited_for():
+            with contextlib.suppress(OSError):
+                os.write(2, f"seatrial: not waiting any longer for the threads {', '.join(names)}\n".encode())
+            os._exit(status)
+
+    if waited_for():
+        timer = threading.Timer(THREADS_S, leave)
+        timer.daemon = True
+        timer.start()
 
 
 def complain(reason: str) -> int:

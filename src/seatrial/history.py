@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, fields
 from enum import StrEnum
 from pathlib import Path
-from typing import Any, Self, TypeAlias, TypeVar, cast
+from typing import Any, Self, TypeAlias, TypeVar, cast, get_args
 
 Json: TypeAlias = Any
 
@@ -102,10 +102,19 @@ class MessageSeen:
     bytes: int = 0
 
 
-# Not `asdict`: it copies every value deeply, which takes longer than all the rest of writing a record down.
-_FIELDS = {kind: tuple(field.name for field in fields(kind)) for kind in (Op, FaultEvent, StatusSample, MessageSeen)}
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Standstill:
+    """A time in which the harness itself did nothing: it was suspended, starved, or blocked by a user's code."""
 
-Record = TypeVar("Record", Op, FaultEvent, StatusSample, MessageSeen)
+    time_ns: int
+    end_ns: int
+
+
+AnyRecord = Op | FaultEvent | StatusSample | MessageSeen | Standstill
+# Not `asdict`: it copies every value deeply, which takes longer than all the rest of writing a record down.
+_FIELDS = {kind: tuple(field.name for field in fields(kind)) for kind in get_args(AnyRecord)}
+
+Record = TypeVar("Record", Op, FaultEvent, StatusSample, MessageSeen, Standstill)
 
 
 class History:
@@ -214,7 +223,7 @@ class MalformedRecord(ValueError):
     """A line of a stored file is not a record of the expected kind."""
 
 
-def to_json(record: Op | FaultEvent | StatusSample | MessageSeen) -> str:
+def to_json(record: AnyRecord) -> str:
     """One line of a JSON Lines file, without fields that are None."""
     told = {name: value for name in _FIELDS[type(record)] if (value := getattr(record, name)) is not None}
     return json.dumps(told, separators=(",", ":"))

@@ -10,12 +10,14 @@ import signal
 import sys
 from typing import NoReturn
 
-from seatrial.ending import complain, ended, interrupt
+from seatrial.ending import complain, ended, interrupt, leave_threads_behind
 
 
 def main() -> NoReturn:
     """Run the command in sys.argv and exit with its status."""
     status = ended(_run)
+    if sys.argv[1:2] != ["serve"]:  # whose threads write its data
+        leave_threads_behind(status)
     gc.freeze()  # all that is left goes with the process: to look for garbage in it takes a quarter of a short command
     sys.exit(status)
 

@@ -5,6 +5,7 @@ history.jsonl    one line an operation event (history.Op)
 faults.jsonl     one line a fault event, with its evidence (history.FaultEvent)
 status.jsonl     each node's role, term and indexes over time (history.StatusSample)
 messages.jsonl   what nodes sent to each other (history.MessageSeen)
+harness.jsonl    when the harness itself stood still (history.Standstill), on real processes
 verdict.json     the merged verdict and each checker's
 report.html      one self-contained page
 log.txt          what the clients' libraries logged; only if they did
@@ -22,7 +23,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from seatrial.history import FaultEvent, History, MessageSeen, Op, StatusSample, load_records, to_json
+from seatrial.history import AnyRecord, FaultEvent, History, StatusSample, load_records, to_json
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,6 +51,10 @@ class RunDirectory:
     @property
     def messages(self) -> Path:
         return self.root / "messages.jsonl"
+
+    @property
+    def standstills(self) -> Path:
+        return self.root / "harness.jsonl"
 
     @property
     def verdict(self) -> Path:
@@ -145,7 +150,7 @@ class RecordWriter:
             path.parent.mkdir(parents=True, exist_ok=True)
             self._file = path.open("wb", buffering=0)
 
-    def write(self, record: Op | FaultEvent | StatusSample | MessageSeen) -> None:
+    def write(self, record: AnyRecord) -> None:
         line = to_json(record).encode() + b"\n"
         with writing(self._path):
             if self._error is not None:

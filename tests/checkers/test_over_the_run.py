@@ -10,7 +10,7 @@ from seatrial.checkers.catalogue import UnknownModel, by_model, models, names
 from seatrial.checkers.raft_invariants import RaftInvariants
 from seatrial.checkers.replica_equality import ReplicaEquality
 from seatrial.checkers.sessions import Sessions
-from seatrial.history import FaultEvent, History, Op, OpType, StatusSample
+from seatrial.history import FaultEvent, History, Op, OpType, Standstill, StatusSample
 
 SECOND = 1_000_000_000
 
@@ -60,6 +60,25 @@ def test_a_service_that_stays_silent_to_the_end_is_a_gap() -> None:
     assert verdict.validity is Validity.INVALID
     assert verdict.stats["gap_max_s"] == pytest.approx(8.0)
     assert Availability().check(evidence).validity is Validity.VALID, "without a limit it is a figure"
+
+
+@pytest.mark.parametrize(
+    ("stood_still", "validity", "blamed_from"),
+    [
+        ([(0, 1), (15, 16)], Validity.INVALID, [1]),
+        ([(0, 5.5)], Validity.INVALID, [1]),  # what is left of the gap is too long still
+        ([(2, 8)], Validity.INVALID, [9]),  # a shorter one is the cluster's own
+        ([(2, 8), (10, 13)], Validity.UNKNOWN, []),
+        ([(2, 5), (6, 12)], Validity.UNKNOWN, []),
+    ],
+)
+def test_a_cluster_is_blamed_only_for_what_the_harness_saw(stood_still, validity, blamed_from) -> None:
+    history = writes((0, 1, "ok"), (1, 9, "ok"), (9, 14, "ok"))
+    standstills = [Standstill(time_ns=start * SECOND, end_ns=int(end * SECOND)) for start, end in stood_still]
+    evidence = Evidence(history=history, duration_ns=16 * SECOND, standstills=standstills)
+    verdict = Availability(gap_max_s=3.0).check(evidence)
+    assert (verdict.validity, [found.time_ns / SECOND for found in verdict.anomalies]) == (validity, blamed_from)
+    assert Availability(gap_max_s=10.0).check(evidence).validity is Validity.VALID
 
 
 def test_pauses_between_failing_attempts_do_not_end_a_gap() -> None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import itertools
+
 import pytest
 
 from _random_histories import Mix, run_register, spoil
@@ -9,7 +11,7 @@ from histories import events_of
 from seatrial.checkers.base import Evidence, Validity
 from seatrial.checkers.columns import Row
 from seatrial.checkers.linearizability import Linearizability
-from seatrial.checkers.recent_registers import KEPT, RecentRegisters
+from seatrial.checkers.recent_registers import KEPT, KEYS_KEPT, RecentRegisters
 from seatrial.history import History, Op, OpType
 
 
@@ -59,3 +61,20 @@ def test_what_is_found_on_the_way_is_a_violation_of_the_whole() -> None:
         missed += is_bad and not told
     assert found > 10
     assert missed < found / 5
+
+
+def test_keys_of_long_ago_are_forgotten_but_for_a_write_that_may_still_come() -> None:
+    recent, indexes = RecentRegisters(), itertools.count()
+
+    def told(f, key, value, ending=OpType.OK):
+        for kind in (OpType.INVOKE, ending):
+            recent.add(Op(index=next(indexes), time_ns=0, client=0, type=kind, f=f, key=key, value=value))
+        return recent.violation()
+
+    assert not told("write", "late", 1, OpType.INFO)
+    assert not any(told("write", str(key), key) for key in range(KEYS_KEPT + 50))
+    assert len(recent) == KEYS_KEPT + 1
+    assert not told("write", "late", 2) and not told("read", "late", 1)
+    assert not told("read", "7", 7)
+    assert not told("write", "7", 8)
+    assert "read of 7 on key 7" in told("read", "7", 7)

@@ -2,7 +2,6 @@
 
 import json
 import sys
-import time
 from http.client import HTTPConnection
 from pathlib import Path
 
@@ -184,13 +183,6 @@ def step(state, f, value, answer):
 
 
 register = linearizable(step, 0)
-
-
-class Slow(Client):
-    timeout = 0.2
-
-    def write(self, key, value):
-        time.sleep(1)
 
 
 class Documents(Client):

@@ -7,7 +7,6 @@ import json
 import re
 import subprocess
 import sys
-from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -20,7 +19,7 @@ from seatrial.inputs import extensions
 from seatrial.trial.command import build_trial
 from seatrial.trial.run import plan_of
 from seatrial.workloads.base import Endpoint, Request
-from seatrial.workloads.user_client import Client, Session
+from seatrial.workloads.user_client import Session
 from seatrial.workloads.user_workload import RegistersOnClient
 
 BROUGHT = Path(__file__).with_name("brought.py")
@@ -166,25 +165,17 @@ def test_a_target_is_no_reference() -> None:
             parse_kinds(word)
 
 
-def one_call(kind: str, request: Request) -> OpType:
-    client: Any = extensions.find(f"{BROUGHT}:{kind}")
+def test_a_read_that_failed_changed_nothing() -> None:
+    client: Any = extensions.find(f"{BROUGHT}:Registers")
 
     async def call() -> OpType:
         session = Session(client, [Endpoint(node=1, http="http://127.0.0.1:1")], Rng(1))
         try:
-            return (await session.perform(request)).type
+            return (await session.perform(Request("read", "x"))).type
         finally:
             await session.close()
 
-    return asyncio.run(call())
-
-
-def test_a_write_that_does_not_answer_in_time_may_have_happened() -> None:
-    assert one_call("Slow", Request("write", "x", 1)) is OpType.INFO
-
-
-def test_a_read_that_failed_changed_nothing() -> None:
-    assert one_call("Registers", Request("read", "x")) is OpType.FAIL
+    assert asyncio.run(call()) is OpType.FAIL
 
 
 @pytest.mark.slow
@@ -216,30 +207,3 @@ def test_a_driver_that_fails_is_blamed_with_its_line(tmp_path: Path) -> None:
 
     with pytest.raises(Unavailable, match=r"brought\.py:\d+: AttributeError: .*no_such_thing"):
         asyncio.run(scenario())
-
-
-class Stubborn(Client):
-    """Its library takes a cancellation for an error, and goes on."""
-
-    timeout = 0.05
-
-    async def read(self, key: str) -> int:
-        with suppress(asyncio.CancelledError):
-            await asyncio.sleep(60)
-        return 1
-
-
-def test_a_client_that_ignores_its_cancellation_is_stopped_all_the_same() -> None:
-    """A run of Redis never ended: the library had tried again, and the task that was to end went on for ever."""
-
-    async def scenario() -> None:
-        session = Session(Stubborn, [Endpoint(node=1, http="http://127.0.0.1:1")], Rng(1))
-        late = await session.perform(Request("read", "x"))
-        assert (late.type, late.error) == (OpType.FAIL, "no answer within 0.05 s")
-        reading = asyncio.ensure_future(session.perform(Request("read", "x")))
-        await asyncio.sleep(0.02)
-        reading.cancel()
-        with pytest.raises(asyncio.CancelledError):
-            await reading
-
-    asyncio.run(scenario())

@@ -53,7 +53,7 @@ MAY_IMPORT: dict[str, frozenset[str]] = {
     "view": frozenset({"history", "rundir", "report"}),
     "control": frozenset(
         {"view", "report", "scenario", "cluster", "workloads", "faults", "checkers", "history", "trial", "inputs"}
-        | {"node"}
+        | {"node", "ending"}
     ),
     "zoo": frozenset({"trial", "cluster", "inputs", "ending"}),
     "cli": frozenset({"trial", "zoo", "view", "rundir", "search", "control", "server", "inputs", "ending"}),

@@ -2,22 +2,21 @@
 
 from __future__ import annotations
 
-from seatrial.checkers.base import Evidence
-from seatrial.history import History
+from seatrial.checkers.recent import KEPT
 from seatrial.rundir import RunDirectory
-from seatrial.trial.early import checkers_of, violation_in
+from seatrial.trial.early import Watch
 from seatrial.trial.model import Trial
 
 PARTS = 25
 
 
 def assert_no_violation_in_a_beginning(run: RunDirectory) -> None:
-    """Of a run that is valid."""
-    trial = Trial.load(run.trial)
-    checkers, ops, statuses = checkers_of(trial), list(run.load_history()), run.load_statuses()
-    assert checkers
-    for part in range(1, PARTS):
-        history = History(ops[: len(ops) * part // PARTS])
-        said = [sample for sample in statuses if sample.time_ns <= history[-1].time_ns]
-        nodes = tuple(range(1, trial.nodes + 1))
-        assert violation_in(Evidence(history=history, statuses=said, nodes=nodes), checkers) == "", part
+    """Of a run that is valid; also where little is kept, as of a long one."""
+    ops, statuses = list(run.load_history()), run.load_statuses()
+    assert ops
+    for kept in (KEPT, 40):
+        watch = Watch(Trial.load(run.trial), kept)
+        assert watch.watched
+        for part in range(PARTS):
+            new = [whole[len(whole) * part // PARTS : len(whole) * (part + 1) // PARTS] for whole in (ops, statuses)]
+            assert watch.look(*new) == "", (kept, part)

@@ -35,6 +35,7 @@ def test_a_trial_survives_its_file(trial: Trial, tmp_path_factory: pytest.TempPa
     assert Trial.load(path) == trial
 
 
+@pytest.mark.slow
 @given(seed=st.integers(0, 2**32), nodes=st.integers(3, 9))
 def test_a_seed_has_one_plan_on_loopback_and_in_network_namespaces(seed: int, nodes: int) -> None:
     plans = [

@@ -121,6 +121,28 @@ class Registers(Client):
     assert ("-7" in assumptions["reason"]) is not goes_on, assumptions
 
 
+def test_after_a_violation_final_reads_are_not_tried_for_long(tmp_path: Path) -> None:
+    (tmp_path / "broken.py").write_text("""
+from seatrial.api import Client
+
+class Stream(Client):
+    used = False
+
+    async def append(self, key, value):
+        Stream.used = True
+        return 7  # the offset of them all
+
+    async def final_read(self, key):
+        assert not Stream.used
+""")
+    words = ["--workload", "stream", "--client", f"{tmp_path}/broken.py:Stream", "--nodes", "1", "--duration", "150s"]
+    status, verdict = run(tmp_path / "run", *words)
+    assert status == 1
+    assert "final reads of stream got no answer" in json.dumps(verdict)
+    tries = [begun for begun, _ in RunDirectory(tmp_path / "run").load_history().pairs() if begun.f == "final-read"]
+    assert 0 < len(tries) < 30  # with the pauses between them; a minute has room for over 60
+
+
 @pytest.mark.parametrize("environment", ["local", "sim"])
 def test_what_a_client_s_library_logs_is_in_a_file_and_not_between_our_lines(environment: str, tmp_path: Path) -> None:
     (tmp_path / "mine.py").write_text("""

@@ -8,6 +8,7 @@ exact too; of a counter it says that no read was out of bounds.  Time grows with
 from __future__ import annotations
 
 from bisect import bisect_left
+from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import accumulate
@@ -20,7 +21,7 @@ from seatrial.history import History, Json, OpType
 ADD: Final = "add"
 READ: Final = "read"
 ADDING_OPERATIONS: Final = frozenset({ADD, READ})
-_SHOWN_MAX: Final = 5  # anomalies of one key
+_SHOWN_MAX: Final = 5  # anomalies of one name and key
 _NEVER: Final = 1 << 60
 
 
@@ -62,8 +63,12 @@ class Adding:
         found: list[Anomaly] = []
         undecided = [] if any(here.reads for here in added.values()) else ["nothing to check: no read was answered"]
         for key, here in added.items():
+            counts: Counter[str] = Counter()
             try:
-                for (name, message, shown_by), _ in zip(self.rule(here), range(_SHOWN_MAX), strict=False):
+                for name, message, shown_by in self.rule(here):
+                    counts[name] += 1
+                    if counts[name] > _SHOWN_MAX:
+                        continue
                     ops = sorted({op for one in shown_by for op in (one.begin, one.end) if op < _NEVER})
                     time_ns = evidence.history[ops[-1]].time_ns
                     found.append(Anomaly(name=name, message=message, ops=tuple(ops), key=key, time_ns=time_ns))

@@ -6,6 +6,7 @@ the time without an acknowledgement while a majority was connected, less the tim
 is the time from a fault's injection or healing to the first acknowledgement of an operation that was begun after it.
 
 Rule: gaps are figures; they make the verdict INVALID only where a limit is set.  Only the phase with faults counts.
+A gap that passes the limit only with the time in which the harness stood still is UNKNOWN.
 Knows nothing of what operations mean, except which of them need a majority.
 """
 
@@ -19,7 +20,7 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
-from seatrial.history import FaultEvent, History, Json, Op, OpType
+from seatrial.history import FaultEvent, History, Json, Op, OpType, Standstill
 
 REGISTERS: Final = "registers"
 _LOG_UPDATES: Final = frozenset({"append"})
@@ -75,7 +76,7 @@ class Availability:
         if not any(service.acknowledged for service in services.values()):
             return verdict(validity=Validity.UNKNOWN, reason="nothing to check: no operation was acknowledged")
         windows = connected_windows(evidence.faults, end_ns)
-        gaps = {name: _longest(service, windows) for name, service in sorted(services.items())}
+        gaps = {name: _longest(_all_gaps(service, windows)) for name, service in sorted(services.items())}
         recoveries = _recoveries(evidence.faults, services)
         measured = [row["recovery_s"] for row in recoveries if row["recovery_s"] is not None]
         stats = {
@@ -86,13 +87,22 @@ class Availability:
             "recovery_max_s": max(measured, default=None),
             "recoveries": recoveries,
         }
-        limit = self.gap_max_s
-        anomalies = tuple(
-            _unavailable(name, gap, limit)
-            for name, gap in gaps.items()
-            if gap is not None and limit is not None and gap.seconds > limit
-        )
-        return verdict(validity=Validity.INVALID if anomalies else Validity.VALID, anomalies=anomalies, stats=stats)
+        limit, stood_still_s = self.gap_max_s, partial(_stood_still_s, standstills=evidence.standstills)
+        anomalies, doubt = [], ""
+        for name, longest in gaps.items():
+            if longest is None or limit is None or longest.seconds <= limit:
+                continue
+            too_long = (gap for gap in _all_gaps(services[name], windows) if gap.seconds > limit)
+            if proven := _longest(gap for gap in too_long if gap.seconds - stood_still_s(gap) > limit):
+                anomalies.append(_unavailable(name, proven, limit))
+            else:
+                doubt = (
+                    f"{name}: nothing was acknowledged for {longest.seconds:.2f} s (limit {limit:g} s), but meanwhile "
+                    f"the harness itself was suspended, starved or blocked for {stood_still_s(longest):.2f} s"
+                )
+        if anomalies:
+            return verdict(validity=Validity.INVALID, anomalies=tuple(anomalies), stats=stats)
+        return verdict(validity=Validity.UNKNOWN if doubt else Validity.VALID, reason=doubt, stats=stats)
 
 
 def connected_windows(faults: Iterable[FaultEvent], end_ns: int) -> list[tuple[int, int]]:
@@ -148,9 +158,18 @@ def _service_of(op: Op) -> str:
     return (op.key or "log") if op.f in _LOG_UPDATES else (op.key or op.f).partition(".")[0]  # a user's workload
 
 
-def _longest(service: _Service, windows: Sequence[tuple[int, int]]) -> Gap | None:
-    found = (gap for window in windows for gap in _gaps(service, window))
-    return max(found, key=lambda gap: gap.seconds, default=None)
+def _longest(gaps: Iterable[Gap]) -> Gap | None:
+    return max(gaps, key=lambda gap: gap.seconds, default=None)
+
+
+def _stood_still_s(gap: Gap, standstills: Sequence[Standstill]) -> float:
+    first = bisect_left(standstills, gap.start_ns, key=lambda still: still.end_ns)
+    within = standstills[first : bisect_left(standstills, gap.end_ns, key=lambda still: still.time_ns)]
+    return sum(min(still.end_ns, gap.end_ns) - max(still.time_ns, gap.start_ns) for still in within) / _NANOSECONDS
+
+
+def _all_gaps(service: _Service, windows: Sequence[tuple[int, int]]) -> Iterator[Gap]:
+    return (gap for window in windows for gap in _gaps(service, window))
 
 
 def _gaps(service: _Service, window: tuple[int, int]) -> Iterator[Gap]:

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from enum import IntEnum
 from typing import Protocol
 
-from seatrial.history import FaultEvent, History, Json, StatusSample
+from seatrial.history import FaultEvent, History, Json, Standstill, StatusSample
 
 
 class Validity(IntEnum):
@@ -21,10 +21,6 @@ class Validity(IntEnum):
     VALID = 0
     UNKNOWN = 1
     INVALID = 2
-
-
-EXIT_STATUS: Mapping[Validity, int] = {Validity.VALID: 0, Validity.INVALID: 1, Validity.UNKNOWN: 2}  # of commands
-COULD_NOT_RUN = EXIT_STATUS[Validity.UNKNOWN]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -64,6 +60,7 @@ class Evidence:
     statuses: Sequence[StatusSample] = ()
     nodes: tuple[int, ...] = ()
     duration_ns: int = 0  # length of the phase with faults, from time 0
+    standstills: Sequence[Standstill] = ()  # in the order of time
 
 
 class Checker(Protocol):

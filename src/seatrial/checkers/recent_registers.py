@@ -1,4 +1,4 @@
-"""Registers judged while a run goes on: what is kept is what is open, and of each key a little of what went before.
+"""Registers judged while a run goes on: what is kept is what is open, and the latest operations of the latest keys.
 
 Rule: a violation stays one whatever comes later.  One that shows only beside operations of long ago is left to the
 verdict of the whole run.
@@ -7,7 +7,7 @@ verdict of the whole run.
 from __future__ import annotations
 
 import time
-from collections import defaultdict
+from collections import OrderedDict
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final
@@ -20,6 +20,7 @@ from seatrial.checkers.weakening import ANY_STATE, cut_left, refuted, relevant
 from seatrial.history import Op, OpType
 
 KEPT: Final = 24  # operations of a key that are over; up to twice as many before the older ones go
+KEYS_KEPT: Final = 1_000  # beside those with an operation that may still take effect
 _CONFIGURATIONS: Final = 10_000
 
 
@@ -35,7 +36,9 @@ class RecentRegisters:
     """All keys of a history that grows, with null as their initial value."""
 
     clock: Callable[[], float] = time.monotonic
-    _registers: dict[str | None, _Register] = field(default_factory=lambda: defaultdict(_Register))
+    _registers: dict[str | None, _Register] = field(default_factory=dict)
+    _used: OrderedDict[str | None, None] = field(default_factory=OrderedDict)  # the latest keys, the oldest first
+    _has_forgotten: bool = False  # a whole key: from then on one that is not known may have any value
     _keys: dict[int, str | None] = field(default_factory=dict)  # by client, what its latest request was about
     _changed: dict[str | None, None] = field(default_factory=dict)
 
@@ -51,6 +54,8 @@ class RecentRegisters:
             if op.client in self._keys:
                 self._end(self._keys[op.client], op.client, None)
             self._keys[op.client] = op.key
+            if op.key not in self._registers:
+                self._registers[op.key] = _Register(begin=op.index if self._has_forgotten else 0)
             self._registers[op.key].open[op.client] = op
         elif op.client in self._keys:
             self._end(self._keys.pop(op.client), op.client, op)
@@ -58,6 +63,8 @@ class RecentRegisters:
     def _end(self, key: str | None, client: int, completed: Op | None) -> None:
         register = self._registers[key]
         invoked = register.open.pop(client)
+        self._used[key] = None
+        self._used.move_to_end(key)
         if completed is None or completed.type is OpType.INFO:
             if invoked.f != "read":
                 register.over.append((invoked, None))
@@ -73,6 +80,12 @@ class RecentRegisters:
             if found := self._judged(key, register):
                 return found
             self._forget(register)
+        while len(self._used) > KEYS_KEPT:
+            key, _ = self._used.popitem(last=False)
+            register = self._registers[key]
+            if not register.open and all(end is not None for _, end in register.over):
+                del self._registers[key]
+                self._has_forgotten = True
         return ""
 
     def _judged(self, key: str | None, register: _Register) -> str:

@@ -103,9 +103,7 @@ class _Found:
             Anomaly(
                 name=name,
                 message=message,
-                ops=tuple(
-                    sorted(index for one in involved for index in (one.begin, one.completion) if index is not None)
-                ),
+                ops=tuple(ops),
                 key=None if key is None else key if isinstance(key, str) else shown(key),
                 time_ns=self._history[ops[-1]].time_ns,
                 detail=detail,

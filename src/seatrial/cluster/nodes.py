@@ -12,7 +12,7 @@ import os
 import shutil
 import signal
 import ssl
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import cache
 from pathlib import Path
@@ -30,6 +30,7 @@ READY_POLL_S = 0.02  # asking takes CPU time that a node which starts could use
 READY_TIMEOUT_S = 1.0
 SIGNAL_POLL_S = 0.001
 SIGNAL_TIMEOUT_S = 5.0
+ONE_TRY_TIMEOUTS = 5  # a driver's method may do the waiting by itself: so many times as long as we would
 # Settings of this harness and its systems must come from the spec, so that a trial can be replayed elsewhere.
 ENVIRONMENT_DROPPED = ("SEATRIAL_", "ETCD_")
 
@@ -191,7 +192,7 @@ class Nodes(NodeGroup):
         while True:
             process.check_alive()
             try:
-                return await self.driver.check_ready(this.place, self._http)
+                return await one_try(self.driver.check_ready(this.place, self._http), "ready", timeout)
             except NoAnswer as error:
                 if isinstance(error, NotReady) and not self._can_serve(this.place.node):
                     return None
@@ -260,3 +261,13 @@ def clean_environment(added: Mapping[str, str]) -> dict[str, str]:
     """Our own environment, without what could configure a system by accident, and with what the driver adds."""
     kept = {name: value for name, value in os.environ.items() if not name.startswith(ENVIRONMENT_DROPPED)}
     return {**kept, **added}
+
+
+async def one_try(answer: Awaitable[None], method: str, start_timeout: float) -> None:
+    """Wait for a method of a driver that is tried until a start succeeds.  Raises NoAnswer."""
+    seconds = ONE_TRY_TIMEOUTS * start_timeout
+    try:
+        async with asyncio.timeout(seconds):
+            await answer
+    except TimeoutError:
+        raise NoAnswer(f"the driver's `{method}` has not returned for {seconds:g} s") from None

@@ -24,7 +24,7 @@ from seatrial.cluster.links import Links, client_proxy, proxy_names, suffix_of
 from seatrial.cluster.namespaces.network import Network
 from seatrial.cluster.namespaces.network import unavailable as without_namespaces
 from seatrial.cluster.node_process import NodeProcess
-from seatrial.cluster.nodes import clean_environment
+from seatrial.cluster.nodes import clean_environment, one_try
 from seatrial.cluster.ports import AddressLease, claim_for_clients, lease_addresses
 from seatrial.cluster.process_cluster import ProcessCluster
 from seatrial.cluster.proxy.client import ProxyClient, ProxyError
@@ -58,7 +58,7 @@ async def spawn_cluster(what: int | ClusterSpec = 3, *, boot: bool = True) -> As
         reason = await asyncio.to_thread(without_namespaces)
     if reason is not None:
         raise Unavailable(reason)
-    await asyncio.to_thread(driver.prepare)
+    await to_the_end(asyncio.to_thread(driver.prepare))
     async with AsyncExitStack() as stack:
         lease = lease_addresses()
         stack.callback(lease.close)
@@ -95,13 +95,14 @@ async def spawn_cluster(what: int | ClusterSpec = 3, *, boot: bool = True) -> As
 async def _formed(cluster: ProcessCluster, driver: UserDriver) -> None:
     """Join the nodes, trying again until it ends well.  Raises DeadlineExceeded."""
     loop = asyncio.get_running_loop()
-    deadline = loop.time() + cluster.spec.start_timeout
+    timeout = max(cluster.spec.start_timeout, driver.start_timeout or 0)
+    deadline = loop.time() + timeout
     while True:
         try:
-            return await driver.form(cluster.places)
+            return await one_try(driver.form(cluster.places), "form", timeout)
         except NoAnswer as error:
             if loop.time() >= deadline:
-                raise DeadlineExceeded("joined cluster", cluster.spec.start_timeout, {0: str(error)}) from error
+                raise DeadlineExceeded("joined cluster", timeout, {0: str(error)}) from error
         await asyncio.sleep(0.1)
 
 

@@ -17,11 +17,12 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
-from seatrial.checkers.base import COULD_NOT_RUN
 from seatrial.cluster.errors import ClusterError
 from seatrial.cluster.local_machines import machine_lacks, needed_at_start
 from seatrial.cluster.machines import NEEDS
 from seatrial.control.api import ControlApi, describe
+from seatrial.ending import UNKNOWN
+from seatrial.inputs import coroutines
 from seatrial.node import KafkaLogin
 from seatrial.scenario import ScenarioCluster, local
 from seatrial.view.serving import listen, served, url_of
@@ -60,10 +61,10 @@ class Asked:
 def up_command(asked: Asked) -> int:
     """Start, print the addresses, wait.  Returns the exit status; raises ValueError for what makes no sense."""
     try:
-        return asyncio.run(_up(asked))
+        return coroutines.run(_up(asked))
     except (ClusterError, SetupFailed, OSError) as error:
         print(f"seatrial: {error}", file=sys.stderr)
-        return COULD_NOT_RUN
+        return UNKNOWN
 
 
 async def _up(asked: Asked) -> int:
@@ -127,7 +128,7 @@ async def _live(asked: Asked, stopped: asyncio.Event) -> int:
             await cluster.terminate_all()
     for crash in crashes:
         print(f"seatrial: {crash}", file=sys.stderr)
-    return COULD_NOT_RUN if crashes else status
+    return UNKNOWN if crashes else status
 
 
 async def _started(asked: Asked, cluster: ScenarioCluster, listening: socket.socket) -> Process | None:

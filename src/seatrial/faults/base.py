@@ -31,9 +31,10 @@ from seatrial.cluster.completion import to_the_end
 from seatrial.cluster.errors import ClusterError, DeadlineExceeded
 from seatrial.env import Rng
 from seatrial.faults.targets import NEED_LEADER, Target, View, choose
-from seatrial.inputs import extensions
+from seatrial.inputs import coroutines, extensions
 
 LEADER_TIMEOUT_S = 2.0
+BEGIN_TIMEOUT_S = 300.0  # it may have nodes to start, one after the other
 UNDO_TIMEOUT_S = 60.0  # more than anything that undoing waits for by itself
 GIVE_UP_S = 0.25  # how long after a fault that a node may exit for, an exit still counts as caused by it
 
@@ -116,12 +117,14 @@ class Fault(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
 async def injected(fault: Fault, cluster: Cluster, nodes: Sequence[int], rng: Rng) -> AsyncIterator[Injection]:
     """The fault, from entering to leaving.
 
-    It lives in a task of its own that nobody cancels, so that its undoing runs to the end.  Raises ClusterError.
+    It lives in a task of its own that nobody cancels, so that its undoing runs to the end.  Raises ClusterError,
+    and TimeoutError where its own code does not go on.
     """
     targets = tuple(nodes)
     injection = Injection(description=f"{fault.name} {node_names(targets)}", targets=targets)
     begun: asyncio.Future[Effect | None] = asyncio.get_running_loop().create_future()
     over = asyncio.Event()
+    given_up = False
     exits = {node: cluster.exits_of(node) for node in targets}
 
     async def live() -> None:
@@ -144,15 +147,25 @@ async def injected(fault: Fault, cluster: Cluster, nodes: Sequence[int], rng: Rn
             await _start_who_gave_up(cluster, exits)
         injection.complete(effect)
 
+    async def reached(step: asyncio.Future[Any], what: str, seconds: float) -> None:
+        nonlocal given_up
+        await asyncio.wait([step], timeout=seconds)
+        if not step.done():
+            given_up = True
+            await coroutines.dismiss([life])
+            raise TimeoutError(f"the fault {fault.name} was not {what} within {seconds:g} s")
+        step.result()
+
     life = asyncio.ensure_future(live())
     try:
-        await asyncio.shield(begun)
+        await reached(begun, "begun", BEGIN_TIMEOUT_S)
         yield injection
     finally:
         over.set()
         if begun.done():
             begun.exception()  # seen, also where we were cancelled meanwhile
-        await to_the_end(asyncio.wait_for(life, UNDO_TIMEOUT_S))
+        if not given_up:
+            await to_the_end(reached(life, "undone", UNDO_TIMEOUT_S))
 
 
 def _as_told(fault: Fault, error: Exception) -> Exception:

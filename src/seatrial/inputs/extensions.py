@@ -11,14 +11,12 @@ import importlib.util
 import re
 import sys
 import traceback
-from collections.abc import Awaitable
 from pathlib import Path
 from types import ModuleType
-from typing import Final, TypeVar
+from typing import Final
 
 from seatrial.inputs.names import unknown
 
-T = TypeVar("T")
 _REFERENCE: Final = re.compile(r"(?P<source>.+?\.py|\w+(?:\.\w+)*):(?P<name>[A-Za-z_]\w*)(?::(?P<rest>.*))?")
 _loaded: dict[Path, ModuleType] = {}
 
@@ -52,19 +50,6 @@ def find(reference: str) -> object:
     return getattr(module, name)
 
 
-async def awaited(answer: Awaitable[T]) -> T:
-    """What a user's coroutine gives.  Where a library ignores that it is cancelled, its caller stops all the same."""
-    import asyncio  # which most commands do without
-
-    task = asyncio.current_task()
-    before = task.cancelling() if task else 0
-    try:
-        return await answer
-    finally:
-        if task and task.cancelling() > before:
-            raise asyncio.CancelledError
-
-
 def file_of(name: str) -> Path | None:
     """The user's file that a name is of (`mine.py:Sets`, `mystore.toml`); None for what is built in or a module's."""
     if name.endswith(".toml"):
@@ -75,12 +60,15 @@ def file_of(name: str) -> Path | None:
 
 def where(error: BaseException) -> str:
     """ "mine.py:31: KeyError: 'x'": the error, with the last line of a user's file that led to it, if one did."""
-    files = {str(path): path for path in _loaded}
     text = "".join(traceback.format_exception_only(error)).strip()
-    for frame in reversed(traceback.extract_tb(error.__traceback__)):
-        if frame.filename in files:
-            return f"{files[frame.filename].name}:{frame.lineno}: {text}"
-    return text
+    line = users_line(traceback.extract_tb(error.__traceback__))
+    return f"{line}: {text}" if line else text
+
+
+def users_line(stack: traceback.StackSummary) -> str | None:
+    """ "mine.py:31": the last of these frames that is in a user's file."""
+    names = {str(path): path.name for path in _loaded}
+    return next((f"{names[at.filename]}:{at.lineno}" for at in reversed(stack) if at.filename in names), None)
 
 
 def kebab(name: str) -> str:

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from seatrial.checkers.base import Anomaly, Validity, Verdict, merge
-from seatrial.history import FaultEvent, Json, MessageSeen, Op, OpType, StatusSample
+from seatrial.history import AnyRecord, Json, OpType
 from seatrial.plugin.forgotten import NeverAwaited
 from seatrial.rundir import RecordWriter, RunDirectory, write_whole
 from seatrial.scenario.errors import CheckFailed
@@ -98,7 +98,7 @@ def _write(run: RunDirectory, stage: Stage, verdict: dict[str, Json]) -> None:
     write_whole(run.verdict, json.dumps(verdict, indent=1) + "\n")
 
 
-def _write_records(path: Path, records: Iterable[Op | FaultEvent | StatusSample | MessageSeen]) -> None:
+def _write_records(path: Path, records: Iterable[AnyRecord]) -> None:
     writer = RecordWriter(path)
     try:
         for record in records:

@@ -17,6 +17,7 @@ from threading import Event, Thread
 from types import TracebackType
 from typing import Any
 
+from seatrial.inputs.coroutines import Runner
 from seatrial.scenario.errors import CheckFailed
 
 OURS = "seatrial.scenario."
@@ -28,7 +29,7 @@ class TestLoop:
     __test__ = False
 
     def __init__(self) -> None:
-        self._runner = asyncio.Runner()
+        self._runner = Runner()
         self._thread: Thread | None = None
         self._turns: SimpleQueue[Event | None] = (
             SimpleQueue()
@@ -43,7 +44,7 @@ class TestLoop:
     def go_on(self) -> None:
         """In the other thread, until something is `run` in this one."""
         if self._thread is None:
-            self._thread = Thread(target=self._take_turns, args=[self._runner.get_loop()], name="cluster", daemon=True)
+            self._thread = Thread(target=self._take_turns, args=[self._runner.loop], name="cluster", daemon=True)
             self._thread.start()
         if self._turn is None:
             self._turn = Event()
@@ -60,13 +61,13 @@ class TestLoop:
         __tracebackhide__ = True
         self.go_on()
         try:
-            return asyncio.run_coroutine_threadsafe(coroutine, self._runner.get_loop()).result()
+            return asyncio.run_coroutine_threadsafe(coroutine, self._runner.loop).result()
         except CheckFailed as failed:
             raise failed.with_traceback(None) from None  # a verdict: how we came to it is no help
 
     def _stand_still(self) -> None:
         if self._turn is not None:
-            loop = self._runner.get_loop()
+            loop = self._runner.loop
             loop.call_soon_threadsafe(loop.stop)
             self._turn.wait()
             self._turn = None

@@ -15,6 +15,7 @@ from typing import Any, Final
 
 import msgspec
 
+from seatrial.ending import EXIT_STATUS, UNKNOWN, complain
 from seatrial.inputs.names import unknown
 from seatrial.search.breeding import Corpus, Line
 from seatrial.search.console import Console, describe_outcome, describe_report, describe_shrinking
@@ -29,10 +30,6 @@ from seatrial.sim.case import Case, Level, Violation
 from seatrial.sim.sources import SourcesChanged
 from seatrial.sim.zygote import ZygoteFailed
 
-VALID: Final = 0
-INVALID: Final = 1
-COULD_NOT_RUN: Final = 2
-EXIT_STATUS: Final = {"VALID": VALID, "INVALID": INVALID, "UNKNOWN": COULD_NOT_RUN}
 SEEDS: Final = 1_000
 SEEDS_OF_A_BUDGET: Final = 1 << 40  # more than anybody has time for
 
@@ -250,7 +247,7 @@ def _hunt(asked: Asked, console: Console) -> int:
         result["shrunk"] = [_shrink_found(one, draw, asked, console) for one in _one_of_each(report.failing)]
     if asked.json:
         print(json_library.dumps(result))
-    return INVALID if missed else EXIT_STATUS[result["validity"]]
+    return EXIT_STATUS["INVALID" if missed else result["validity"]]
 
 
 def _one_of_each(failing: list[Failing]) -> list[Failing]:
@@ -296,11 +293,11 @@ def _mutants(asked: Asked, console: Console) -> int:
     print(describe_results(results, json=asked.json))
     if asked.save is not None:
         save_page(results, asked.save)
-    return VALID if all(result.found for result in results) else INVALID
+    return EXIT_STATUS["VALID" if all(result.found for result in results) else "INVALID"]
 
 
 def _could_not_run(reason: str, *, json: bool) -> int:
-    print(f"seatrial: {reason}", file=sys.stderr)
+    complain(reason)
     if json:
         print(json_library.dumps({"validity": "UNKNOWN", "reason": reason}))
-    return COULD_NOT_RUN
+    return UNKNOWN

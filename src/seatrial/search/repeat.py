@@ -23,7 +23,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from seatrial.ending import INTERRUPTED, complain
+from seatrial.ending import EXIT_STATUS, INTERRUPTED, complain
 from seatrial.env import RealClock
 from seatrial.report.html import render
 from seatrial.report.junit import junit
@@ -36,7 +36,7 @@ from seatrial.trial.run import plan_of
 from seatrial.trial.verdict import write
 
 OVERTIME_S: Final = 3600.0  # beyond its duration, a run has so long to fetch its system, start, read and judge
-EXIT_STATUS: Final = {"INVALID": 1, "UNKNOWN": 2, "VALID": 0}  # the worst first
+TRIES: Final = 3  # where so many runs have ended and none came as far as to be judged, the others would not either
 
 Verdict = dict[str, Any]
 Files = dict[str, bytes]
@@ -90,6 +90,9 @@ def repeat_command(
         for verdict in _verdicts(trial, repeats, root):
             runs.append(_in_short(verdict))
             print(f"{len(runs):>4}  {_described(runs[-1])}", file=sys.stderr, flush=True)
+            if len(runs) == TRIES and all(run["stats"] is None for run in runs):
+                complain(problem := f"none of the first {TRIES} runs could be carried out, so no more are tried")
+                break
     except (KeyboardInterrupt, NoWorkers) as error:
         complain(problem := str(error) or INTERRUPTED)
     runs.sort(key=lambda run: run["seed"])

@@ -18,10 +18,9 @@ from typing import Any
 
 import msgspec
 
-from seatrial.checkers.base import EXIT_STATUS, Validity
 from seatrial.cluster.drivers import registry as systems
 from seatrial.cluster.machines import NEEDS
-from seatrial.ending import INTERRUPTED, complain, explain
+from seatrial.ending import EXIT_STATUS, INTERRUPTED, complain, explain
 from seatrial.env import fresh_seed
 from seatrial.faults.plan import ALL_KINDS, NO_KINDS, FaultPlan, every_kind
 from seatrial.history import Json
@@ -66,8 +65,8 @@ def run_command(
         verdict, problem = {}, f"could not run: {error}" + (f"; {full}" if full else "")
     except BadTrial:
         raise
-    except KeyboardInterrupt:
-        verdict, problem = {}, INTERRUPTED
+    except KeyboardInterrupt as interrupt:  # `blocking.Blocked` says why
+        verdict, problem = {}, str(interrupt) or INTERRUPTED
     except Exception as error:  # says nothing of the cluster: never INVALID
         verdict, problem = {}, explain(error)
     finally:
@@ -85,7 +84,7 @@ def run_command(
         Console(sys.stdout).verdict(verdict)
     if then is not None and verdict["validity"] == "INVALID":
         then(run, verdict)
-    return EXIT_STATUS[Validity[verdict["validity"]]]
+    return EXIT_STATUS[verdict["validity"]]
 
 
 def asked_trial(base: Trial | None, changes: dict[str, Json]) -> Trial:

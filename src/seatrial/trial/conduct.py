@@ -21,7 +21,7 @@ from seatrial.cluster.status import disagreement
 from seatrial.env import Clock, Rng
 from seatrial.faults.nemesis import run_plan
 from seatrial.faults.plan import FaultPlan
-from seatrial.history import FaultEvent, MessageSeen, Op, OpType, StatusSample
+from seatrial.history import FaultEvent, MessageSeen, Op, OpType, Standstill, StatusSample
 from seatrial.inputs.extensions import BadExtension
 from seatrial.node import Address
 from seatrial.rundir import CannotRecord, RecordWriter, RunDirectory
@@ -41,8 +41,12 @@ SETTLE_S = 1.0  # load goes on for so long after the last heal, so that recovery
 CONSENSUS_TIMEOUT_S = 30.0
 LAST_LOOKS_MAX = 10
 FINAL_TIMEOUT_S = 60.0
+# For final reads and the last look, where the verdict is known: a cluster that broke a promise may never answer them.
+AFTER_VIOLATION_S = 10.0
 PROGRESS_INTERVAL_S = 0.5
 MESSAGES_INTERVAL_S = 0.5
+PULSE_S = 0.05
+STANDSTILL_NS_MIN = 250_000_000
 # On a slow machine a plan is late: a trial lasts up to so much longer, until every kind of fault has bitten.
 LATE_S_MAX = 60.0
 
@@ -69,6 +73,7 @@ class Sinks:
     faults: Callable[[FaultEvent], None]
     status: Callable[[StatusSample], None]
     messages: Callable[[MessageSeen], None]
+    standstills: Callable[[Standstill], None] | None = None  # there are none in virtual time
 
 
 @contextmanager
@@ -89,8 +94,10 @@ class Collected:
     recorder: Recorder
     statuses: list[StatusSample] = field(default_factory=list)
     faults: list[FaultEvent] = field(default_factory=list)
+    standstills: list[Standstill] = field(default_factory=list)
     unfinished: list[str] = field(default_factory=list)
     crashes: list[NodeExited] = field(default_factory=list)
+    violated: bool = False  # which ended the run
     faults_ns: int = 0  # when the phase with faults ended
     active: dict[int, str] = field(default_factory=dict)  # faults that are on now
 
@@ -172,6 +179,8 @@ async def carry_out(
         background = [asyncio.ensure_future(poll.run())]
         background.append(asyncio.ensure_future(_show_progress(trial, audience, collected, poll)))
         background.append(asyncio.ensure_future(_write_messages(cluster, recorder, sinks.messages)))
+        if sinks.standstills is not None:
+            background.append(asyncio.ensure_future(_note_standstills(collected, sinks.standstills)))
         stack.push_async_callback(ended, background)
 
         def emit(event: FaultEvent) -> None:
@@ -262,6 +271,7 @@ async def _end_early(violation: Awaitable[str], enough: asyncio.Event, collected
     if found and not enough.is_set():
         seconds = collected.recorder.now_ns() / 1e9
         collected.unfinished.append(f"ended after {seconds:.1f} s with a violation (--keep-going goes on): {found}")
+        collected.violated = True
         enough.set()
 
 
@@ -298,7 +308,7 @@ async def _finish(
 ) -> None:
     """After the last heal: all nodes agree, everything is read, every replica tells its digest."""
     audience.phase("waiting for consensus")
-    try:
+    try:  # also after a violation: a replica that is read too early would be accused of more than it did
         await cluster.wait_for_consensus(CONSENSUS_TIMEOUT_S)
     except DeadlineExceeded as error:
         collected.unfinished.append(str(error))
@@ -310,7 +320,7 @@ async def _finish(
                 endpoints,
                 record=collected.recorder,
                 rng=rng.child(f"final {workload.name}"),
-                timeout=FINAL_TIMEOUT_S,
+                timeout=AFTER_VIOLATION_S if collected.violated else FINAL_TIMEOUT_S,
             )
         except BadExtension as error:
             if str(error) not in collected.unfinished:
@@ -322,16 +332,16 @@ async def _finish(
                 f"{len(outcome.missing)} final reads of {workload.name} got no answer, e.g. {request.f} of "
                 f"{request.key} on node {request.node}: {why}"
             )
-    await _look_last(cluster, poll)
+    await _look_last(cluster, poll, AFTER_VIOLATION_S if collected.violated else CONSENSUS_TIMEOUT_S)
     collected.crashes.extend(cluster.crashes())
 
 
-async def _look_last(cluster: Cluster, poll: StatusPoll) -> None:
+async def _look_last(cluster: Cluster, poll: StatusPoll, timeout: float) -> None:
     """Have every replica tell its digest at the same index; once more where a node writes by itself just then, as when
     it compacts a partition."""
     for _ in range(LAST_LOOKS_MAX):
         try:
-            await cluster.wait_for_consensus(CONSENSUS_TIMEOUT_S)
+            await cluster.wait_for_consensus(timeout)
             agreed = True
         except DeadlineExceeded:  # seen by the checkers: the last samples differ
             agreed = False
@@ -357,6 +367,16 @@ async def _show_progress(trial: Trial, audience: Audience, collected: Collected,
             )
         )
         await asyncio.sleep(PROGRESS_INTERVAL_S)
+
+
+async def _note_standstills(collected: Collected, sink: Callable[[Standstill], None]) -> None:
+    now_ns = 0
+    while True:
+        await asyncio.sleep(PULSE_S)
+        before_ns, now_ns = now_ns, collected.recorder.now_ns()
+        if now_ns - before_ns >= STANDSTILL_NS_MIN:
+            collected.standstills.append(Standstill(time_ns=before_ns, end_ns=now_ns))
+            sink(collected.standstills[-1])
 
 
 async def _write_messages(cluster: Cluster, recorder: Recorder, sink: Callable[[MessageSeen], None]) -> None:

@@ -19,7 +19,7 @@ from seatrial.checkers.replica_equality import ReplicaEquality
 from seatrial.cluster.drivers import registry as systems
 from seatrial.cluster.drivers.base import Driver
 from seatrial.cluster.errors import NodeExited
-from seatrial.history import FaultEvent, History, Json, Op, StatusSample
+from seatrial.history import FaultEvent, History, Json, Op, Standstill, StatusSample
 from seatrial.report.loading import read_records
 from seatrial.rundir import RunDirectory
 from seatrial.trial.model import Trial
@@ -77,18 +77,23 @@ def judge_stored(run: RunDirectory) -> dict[str, Json]:
     """The same of a run without a verdict.  Raises BadTrial, MalformedRecord."""
     trial = Trial.load(run.trial)
     history = read_records(run.history, Op)
+    unfinished = ["the run was cut short, or is still going on"]
+    gap = next((place for place, op in enumerate(history) if op.index != place), None)
+    if gap is not None:
+        del history[gap:]
+        unfinished.append(f"event {gap} of its history is missing, and what follows is not judged")
     faults = read_records(run.faults, FaultEvent)
     last_ns = max((records[-1].time_ns for records in (history, faults) if records), default=0)
     evidence = Evidence(
         history=History(history),
         faults=faults,
         statuses=read_records(run.status, StatusSample),
+        standstills=read_records(run.standstills, Standstill),
         nodes=tuple(range(1, trial.nodes + 1)),
         duration_ns=min(last_ns, int(trial.duration_s * 1e9)),
     )
     driver = systems.by_name(trial.system, trial.version, trial.options)
     workloads = workloads_of(trial, driver)
-    unfinished = ["the run was cut short, or is still going on"]
     return judge(trial, run, workloads, evidence, driver, "", (), unfinished)
 
 

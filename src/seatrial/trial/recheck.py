@@ -12,7 +12,7 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Final
 
-from seatrial.checkers.base import COULD_NOT_RUN, EXIT_STATUS, Checker, Validity, Verdict
+from seatrial.checkers.base import Checker, Validity, Verdict
 from seatrial.checkers.budget import OutOfBudget, budget
 from seatrial.checkers.catalogue import UnknownModel, by_model
 from seatrial.checkers.catalogue import model as model_named
@@ -21,6 +21,7 @@ from seatrial.checkers.stored import history_in, load
 from seatrial.checkers.stored_text import UnreadableHistory
 from seatrial.checkers.stored_verdict import judge
 from seatrial.checkers.transactional import Transactional
+from seatrial.ending import EXIT_STATUS, UNKNOWN
 from seatrial.inputs.extensions import BadExtension
 from seatrial.inputs.names import unknown
 from seatrial.trial.model import BadTrial
@@ -66,7 +67,7 @@ def check_command(
         print(f"seatrial: {reason}", file=sys.stderr)
         if json:
             print(json_library.dumps({"validity": Validity.UNKNOWN.name, "reason": reason, "history": str(path)}))
-        return COULD_NOT_RUN
+        return UNKNOWN
     for warning in warnings:
         print(f"seatrial: {path}: {warning}", file=sys.stderr)
     if json:
@@ -74,7 +75,7 @@ def check_command(
         print(json_library.dumps(told, ensure_ascii=False))
     else:
         print(_describe(path, events, verdict))
-    return EXIT_STATUS[verdict.validity]
+    return EXIT_STATUS[verdict.validity.name]
 
 
 def _require_level(consistency: str, checker: Checker) -> None:
@@ -111,7 +112,7 @@ def report_command(root: Path) -> int:
     """Render a run directory's page and print its path; judge a run that has no verdict.  Returns the exit status."""
     if not root.is_dir():
         print(f"seatrial: {root} is not a run directory", file=sys.stderr)
-        return COULD_NOT_RUN
+        return UNKNOWN
     # Not for `check`: they bring every client and fault with them, and most of its time would be theirs.
     from seatrial.history import MalformedRecord
     from seatrial.report.console import Console
@@ -126,7 +127,7 @@ def report_command(root: Path) -> int:
         page = render(run, verdict)
     except (MalformedRecord, OSError, ValueError) as error:
         print(f"seatrial: cannot render {root}: {error}", file=sys.stderr)
-        return COULD_NOT_RUN
+        return UNKNOWN
     print(page)
     if verdict is not None:
         Console(sys.stderr).verdict(verdict)

@@ -7,9 +7,9 @@ Knows nothing of any particular system, fault or workload.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable, Sequence
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, closing
+from dataclasses import replace
 from datetime import UTC, datetime
 
 from seatrial.checkers.base import Evidence, Verdict
@@ -26,9 +26,11 @@ from seatrial.env import RealClock
 from seatrial.faults.plan import FaultPlan, generate, parse_kinds
 from seatrial.faults.registry import by_name
 from seatrial.history import Json
+from seatrial.inputs import coroutines
 from seatrial.report.console import Console
 from seatrial.report.html import render
-from seatrial.rundir import RunDirectory, client_log_of, writing
+from seatrial.rundir import RecordWriter, RunDirectory, client_log_of, writing
+from seatrial.trial import blocking
 from seatrial.trial.conduct import Collected, CouldNotRun, carry_out, files_of, prepare
 from seatrial.trial.early import looked_for
 from seatrial.trial.judging import judge, verdict_of_exits, workloads_of
@@ -45,7 +47,7 @@ def run_trial(trial: Trial, run: RunDirectory, *, console: Console, keep_going: 
     workloads, plan = plan_of(trial)
     started = begin(trial, run)
     with client_log_of(run):
-        collected, cluster = asyncio.run(_on_processes(trial, run, workloads, plan, console, keep_going))
+        collected, cluster = coroutines.run(_on_processes(trial, run, workloads, plan, console, keep_going))
     # On no event loop: an interrupt would wait there until the last checker is done.
     console.phase("checking")
     return conclude(trial, run, workloads, collected, cluster, started)
@@ -66,10 +68,12 @@ async def _on_processes(
             cluster = await stack.enter_async_context(spawn_cluster(_spec(trial, run, plan)))
         except (ClusterError, ValueError, TimeoutError, OSError) as error:
             raise CouldNotRun(str(error)) from error
-        endpoints = await prepare(cluster, workloads, console)
-        sinks = stack.enter_context(files_of(run))
+        # The start is not watched: a driver may take its time to build what it starts.
+        endpoints = await blocking.watched(prepare(cluster, workloads, console))
+        standstills = stack.enter_context(closing(RecordWriter(run.standstills)))
+        sinks = replace(stack.enter_context(files_of(run)), standstills=standstills.write)
         violation = None if keep_going else await stack.enter_async_context(looked_for(run))
-        collected = await carry_out(
+        under_way = carry_out(
             trial,
             cluster,
             workloads,
@@ -80,6 +84,7 @@ async def _on_processes(
             audience=console,
             violation=violation,
         )
+        collected = await blocking.watched(under_way)
     return collected, cluster
 
 
@@ -169,6 +174,7 @@ def conclude(
         history=collected.recorder.history,
         faults=collected.faults,
         statuses=collected.statuses,
+        standstills=collected.standstills,
         nodes=cluster.nodes,
         duration_ns=collected.faults_ns,
     )

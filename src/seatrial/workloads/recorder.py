@@ -27,6 +27,7 @@ class Recorder:
         self.counts: Counter[tuple[str, OpType]] = Counter()  # events so far by (f, type)
         self._clock = clock
         self._sink = sink
+        self._sunk = 0  # events; where an interrupt kept one from the sink, none follows: that would leave a gap
         self._begin_us = clock.now_us() if begin_us is None else begin_us
         self._clients = 0
         self._open: dict[int, Request] = {}
@@ -76,5 +77,10 @@ class Recorder:
         )
         self.history.append(op)
         self.counts[op.f, kind] += 1
-        if self._sink is not None:
-            self._sink(op)
+        if self._sink is not None and op.index == self._sunk:
+            try:
+                self._sink(op)
+            except Exception:
+                self._sunk += 1  # a sink that fails says so to every client
+                raise
+            self._sunk += 1

@@ -18,13 +18,14 @@ import queue
 import threading
 from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
+from contextvars import copy_context
 from typing import Any, ClassVar
 
 from seatrial.checkers.isolation import STRONGEST
 from seatrial.checkers.transactions import TRANSACTION
 from seatrial.env import Rng
 from seatrial.history import Json, OpType
-from seatrial.inputs import extensions
+from seatrial.inputs import coroutines, extensions
 from seatrial.node import Node
 from seatrial.workloads.base import Completion, Endpoint, Request
 from seatrial.workloads.http_outcomes import open_client
@@ -160,6 +161,7 @@ class _Connection:
         self.client = client
         self._threads = threads
         self._thread: _Thread | None = None
+        self._context = copy_context()  # what `open` sets, its other methods find
 
     async def call(self, name: str, arguments: Sequence[Json]) -> Any:
         method = getattr(self.client, name, None)
@@ -169,7 +171,7 @@ class _Connection:
 
     async def run(self, function: Callable[..., Any], arguments: Sequence[Any]) -> Any:
         if inspect.iscoroutinefunction(function):
-            return await extensions.awaited(function(*arguments))
+            return await coroutines.awaited(function(*arguments), self._context)
         if not self._threads:
             raise TypeError(
                 f"{function.__qualname__} blocks: the simulator runs `async def` alone; write it so, or use --env local"
@@ -177,7 +179,7 @@ class _Connection:
         if self._thread is None:
             self._thread = _Thread(type(self.client).__name__)
         answer = await self._thread.run(lambda: function(*arguments))
-        return await extensions.awaited(answer) if inspect.isawaitable(answer) else answer
+        return await coroutines.awaited(answer, self._context) if inspect.isawaitable(answer) else answer
 
     async def close(self) -> None:
         with suppress(Exception):

@@ -46,6 +46,15 @@ def test_the_worst_verdict_counts_and_only_what_is_not_valid_is_kept(tmp_path):
 
 
 @pytest.mark.slow
+def test_a_system_that_does_not_start_is_not_tried_with_every_seed(tmp_path):
+    words = ["--option", "users_file=missing.toml", "--repeat", "500", "--json"]
+    done = subprocess.run([*RUN, *words], cwd=tmp_path, capture_output=True, text=True, timeout=110)
+    told = json.loads(done.stdout)
+    assert (done.returncode, len(told["runs"])) == (2, 3)
+    assert "no more are tried" in told["reason"] and "missing.toml" in told["runs"][0]["reason"]
+
+
+@pytest.mark.slow
 def test_the_workflow_fails_with_the_command_of_the_seed_in_its_summary(tmp_path):
     (tmp_path / "mine.py").write_text(BY_SEED)
     script = re.search(r"run: \|\n((?: {10}.*\n)+)", (ROOT / "examples/github-actions.yml").read_text())[1]

@@ -21,7 +21,7 @@ from seatrial.cluster.drivers.base import Command, LinkStyle, NoAnswer, NodeAddr
 from seatrial.cluster.errors import Unavailable
 from seatrial.cluster.packages import Packages
 from seatrial.cluster.status import UP, NodeStatus
-from seatrial.inputs import extensions
+from seatrial.inputs import coroutines, extensions
 from seatrial.inputs.structs import struct_of
 from seatrial.node import Node
 
@@ -171,7 +171,7 @@ class UserDriver:
         """Whatever a user's method raises means: no answer yet."""
         try:
             answer = method(*arguments)
-            return await extensions.awaited(answer) if inspect.isawaitable(answer) else answer
+            return await coroutines.awaited(answer) if inspect.isawaitable(answer) else answer
         except NoAnswer:
             raise
         except Exception as error:
