@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections import Counter
 
+import pytest
+
 from seatrial.env import Rng
 from seatrial.history import OpType
 from seatrial.workloads.base import Completion, Request
@@ -41,6 +43,21 @@ def test_keys_rotate_so_that_none_gets_more_than_its_share() -> None:
     assert len(counts) >= 20
     assert set(counts) <= set(generator.keys)
     assert all(key.startswith("kv.") for key in generator.keys)
+
+
+@pytest.mark.parametrize(
+    ("errors", "is_set_aside"),
+    [(["refused"] * 3, True), (["refused"] * 2, False), (["refused", "refused", "mismatch", "refused"], False)],
+)
+def test_no_write_hides_the_last_one_before_an_outage(errors, is_set_aside) -> None:
+    """A store that had lost a second of writes was VALID where each key was written before it was read again."""
+    generator = KvWorkload().generator(Rng(1))
+    last = [request for request in drive(generator, 100) if request.f != "read"][-1]
+    for error in errors:
+        generator.completed(generator.next(0), Completion(type=OpType.FAIL, error=error))
+    used = {request.key for request in drive(generator, 100)}
+    assert len(used) == 5 and (last.key not in used) == is_set_aside
+    assert last.key in generator.keys
 
 
 def test_a_set_writes_each_key_once() -> None:

@@ -13,6 +13,7 @@ from seatrial.history import Json, OpType
 from seatrial.workloads.base import Completion, Request
 
 READ, WRITE = 0.4, 0.45  # shares; the rest are compare-and-sets
+OUTAGE = 3  # operations in a row that got no answer of the store
 
 
 @dataclass(slots=True)
@@ -27,14 +28,29 @@ class RegisterGenerator:
     `reads` is the share of reads; of the rest, writes have the same share whatever it is.
 
     Bounded histories per key keep every check near-linear, whatever the run's length.
+
+    `sets_aside`: at an outage the key of the last acknowledged write is replaced too.  That write is the likeliest to
+    be lost, and the next one would hide it from the final reads.
     """
 
-    def __init__(self, rng: Rng, *, prefix: str, active: int = 5, per_key: int = 300, reads: float = READ) -> None:
+    def __init__(
+        self,
+        rng: Rng,
+        *,
+        prefix: str,
+        active: int = 5,
+        per_key: int = 300,
+        reads: float = READ,
+        sets_aside: bool = False,
+    ) -> None:
         self._rng = rng
         self._reads = reads
         self._writes = WRITE * (1 - reads) / (1 - READ)
         self._prefix = prefix
         self._per_key = per_key
+        self._sets_aside = sets_aside
+        self._written: _Key | None = None  # by the last acknowledged write
+        self._unanswered = 0  # in a row
         self._values = 0
         self._keys: dict[str, _Key] = {}
         self._active = [self._new_key() for _ in range(active)]
@@ -60,9 +76,15 @@ class RegisterGenerator:
         return self._values
 
     def completed(self, request: Request, completion: Completion) -> None:
+        answered = completion.type is OpType.OK or completion.error == "mismatch"
+        self._unanswered = 0 if answered else self._unanswered + 1
         if completion.type is OpType.OK and request.key in self._keys:
-            value = completion.value
-            self._keys[request.key].latest = value[1] if request.f == "cas" else value
+            key, value = self._keys[request.key], completion.value
+            key.latest = value[1] if request.f == "cas" else value
+            if request.f != "read":
+                self._written = key
+        elif self._sets_aside and self._unanswered == OUTAGE and self._written is not None:
+            self._written.operations = self._per_key
 
     def _pick(self) -> _Key:
         place = self._rng.integer(0, len(self._active) - 1)

@@ -70,7 +70,7 @@ class KvWorkload:
 
     def generator(self, rng: Rng) -> Generator:
         self._generator = RegisterGenerator(
-            rng, prefix=self._prefix, active=self._active, per_key=self._per_key, reads=self._reads
+            rng, prefix=self._prefix, active=self._active, per_key=self._per_key, reads=self._reads, sets_aside=True
         )
         return self._generator
 
