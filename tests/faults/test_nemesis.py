@@ -213,6 +213,33 @@ def test_a_node_that_one_fault_has_taken_out_is_not_hit_by_another_before_it_is_
     with_cluster(scenario, nodes=5)
 
 
+def test_a_fault_keeps_its_distance_to_a_late_one_on_the_same_node(tmp_path: Path) -> None:
+    """A kill came 40 ms after a full disk and not a second, so that there was nothing to lose."""
+    source = tmp_path / "tardy.py"
+    source.write_text(
+        """import asyncio
+from seatrial.api import Fault
+class Tardy(Fault):
+    async def inject(self, cluster, nodes, rng):
+        await asyncio.sleep(1.5)
+        yield
+"""
+    )
+
+    async def scenario(cluster: Cluster) -> None:
+        events = await run(
+            cluster,
+            planned(f"{source}:Tardy", duration_ms=1500, target=(1,)),
+            planned("pause", at_ms=200, duration_ms=10, target=(1,), over_budget=True),
+            planned("latency", at_ms=200, duration_ms=10, target=(2,)),
+        )
+        at_ms = {(event.type, event.fault): event.time_ns / 1e6 for event in events}
+        assert at_ms["inject", "tardy"] + 199 <= at_ms["inject", "pause"] < at_ms["heal", "tardy"]
+        assert at_ms["inject", "latency"] < at_ms["inject", "pause"]
+
+    with_cluster(scenario)
+
+
 def test_what_only_slows_a_node_down_is_done_to_one_that_is_there() -> None:
     async def scenario(cluster: Cluster) -> None:
         plan = [

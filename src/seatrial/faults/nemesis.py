@@ -2,7 +2,8 @@
 
 Rule: whatever happens (the plan ends, `stop` is set, we are cancelled, a fault fails), every fault is undone, and at
 the end all nodes are up and all links clean, or DeadlineExceeded says what is not.  Never more nodes are out at once
-than a minority, unless the plan says so.
+than a minority, unless the plan says so.  Faults that name the same node begin in their order; where one of them is
+late, the next one is as late.
 Knows nothing of workloads and verdicts.
 """
 
@@ -104,6 +105,7 @@ class _Nemesis:
         self._healed_ns = 0
         self._planned_end_ns: dict[int, int] = {}  # of the faults by number
         self._bit: dict[str, bool] = {}  # by kind of those that were injected
+        self._late_ns: dict[int, asyncio.Future[int]] = {}  # by node: how late the last fault that names it began
 
     def missed(self, plan: FaultPlan) -> list[PlannedFault]:
         """One of each kind that never bit, to be done now; not of those whose nodes the plan names."""
@@ -117,9 +119,20 @@ class _Nemesis:
 
     async def carry_out(self, number: int, planned: PlannedFault, fault: Fault) -> None:
         """Wait for its time, aim, inject, wait, heal; one `skip` event, or an `inject` and a `heal`."""
-        await self._until_ns(planned.at_us * 1000)
-        if self._stop.is_set():
-            return
+        named = () if isinstance(planned.target, str) else planned.target
+        before = [self._late_ns[node] for node in named if node in self._late_ns]
+        late_ns: asyncio.Future[int] = asyncio.get_running_loop().create_future()
+        self._late_ns.update(dict.fromkeys(named, late_ns))
+        try:
+            delays_ns = [await asyncio.shield(delay_ns) for delay_ns in before]
+            await self._until_ns(planned.at_us * 1000 + max(delays_ns, default=0))
+            await self._try(number, planned, fault, late_ns)
+        finally:
+            if not late_ns.done():
+                late_ns.set_result(0)
+
+    async def _try(self, number: int, planned: PlannedFault, fault: Fault, late_ns: asyncio.Future[int]) -> None:
+        """Until it has been done or skipped.  late_ns: told when it begins."""
         rng = self._rng.child(f"fault/{number}")
         deadline_ns = self._now_ns() + int(self._patience_s * 1e9)
         while not self._stop.is_set():
@@ -130,7 +143,7 @@ class _Nemesis:
                     raise _Never(reason)
                 async with self._aiming:
                     targets = await self._choose(number, planned, fault, rng, deadline_ns)
-                await self._inject(number, planned, fault, targets, rng)
+                await self._inject(number, planned, fault, targets, rng, late_ns)
                 return
             except _Stopped:
                 return
@@ -145,7 +158,13 @@ class _Nemesis:
             await asyncio.sleep(AGAIN_S)
 
     async def _inject(
-        self, number: int, planned: PlannedFault, fault: Fault, targets: tuple[int, ...], rng: Rng
+        self,
+        number: int,
+        planned: PlannedFault,
+        fault: Fault,
+        targets: tuple[int, ...],
+        rng: Rng,
+        late_ns: asyncio.Future[int],
     ) -> None:
         """Do it, wait, undo it.  Raises ClusterError where it could not begin."""
         injection: Injection | None = None
@@ -153,6 +172,7 @@ class _Nemesis:
         try:
             async with injected(fault, self._cluster, targets, rng) as injection:
                 self._event("inject", number, fault.name, description=injection.description, targets=injection.targets)
+                late_ns.set_result(self._now_ns() - planned.at_us * 1000)
                 await self._until_ns(self._now_ns() + planned.duration_us * 1000)
         except ClusterError as error:
             if injection is None:
@@ -183,7 +203,7 @@ class _Nemesis:
         """Choose targets within the budget, waiting a while for room.  Raises NothingToHit with the reason."""
         if not fault.takes_out or planned.over_budget:
             if fault.takes_out:
-                await self._others_healed()
+                await self._others_healed(planned)
             targets = await choose_nodes(planned.target, self._cluster, rng)
             # What a node suffers that is out shows nothing; whoever names nodes means them as they are.
             while isinstance(planned.target, str) and not fault.takes_out and self._lost().issuperset(targets):
@@ -218,10 +238,14 @@ class _Nemesis:
             self._planned_end_ns[number] = (planned.at_us + planned.duration_us) * 1000
         return targets
 
-    async def _others_healed(self) -> None:
-        """Wait a while for those that should be over: a node that comes back would be hit in that.  Raises _Stopped."""
+    async def _others_healed(self, planned: PlannedFault) -> None:
+        """Wait a while for those that should be over: a node that comes back would be hit in that.  One that names its
+        nodes overlaps with others as it is written, however late they are.  Raises _Stopped."""
         deadline_ns = self._now_ns() + int(self._patience_s * 1e9)
-        while any(self._planned_end_ns[other] <= self._now_ns() < deadline_ns for other in self._out):
+        while self._now_ns() < deadline_ns:
+            over_by_ns = self._now_ns() if isinstance(planned.target, str) else planned.at_us * 1000
+            if all(self._planned_end_ns[other] > over_by_ns for other in self._out):
+                return
             if self._stop.is_set():
                 raise _Stopped
             await asyncio.sleep(POLL_S)

@@ -21,6 +21,7 @@ from seatrial.cluster.status import disagreement
 from seatrial.env import Clock, Rng
 from seatrial.faults.nemesis import run_plan
 from seatrial.faults.plan import FaultPlan
+from seatrial.faults.registry import by_name
 from seatrial.history import FaultEvent, MessageSeen, Op, OpType, Standstill, StatusSample
 from seatrial.inputs.extensions import BadExtension
 from seatrial.node import Address
@@ -254,12 +255,15 @@ async def _until(
 
 
 async def _time_is_up(trial: Trial, faults: asyncio.Future[None], enough: asyncio.Event, collected: Collected) -> None:
-    """Set `enough` after the trial's duration, or somewhat later if a kind of fault has not bitten by then."""
+    """Set `enough` after the trial's duration, or somewhat later if by then a kind of fault has not bitten, or one of a
+    written plan has not begun."""
     await asyncio.sleep(trial.duration_s)
     kinds = {word.partition(":")[0] for word in trial.faults}
+    written = {by_name(fault["kind"]).name for fault in trial.plan if fault["at_us"] < trial.duration_s * 1e6}
     late_s = 0.0
     while not faults.done() and late_s < LATE_S_MAX:
-        if kinds <= {event.fault for event in collected.faults if event.bit}:
+        bitten = {event.fault for event in collected.faults if event.bit}
+        if kinds <= bitten and written <= {event.fault for event in collected.faults}:
             break
         await asyncio.sleep(PROGRESS_INTERVAL_S)
         late_s += PROGRESS_INTERVAL_S
