@@ -82,6 +82,20 @@ def test_a_move_is_shown_until_it_is_done(version: int) -> None:
     assert broker.metadata.topics["t"].partitions[0].replicas == (4, 2, 5)
 
 
+def test_a_leader_that_is_moved_away_is_among_the_replicas_while_it_leads() -> None:
+    broker = five_nodes()
+    move(broker, [4, 2, 5])
+
+    def described() -> tuple[int, list[int]]:
+        told = ask(broker, ApiKey.METADATA, 12, topics=None).topics[0].partitions[0]
+        assert list(told.isr_nodes).count(told.leader_id) == 1
+        return told.leader_id, list(told.replica_nodes)
+
+    assert described() == (1, [4, 2, 5, 1])
+    broker.replicas["t", 0].leader_id = 2
+    assert described() == (2, [4, 2, 5])
+
+
 def test_a_move_is_called_off_or_replaced_by_another() -> None:
     broker = five_nodes()
     assert move(broker, None) == ErrorCode.NO_REASSIGNMENT_IN_PROGRESS

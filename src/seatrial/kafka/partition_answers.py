@@ -7,7 +7,7 @@ at anew.  Knows nothing of the rest of the answer.
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from struct import Struct
 from typing import TYPE_CHECKING, Any, Final
 
@@ -78,12 +78,16 @@ def _encoded(call: Call, topic: Topic) -> TopicPartitions:
 def partition_fields(call: Call, topic: str, partition: Partition, alive: Collection[int]) -> dict[str, Any]:
     """What Metadata and DescribeTopicPartitions tell of a partition, by their fields' names."""
     leadership = call.backend.leadership(topic, partition.index)
+    replicas: Sequence[int] = partition.replicas
+    in_sync = leadership.in_sync
+    if leadership.leader_id >= 0 and leadership.leader_id not in replicas:  # it is moved away, and has yet to hand over
+        replicas, in_sync = (*replicas, leadership.leader_id), [*dict.fromkeys((*in_sync, leadership.leader_id))]
     return {
         "error_code": ErrorCode.NONE if leadership.leader_id >= 0 else ErrorCode.LEADER_NOT_AVAILABLE,
         "partition_index": partition.index,
         "leader_id": leadership.leader_id,
         "leader_epoch": leadership.leader_epoch,
-        "replica_nodes": partition.replicas,
-        "isr_nodes": leadership.in_sync,
+        "replica_nodes": replicas,
+        "isr_nodes": in_sync,
         "offline_replicas": [node for node in partition.replicas if node not in alive],
     }
