@@ -539,3 +539,26 @@ def test_both_ways_to_read_a_file_lead_to_one_verdict(model: str, monkeypatch: p
             assert judge(quickly, model) == judge(load(path), model), path.name
             compared += 1
     assert compared >= 20
+
+
+@pytest.mark.parametrize(
+    ("value", "acknowledged", "read"),
+    [
+        (1 << 64, [0, 1 << 64], [[0, 1 << 64]]),
+        (7, [1 << 64, 7], [[1 << 64, 7]]),
+        (7, [0, 7], [[0, 1 << 64]]),
+        (7, [[0, 0], 7], [[0, 7]]),
+        (7, [0, 7], ["", [0, 7]]),
+        ([], [], []),
+    ],
+)
+def test_what_does_not_fit_into_columns_is_judged_as_in_a_short_log(
+    value: Any, acknowledged: Any, read: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(stored, "LOG_BYTES_MIN", 0)
+    lines = [event(1, 1, "invoke", "append", value, "t/0"), event(2, 1, "ok", "append", acknowledged, "t/0")]
+    path = tmp_path / "history"
+    path.write_text("\n".join(map(json.dumps, [*lines, *op(3, 4, 2, "poll", answer=read, key="t/0")])))
+    quickly = load(path, named("log").operations)
+    assert isinstance(quickly.ops, stored_plain.PlainOps)
+    assert judge(quickly, "log") == judge(load(path), "log")

@@ -112,7 +112,7 @@ class _Builder:
         self.values: list[Json] = []
         self.ids: dict[object, int] = {}
         self.rows = array("q")  # row after row: taken apart at the end, which is faster than six columns that grow
-        self.add_row = self.rows.extend
+        self.add_row = self.rows.fromlist
         self.identify(initial)
 
     def columns(self) -> Columns:
@@ -137,7 +137,7 @@ class _Builder:
         f = invoked.f
         if f == "read":
             if completed is not None and outcome is _OK:
-                self.add_row((READ, self.identify(completed.value), NO_VALUE, invoked.index, completed.index, OK))
+                self.add_row([READ, self.identify(completed.value), NO_VALUE, invoked.index, completed.index, OK])
             return
         if completed is None or outcome is _INFO:
             status, end = INFO, NEVER
@@ -148,7 +148,7 @@ class _Builder:
             self._add_cas(invoked, end, status, mismatched=error == "mismatch")
         else:
             value = None if f == "delete" else invoked.value
-            self.add_row((WRITE, NO_VALUE, self.identify(value), invoked.index, end, status))
+            self.add_row([WRITE, NO_VALUE, self.identify(value), invoked.index, end, status])
 
     def _add_cas(self, invoked: Op, end: int, status: int, *, mismatched: bool) -> None:
         pair = invoked.value
@@ -156,12 +156,12 @@ class _Builder:
             raise MalformedHistory(f"{invoked.place}: a cas needs the value [expected, new], and this one has {pair!r}")
         old, new = self.identify(pair[0]), self.identify(pair[1])
         if status == FAIL and mismatched:
-            self.add_row((MISMATCH, old, NO_VALUE, invoked.index, end, OK))
+            self.add_row([MISMATCH, old, NO_VALUE, invoked.index, end, OK])
         elif old != new:
-            self.add_row((CAS, old, new, invoked.index, end, status))
+            self.add_row([CAS, old, new, invoked.index, end, status])
         elif status == OK:
             # It left the register as it was: all that it says is that it saw `old`.
-            self.add_row((READ, old, NO_VALUE, invoked.index, end, OK))
+            self.add_row([READ, old, NO_VALUE, invoked.index, end, OK])
 
 
 def columns_by_key(
@@ -215,13 +215,13 @@ def columns_as_they_end(operations: Iterable[tuple[Op, Op | None]]) -> dict[str 
                 known = builder.ids.get(value)
                 if known is None:
                     known = builder.identify(value)
-                builder.add_row((WRITE, NO_VALUE, known, invoked.index, completed.index, OK))
+                builder.add_row([WRITE, NO_VALUE, known, invoked.index, completed.index, OK])
                 continue
             if f == "read" and type(value := completed.value) is int:
                 known = builder.ids.get(value)
                 if known is None:
                     known = builder.identify(value)
-                builder.add_row((READ, known, NO_VALUE, invoked.index, completed.index, OK))
+                builder.add_row([READ, known, NO_VALUE, invoked.index, completed.index, OK])
                 continue
         builder.add(invoked, completed)
     return {key: builder.columns() for key, builder in builders.items()}

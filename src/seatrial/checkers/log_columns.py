@@ -8,7 +8,6 @@ from __future__ import annotations
 from array import array
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
-from itertools import chain
 from typing import Final
 
 from seatrial.checkers.columns import FAIL, INFO, NEVER, OK
@@ -21,6 +20,7 @@ READ_FIELDS: Final = ("start", "end", "length", "previous", "complete")
 
 _OK: Final = OpType.OK  # looking up an enum's member takes longer than all else that is done with an event
 _INFO: Final = OpType.INFO
+_DOES_NOT_FIT: Final = (TypeError, ValueError, OverflowError)  # no integer, no pair, more than 64 bits
 
 
 def _integers() -> array[int]:
@@ -52,26 +52,11 @@ class LogColumns:
         return self.appends[APPEND_FIELDS.index("status") :: len(APPEND_FIELDS)].count(OK)
 
     def add(self, invoked: Op, completed: Op | None) -> None:
-        """Enter one operation that is no append."""
+        """Enter one operation that is no append.  Raises one of `_DOES_NOT_FIT`."""
         if invoked.f == "assign":
             self.positions.pop(invoked.client, None)
         elif invoked.f in ("poll", "final-read"):
             self._add_read(invoked, completed)
-        else:
-            self.odd = True
-
-    def add_append(self, invoked: Op, completed: Op | None) -> None:
-        end, status, offset = NEVER, INFO, NOWHERE
-        if completed is not None and completed.type is not _INFO:
-            end, status = completed.index, FAIL
-            if completed.type is _OK:
-                status = OK
-                if type(completed.value) is not list or type(completed.value[0]) is str:
-                    self.odd = True
-                elif completed.value[0] is not None:
-                    offset = max(completed.value[0], NOWHERE)
-        if type(invoked.value) is int:
-            self.appends.extend((invoked.value, invoked.client, invoked.index, end, status, offset))
         else:
             self.odd = True
 
@@ -89,19 +74,16 @@ class LogColumns:
             return
         told = [] if completed.value is None else completed.value
         if type(told) is not list:
-            self.odd = True
-            return
+            raise TypeError
         previous = NOWHERE if is_final else self.positions.get(invoked.client, NOWHERE)
-        self.reads.extend((invoked.index, completed.index, len(told), previous, is_complete))
-        if not told:
-            return
-        try:
-            self.pairs.extend(chain.from_iterable(told))
-        except TypeError:
-            self.odd = True
-            return
-        if not is_final:
-            self.positions[invoked.client] = told[-1][0]
+        self.reads.fromlist([invoked.index, completed.index, len(told), previous, is_complete])
+        if told:
+            numbers: list[int] = []
+            for offset, value in told:
+                numbers += offset, value
+            self.pairs.fromlist(numbers)
+            if not is_final:
+                self.positions[invoked.client] = offset
 
 
 class LogHistory(History):
@@ -116,14 +98,25 @@ def logs_of(operations: Iterable[tuple[Op, Op | None]]) -> dict[str, LogColumns]
     """The columns of each partition, from each operation as it ends."""
     found: dict[str, LogColumns] = {}
     for invoked, completed in operations:
-        if invoked.f in LOG_OPERATIONS and invoked.key is not None:
-            log = found.get(invoked.key)
-            if log is None:
-                if invoked.f == "assign":
-                    continue
-                log = found[invoked.key] = LogColumns()
-            if invoked.f == "append":
-                log.add_append(invoked, completed)
+        f = invoked.f
+        log = found.get(invoked.key)  # type: ignore[arg-type]
+        if log is None:
+            if f not in LOG_OPERATIONS or f == "assign" or invoked.key is None:
+                continue
+            log = found[invoked.key] = LogColumns()
+        try:
+            # Appends are entered here, and by `fromlist`: a call for each, or `extend`, takes longer than all else.
+            if f != "append":
+                if f in LOG_OPERATIONS:
+                    log.add(invoked, completed)
+            elif completed is None or completed.type is _INFO:
+                log.appends.fromlist([invoked.value, invoked.client, invoked.index, NEVER, INFO, NOWHERE])
+            elif completed.type is _OK:
+                offset, _ = completed.value
+                offset = NOWHERE if offset is None or offset < 0 else offset
+                log.appends.fromlist([invoked.value, invoked.client, invoked.index, completed.index, OK, offset])
             else:
-                log.add(invoked, completed)
+                log.appends.fromlist([invoked.value, invoked.client, invoked.index, completed.index, FAIL, NOWHERE])
+        except _DOES_NOT_FIT:
+            log.odd = True
     return found

@@ -23,7 +23,7 @@ from seatrial.checkers.stored_order import separate_equal_times
 from seatrial.checkers.stored_records import StoredOp
 from seatrial.history import OpType
 
-BLOCK_BYTES: Final = 1 << 18
+BLOCK_BYTES: Final = 1 << 15  # its events fit into a processor's cache
 _SAME_TIME_BYTES_MAX: Final = 1 << 24
 _REPEATED: Final = frozenset({"write", "cas", "delete"})  # whose answer has the value of the request, or none
 _TRANSLATED: Final = frozenset({"acquire", "lock", "release", "unlock", "txn"})  # by `stored_values`
@@ -101,7 +101,7 @@ class PlainOps(Sequence[StoredOp]):
         position, latest, text = 0, -1, b""
         with self._path.open("rb") as file:
             while True:
-                more = file.read(BLOCK_BYTES)
+                more = file.read(max(BLOCK_BYTES, len(text)))  # doubling, where a line or one time fills blocks
                 text += more
                 lines = text[: text.rfind(b"\n") + 1] if more else text
                 if not lines:
@@ -124,10 +124,12 @@ class PlainOps(Sequence[StoredOp]):
                 latest = ops[-1].time_ns
                 first = len(self.requests)
                 self._blocks.append(_Block(first, position, length))
-                self._is_numbered &= None not in [op.index for op in ops]
-                for place, op in enumerate(_in_order(ops), first):
-                    op.index = place
-                self.requests.extend([-1] * len(ops))
+                numbers, ordered = [op.index for op in ops], _in_order(ops)
+                if ordered is not ops or numbers != [*range(first, first + len(ops))]:
+                    self._is_numbered &= None not in numbers
+                    for place, op in enumerate(ordered, first):
+                        op.index = place
+                self.requests += array("q", [-1]) * len(ops)
                 yield ops
                 position, text = position + length, text[length:]
 
