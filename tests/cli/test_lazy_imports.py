@@ -6,6 +6,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 HISTORY = "".join(
     f'{{"process": 0, "type": "{type}", "f": "write", "key": "a", "value": 1}}\n' for type in ("invoke", "ok")
 )
@@ -26,3 +28,9 @@ def test_check_imports_no_client_and_no_page(tmp_path: Path) -> None:
     assert "'msgspec'" in imported
     needless = ("aiokafka", "asyncio", "confluent_kafka", "httpx", "jinja2", "psutil", "rich")
     assert not [name for name in needless if repr(name) in imported]
+
+
+@pytest.mark.slow
+def test_scenarios_and_trials_load_librdkafka_only_for_a_workload_that_takes_it() -> None:
+    program = "import sys, seatrial.scenario, seatrial.trial.command; sys.exit('confluent_kafka' in sys.modules)"
+    subprocess.run([sys.executable, "-c", program], timeout=60, check=True)

@@ -8,18 +8,16 @@ from followers tail (ok: the offset behind the last record, by the node that was
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Literal
 
 from seatrial.checkers.base import Checker
 from seatrial.checkers.log_sessions import LogSessions
 from seatrial.checkers.partition_log import PartitionLog
 from seatrial.env import Rng
-from seatrial.workloads import kafka_asyncio_final, kafka_final
+from seatrial.workloads import kafka_asyncio_final
 from seatrial.workloads.base import Client, Completion, Endpoint, Generator, Request
 from seatrial.workloads.kafka_asyncio import AsyncAppendClient, AsyncPollClient
-from seatrial.workloads.kafka_clients import AppendClient, PollClient
-from seatrial.workloads.kafka_final import FinalReadClient
 from seatrial.workloads.kafka_sessions import SessionClient
 from seatrial.workloads.kafka_settings import bootstrap, speakers
 from seatrial.workloads.scoped import ScopedChecker
@@ -126,7 +124,11 @@ class LogWorkload:
     async def setup(self, endpoints: Sequence[Endpoint], *, timeout: float) -> None:
         speaking = speakers(endpoints, self.name)
         self._nodes = [endpoint.node for endpoint in speaking]
-        create_topic = kafka_final.create_topic if self._threads else kafka_asyncio_final.create_topic
+        create_topic: Callable[..., Awaitable[None]] = kafka_asyncio_final.create_topic
+        if self._threads:
+            from seatrial.workloads import kafka_final  # loads librdkafka, which nothing else needs
+
+            create_topic = kafka_final.create_topic
         await create_topic(
             speaking,
             self._topic,
@@ -147,19 +149,28 @@ class LogWorkload:
 
     def client(self, endpoints: Sequence[Endpoint], number: int, rng: Rng) -> Client:
         servers, pollers_end = bootstrap(endpoints), self._appenders + self._pollers
+        if pollers_end <= number < self.clients:
+            places = {endpoint.node: endpoint for endpoint in endpoints if endpoint.kafka is not None}
+            return SessionClient(servers, f"session-{number}", places, idempotent=number % 2 == 0)
+        if self._threads:
+            return self._on_librdkafka(endpoints, number)
+        if number < self._appenders:
+            return AsyncAppendClient(servers, f"append-{number}", idempotent=number % 2 == 0)
+        if number < pollers_end:
+            return AsyncPollClient(servers, f"poll-{number}", rack=self._rack_of_poller(endpoints, number))
+        return kafka_asyncio_final.AsyncFinalReadClient(servers, f"final-{number}")
+
+    def _on_librdkafka(self, endpoints: Sequence[Endpoint], number: int) -> Client:
+        from seatrial.workloads.kafka_clients import AppendClient, PollClient
+        from seatrial.workloads.kafka_final import FinalReadClient
+
+        servers = bootstrap(endpoints)
         if number < self._appenders and self._leader_acks:
             return AppendClient(servers, f"append-{number}", idempotent=False, acks="1")
         if number < self._appenders:
-            make = AppendClient if self._threads else AsyncAppendClient
-            return make(servers, f"append-{number}", idempotent=number % 2 == 0)
-        if number < pollers_end:
-            poll = PollClient if self._threads else AsyncPollClient
-            return poll(servers, f"poll-{number}", rack=self._rack_of_poller(endpoints, number))
+            return AppendClient(servers, f"append-{number}", idempotent=number % 2 == 0)
         if number < self.clients:
-            places = {endpoint.node: endpoint for endpoint in endpoints if endpoint.kafka is not None}
-            return SessionClient(servers, f"session-{number}", places, idempotent=number % 2 == 0)
-        if not self._threads:
-            return kafka_asyncio_final.AsyncFinalReadClient(servers, f"final-{number}")
+            return PollClient(servers, f"poll-{number}", rack=self._rack_of_poller(endpoints, number))
         return FinalReadClient(servers, f"final-{number}", {e.node: e.rack for e in endpoints if e.rack is not None})
 
     def _rack_of_poller(self, endpoints: Sequence[Endpoint], number: int) -> str | None:
