@@ -14,12 +14,11 @@ LAUNCH = [sys.executable, "-c", "from seatrial.launcher import main; main()"]
 UNSYNCED = ("--nodes", "1", "--faults", "power-failure", "--duration", "6s", "--option")
 
 pytestmark = [pytest.mark.slow, pytest.mark.external]
-MISSING = {entry.name: entry.unavailable for entry in systems()}
 
 
 def exit_status(system: str, directory: Path, *words: str) -> tuple[int, str]:
-    if MISSING[system]:
-        pytest.skip(str(MISSING[system]))
+    if missing := next(entry.unavailable for entry in systems() if entry.name == system):
+        pytest.skip(str(missing))
     command = [*LAUNCH, "run", "--system", system, "--seed", "1", *words]
     done = subprocess.run(command, cwd=directory, capture_output=True, text=True, timeout=110)
     return done.returncode, done.stdout + done.stderr

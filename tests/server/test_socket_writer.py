@@ -23,7 +23,7 @@ from seatrial.storage.lent import FilePart, LentFile
 
 LOOPS = pytest.mark.parametrize("new_loop", [asyncio.new_event_loop, uvloop.new_event_loop], ids=["asyncio", "uvloop"])
 NewLoop = Callable[[], asyncio.AbstractEventLoop]
-CONTENT = b"".join(pack(">i", number) for number in range(1 << 19))  # 2 MB; no two places look alike
+CONTENT = pack(f">{1 << 19}i", *range(1 << 19))  # 2 MB; no two places look alike
 IN_MEMORY = 100
 COUNTS = 600  # parts in memory side by side, more than go into one call
 

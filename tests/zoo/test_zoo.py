@@ -42,6 +42,7 @@ def test_a_row_is_replaced_when_its_bug_is_measured_again(tmp_path: Path) -> Non
     assert page.read_text() == before[::-1].replace("4 of 5"[::-1], "1 of 5"[::-1], 1)[::-1]
 
 
+@pytest.mark.slow
 def test_a_package_that_does_not_exist_is_told_and_leaves_nothing(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
