@@ -125,3 +125,25 @@ def test_the_number_of_anomalies_that_are_told_is_bounded() -> None:
     for offset in range(50):
         story.append(offset, offset)
     assert len(story.drain(50).verdict().anomalies) == 20
+
+
+@pytest.mark.parametrize("offset", [None, -1])
+@pytest.mark.parametrize(("given", "found"), [(10, []), (11, ["never-delivered"])])
+def test_a_record_whose_offset_was_not_told_is_looked_for_by_its_value(offset, given, found) -> None:
+    assert names(Story().append(offset, 10).drain(0, (0, given)).verdict()) == found
+
+
+@pytest.mark.parametrize(
+    ("f", "value"),
+    [
+        ("consume", {"0": [["0", 10]]}),
+        ("consume", {"0": [10]}),
+        ("offset-fetch", {"0": None}),
+        ("drain", {"start": {}}),
+    ],
+)
+def test_an_answer_of_another_shape_is_told_and_accuses_nobody(f, value) -> None:
+    story = Story().append(0, 10).did(f, value).drain(1)
+    verdict = story.verdict()
+    assert verdict.validity is Validity.UNKNOWN
+    assert verdict.reason.startswith(f"{story.history[3].place}: {f} has {{")

@@ -14,13 +14,29 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from itertools import pairwise
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple, TypeAlias, TypedDict
 
 from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
+from seatrial.checkers.shapes import Shape, first_misfit
 from seatrial.history import History, Json, OpType
 
 COMPACTED_OPERATIONS: Final = frozenset({"put", "scan", "final-scan"})
 ANOMALIES_MAX: Final = 20  # of each kind; more would say the same
+
+
+_Value: TypeAlias = int | float | str | bool | None
+
+
+class _Keyed(TypedDict):
+    key: Any
+
+
+class _Record(_Keyed, total=False):
+    value: _Value
+
+
+_RECORD: Final = Shape(_Record, '{"key": …, "value": …}')
+_SCANNED: Final = Shape(list[tuple[int, Any, _Value]], "[[offset, key, value], …]")
 
 
 class _Put(NamedTuple):
@@ -89,26 +105,28 @@ class CompactedLog:
 
 def _partitions(history: History) -> list[_Partition] | str:
     """What each partition's operations say; or the first that has not the shape that is asked for."""
+    if misfit := first_misfit(history, {"scan": _SCANNED, "final-scan": _SCANNED}):
+        return misfit
     found: dict[str, _Partition] = {}
     for begun, over in history.pairs():
         partition = found.setdefault(begun.key or "", _Partition(begun.key or ""))
         end = len(history) if over is None else over.index
         if begun.f == "put":
-            if not isinstance(begun.value, dict) or "key" not in begun.value:
-                return f'{begun.place}: put has {{"key": …, "value": …}}'
+            if misfit := _RECORD.misfit(begun):
+                return misfit
             key, value = str(begun.value["key"]), begun.value.get("value")
             if begun.value.get("aborts"):
                 partition.uncommitted.add(value)
             elif over is not None and over.type is OpType.FAIL:
                 partition.refused.add(value)
             else:
-                is_known = over is not None and over.type is OpType.OK and isinstance(over.value, list | tuple)
-                offset = over.value[0] if over is not None and is_known else -1
+                answer = over.value if over is not None and over.type is OpType.OK else None
+                offset = answer[0] if isinstance(answer, list | tuple) and answer and answer[0] is not None else -1
+                if type(offset) is not int:
+                    return f"{(over or begun).place}: put has [offset, …], not {answer!r:.80}"
                 partition.puts.setdefault(key, []).append(_Put(value, offset, begun.index, end))
-        elif begun.f != "put" and over is not None and over.type is OpType.OK:
-            if not isinstance(over.value, list | tuple) or any(len(record) != 3 for record in over.value):
-                return f"{over.place}: {begun.f} has [[offset, key, value], …]"
-            records = tuple((int(offset), str(key), value) for offset, key, value in over.value)
+        elif begun.f in COMPACTED_OPERATIONS and over is not None and over.type is OpType.OK:
+            records = tuple((offset, str(key), value) for offset, key, value in over.value)
             partition.scans.append(_Scan(records, begun.index, over.index, over.node, begun.f != "scan"))
     return list(found.values())
 

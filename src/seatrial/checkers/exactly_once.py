@@ -11,14 +11,26 @@ Rule: a transaction of which nobody heard the outcome may be there or not, but w
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple, TypedDict
 
 from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
+from seatrial.checkers.shapes import APPENDED, RECORDS, RECORDS_BY_PARTITION, Shape, first_misfit
 from seatrial.history import History, Json, OpType
 
 TRANSACTION_OPERATIONS: Final = frozenset({"append", "transform", "poll", "assign", "finish"})
 COPIES: Final = 2  # of each input, in as many partitions
 ANOMALIES_MAX: Final = 20  # of each kind; more would say the same
+
+
+class _Transform(TypedDict):
+    name: Any
+    inputs: list[Any]
+    commits: Any
+
+
+_TRANSFORM: Final = Shape(_Transform, '{"name": …, "inputs": […], "commits": …}')
+_TRANSFORM_OF_NOTHING: Final = _TRANSFORM._replace(kind=dict)
+_ANSWERS: Final = {"append": APPENDED, "poll": RECORDS, "finish": RECORDS_BY_PARTITION}
 
 
 class _Seen(NamedTuple):
@@ -44,7 +56,7 @@ class ExactlyOnce:
 
     def check(self, evidence: Evidence) -> Verdict:
         history = evidence.history
-        if malformed := _malformed(history):
+        if malformed := first_misfit(history, _ANSWERS) or _misfit_transform(history):
             return Verdict(checker=self.name, validity=Validity.UNKNOWN, reason=malformed)
         transactions = _transactions(history)
         polled, finished = _outputs(history)
@@ -73,21 +85,14 @@ def _first_of_each(anomalies: Iterable[Anomaly]) -> Iterator[Anomaly]:
             yield anomaly
 
 
-def _malformed(history: History) -> str:
-    """The first operation that has not the shape that is asked for, or nothing."""
+def _misfit_transform(history: History) -> str:
+    """The first that has not its shape, however it ended; or nothing."""
     for begun, over in history.pairs():
-        shape = ""
         if begun.f == "transform":
-            asked = begun.value if over is None or over.value is None else over.value
-            fits = isinstance(asked, dict) and isinstance(asked.get("inputs", []), list | tuple)
-            shape = "" if fits else '{"name": …, "inputs": […], "commits": …}'
-        elif over is not None and over.type is OpType.OK:
-            if begun.f in ("append", "poll"):
-                shape = "" if isinstance(over.value, list | tuple) else "a list"
-            elif begun.f == "finish":
-                shape = "" if isinstance(over.value, dict) else "{partition: [[offset, value], …]}"
-        if shape:
-            return f"{(over or begun).place}: {begun.f} has {shape}"
+            told = begun if over is None or over.value is None else over
+            takes_part = isinstance(told.value, dict) and told.value.get("inputs")
+            if misfit := (_TRANSFORM if takes_part else _TRANSFORM_OF_NOTHING).misfit(told):
+                return misfit
     return ""
 
 
@@ -115,7 +120,7 @@ def _outputs(history: History) -> tuple[list[_Seen], list[_Seen] | None]:
         elif begun.f == "finish":
             finished = []
             for partition, records in over.value.items():
-                finished += _seen(partition, records, over.index)
+                finished += _seen(str(partition), records, over.index)
     return polled, finished
 
 

@@ -11,15 +11,29 @@ Knows nothing of clients.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple, TypedDict
 
 from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
+from seatrial.checkers.shapes import APPENDED, RECORDS_BY_PARTITION, Shape, first_misfit
 from seatrial.history import History, Json, Op, OpType
 
 GROUP_OPERATIONS: Final = frozenset(
     {"append", "consume", "drain", "offset-commit", "late-commit", "offset-fetch", "rejoin"}
 )
 ANOMALIES_MAX: Final = 20  # of each kind; more would say the same
+
+
+class _Drained(TypedDict):
+    start: dict[Any, int]
+    records: dict[Any, list[tuple[int, Any]]]
+
+
+_ANSWERS: Final = {
+    "append": APPENDED,
+    "consume": RECORDS_BY_PARTITION,
+    "drain": Shape(_Drained, '{"start": {partition: offset}, "records": {partition: [[offset, value], …]}}'),
+    **dict.fromkeys(("offset-commit", "late-commit", "offset-fetch"), Shape(dict[Any, int], "{partition: offset}")),
+}
 
 
 class _Seen(NamedTuple):
@@ -38,7 +52,7 @@ class GroupOffsets:
 
     def check(self, evidence: Evidence) -> Verdict:
         history = evidence.history
-        if malformed := _malformed(history):
+        if malformed := first_misfit(history, _ANSWERS):
             return Verdict(checker=self.name, validity=Validity.UNKNOWN, reason=malformed)
         drains = [done for op, done in _done(history) if op.f == "drain"]
         commits, views = _offsets(history)
@@ -66,22 +80,6 @@ def _done(history: History) -> Iterator[tuple[Op, Op]]:
             yield begun, over
 
 
-def _malformed(history: History) -> str:
-    """The first answer that has not the shape that its operation asks for, or nothing."""
-    for begun, over in _done(history):
-        answer, shape = over.value, "{partition: …}"
-        if begun.f == "append":
-            fits, shape = isinstance(answer, list | tuple) and len(answer) == 2, "[offset, value]"
-        elif begun.f == "drain":
-            fits = isinstance(answer, dict) and all(isinstance(answer.get(part), dict) for part in ("start", "records"))
-            shape = '{"start": {…}, "records": {…}}'
-        else:
-            fits = begun.f not in GROUP_OPERATIONS or begun.f == "rejoin" or isinstance(answer, dict)
-        if not fits:
-            return f"{over.place}: the answer to {begun.f} is {shape}, not {answer!r}"
-    return ""
-
-
 def _given(history: History) -> Mapping[tuple[str, int], list[tuple[int, Json]]]:
     """(partition, offset) -> (operation, value) of each time that the record was given to somebody."""
     found: dict[tuple[str, int], list[tuple[int, Json]]] = {}
@@ -90,18 +88,20 @@ def _given(history: History) -> Mapping[tuple[str, int], list[tuple[int, Json]]]
             continue
         for partition, records in (over.value["records"] if begun.f == "drain" else over.value).items():
             for offset, value in records:
-                found.setdefault((partition, offset), []).append((over.index, value))
+                found.setdefault((str(partition), offset), []).append((over.index, value))
     return found
 
 
 def _never_given(history: History, given: Mapping[tuple[str, int], Sequence[tuple[int, Json]]]) -> Iterator[Anomaly]:
     lost = wrong = 0
+    offsets = {(partition, str(value)): offset for (partition, offset), times in given.items() for _, value in times}
     for begun, over in _done(history):
         if begun.f != "append":
             continue
-        assert begun.key is not None
-        partition = begun.key.rpartition("/")[2]
+        partition = (begun.key or "").rpartition("/")[2]
         offset, value = over.value
+        if offset is None or offset < 0:  # its producer was not told
+            offset = offsets.get((partition, str(value)), offset)
         times = given.get((partition, offset), ())
         if not times and (lost := lost + 1) <= ANOMALIES_MAX:
             message = f"value {value} was acknowledged at offset {offset} of {begun.key}, and the group never got it"

@@ -121,6 +121,8 @@ def load(path: Path, operations: Collection[str] = ()) -> StoredHistory:
             raise UnreadableHistory(f"{op.place} has no client (or process, as Jepsen calls it)")
         if type(op.client) in (list, dict):
             op.client = key_text(op.client)
+        if type(op.node) in (list, dict):
+            op.node = key_text(op.node)
     translate(records.ops)
     ops = put_in_order(records.ops)
     pairs = pair(ops)

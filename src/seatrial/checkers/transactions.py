@@ -58,6 +58,7 @@ def transactions(history: History, operations: Collection[str]) -> Transactions:
     """All transactions, made of these operations.  Raises MalformedTransaction."""
     found = Transactions()
     ok, fail = OpType.OK, OpType.FAIL
+    operations = tuple(operations)  # what is looked for among them may be a list
     for begun, ended in history.pairs():
         if begun.f != TRANSACTION:
             continue
