@@ -297,6 +297,19 @@ def test_a_leader_that_nobody_knows_is_not_hit() -> None:
     with_cluster(scenario, links=False)
 
 
+def test_a_fault_that_is_still_tried_when_the_run_ends_tells_why() -> None:
+    async def scenario(cluster: Cluster) -> None:
+        stop = asyncio.Event()
+        running = asyncio.ensure_future(run(cluster, planned("latency", target=(7,)), stop=stop))
+        for _ in range(10):  # turns of the loop, of which the first try takes a few
+            await asyncio.sleep(0.01)
+        stop.set()
+        (skip,) = await running
+        assert (skip.type, skip.reason) == ("skip", "there is no node 7; the cluster has [1, 2, 3]")
+
+    with_cluster(scenario)
+
+
 def test_stopping_early_heals_at_once_and_starts_nothing_more() -> None:
     async def scenario(cluster: Cluster) -> None:
         stop = asyncio.Event()

@@ -181,6 +181,11 @@ GOOD = {"at_us": 1, "duration_us": 1, "kind": "kill", "target": "one"}
         ({"at_us": -1}, "at_us has to be a whole number of microseconds, not -1"),
         ({"duration_us": 0.5}, r"duration_us has to be a whole number of microseconds, not 0\.5"),
         ({"settings": "fast"}, "settings has to be a table, not 'fast'"),
+        ({"target": []}, r"there is no target \[\]"),
+        ({"kind": "flapping", "settings": {"period_ms": 0}}, r"flapping: Expected `int` >= 1 - at `\$.period_ms`"),
+        ({"kind": "cpu", "settings": {"share": 5}}, "cpu: Expected `float` < 1"),
+        ({"kind": "slow-disk", "settings": {"delay_ms": float("nan")}}, "slow-disk: Expected `float` >= 0"),
+        ({"kind": "clock-skew", "settings": {"offset_ms": 1e17}}, "clock-skew: Expected `float` <="),
         ({"over_budget": 1}, "over_budget has to be true or false, not 1"),
     ],
 )

@@ -150,3 +150,13 @@ def test_the_replay_command_names_everything_that_differs_from_the_defaults() ->
 def test_a_known_store_is_tried_with_keys_that_are_written_once_too() -> None:
     tried = {system: build_trial(None, {"system": system}).workloads for system in ("own", "etcd", "hashicorp-raft")}
     assert tried == {"own": ("log", "kv"), "etcd": ("kv", "set", "kv-txn"), "hashicorp-raft": ("kv", "set")}
+
+
+@pytest.mark.parametrize("node", [0, 4])
+def test_a_plan_that_names_a_node_which_is_not_there_is_refused_before_anything_starts(node: int) -> None:
+    def trial(target: int) -> Trial:
+        return build_trial(None, {"plan": ({"at_us": 1, "duration_us": 1, "kind": "kill", "target": [target]},)})
+
+    assert plan_of(trial(3))[1].faults[0].target == (3,)
+    with pytest.raises(BadTrial, match=f"kill: there is no node {node}; the cluster has 1 to 3"):
+        plan_of(trial(node))

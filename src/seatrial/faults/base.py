@@ -22,7 +22,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from types import EllipsisType
-from typing import Any, ClassVar
+from typing import Annotated, Any, ClassVar
 
 import msgspec
 
@@ -37,6 +37,11 @@ LEADER_TIMEOUT_S = 2.0
 BEGIN_TIMEOUT_S = 300.0  # it may have nodes to start, one after the other
 UNDO_TIMEOUT_S = 60.0  # more than anything that undoing waits for by itself
 GIVE_UP_S = 0.25  # how long after a fault that a node may exit for, an exit still counts as caused by it
+
+# Of settings; plans and the control API are held to them.
+CENTURY_MS = 100 * 365 * 86_400_000  # clocks count nanoseconds in 64 bits
+Delay = Annotated[float, msgspec.Meta(ge=0, le=CENTURY_MS)]
+Period = Annotated[float, msgspec.Meta(gt=0, le=CENTURY_MS)]
 
 
 class NothingToHit(ClusterError):

@@ -18,7 +18,7 @@ from seatrial.cluster.damage import Damage
 from seatrial.cluster.errors import ClusterError
 from seatrial.cluster.machines import WRITTEN_BACK_S, CallKind
 from seatrial.env import Rng
-from seatrial.faults.base import GIVE_UP_S, Effect, Fault, node_names
+from seatrial.faults.base import CENTURY_MS, GIVE_UP_S, Delay, Effect, Fault, Period, node_names
 from seatrial.faults.process import start_again
 from seatrial.faults.targets import Target
 
@@ -42,7 +42,7 @@ class SlowDisk(Fault):
 
     needs: ClassVar[str] = "disks"
     takes_out: ClassVar[bool] = False
-    delay_ms: float = 50
+    delay_ms: Delay = 50
 
     @classmethod
     def draw(cls, rng: Rng) -> dict[str, Any]:
@@ -102,7 +102,7 @@ class DelayCall(OnCalls):
 
     targets: ClassVar[tuple[Target, ...]] = (Target.LEADER, Target.ONE, Target.ALL)
     takes_out: ClassVar[bool] = False
-    delay_ms: Annotated[float, msgspec.Meta(gt=0)] = 1000
+    delay_ms: Period = 1000
 
     @classmethod
     def draw(cls, rng: Rng) -> dict[str, Any]:
@@ -166,8 +166,8 @@ class ClockSkew(Fault):
 
     needs: ClassVar[str] = "clocks"
     takes_out: ClassVar[bool] = False
-    offset_ms: float = 0
-    drift_ppm: int = 0
+    offset_ms: Annotated[float, msgspec.Meta(ge=-CENTURY_MS, le=CENTURY_MS)] = 0
+    drift_ppm: Annotated[int, msgspec.Meta(gt=-1_000_000, le=1_000_000_000)] = 0
 
     @classmethod
     def draw(cls, rng: Rng) -> dict[str, Any]:
@@ -190,8 +190,8 @@ class ClockJump(Fault):
 
     needs: ClassVar[str] = "clocks"
     takes_out: ClassVar[bool] = False
-    offset_ms: Annotated[float, msgspec.Meta(gt=0)] = 60_000  # at most
-    every_ms: Annotated[float, msgspec.Meta(gt=0)] = 200
+    offset_ms: Period = 60_000  # at most
+    every_ms: Period = 200
 
     @classmethod
     def draw(cls, rng: Rng) -> dict[str, Any]:
@@ -227,7 +227,7 @@ class PowerFailure(Fault):
 
     needs: ClassVar[str] = "power"
     crash: ClassVar[bool] = True
-    written_back_s: float = WRITTEN_BACK_S  # on real processes
+    written_back_s: Annotated[float, msgspec.Meta(ge=0)] = WRITTEN_BACK_S  # on real processes
 
     async def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
         before = {node: cluster.node_state(node).incarnation for node in nodes}

@@ -135,6 +135,7 @@ class _Nemesis:
         """Until it has been done or skipped.  late_ns: told when it begins."""
         rng = self._rng.child(f"fault/{number}")
         deadline_ns = self._now_ns() + int(self._patience_s * 1e9)
+        skipped: dict[str, Any] | None = None  # why its last try failed
         while not self._stop.is_set():
             targets: tuple[int, ...] = ()
             try:
@@ -146,16 +147,18 @@ class _Nemesis:
                 await self._inject(number, planned, fault, targets, rng, late_ns)
                 return
             except _Stopped:
-                return
+                break
             except ClusterError as error:
+                what = f"{fault.name} {targets}" if targets else fault.name
+                skipped = {"description": what, "targets": targets, "reason": str(error)}
                 # A node that is just coming back cannot always be hit, and there will be a leader again.
                 if isinstance(error, (_Never, FaultFailed)) or self._now_ns() >= deadline_ns:
-                    what = f"{fault.name} {targets}" if targets else fault.name
-                    self._event("skip", number, fault.name, description=what, targets=targets, reason=str(error))
-                    return
+                    break
             finally:
                 self._out.pop(number, None)
             await asyncio.sleep(AGAIN_S)
+        if skipped is not None:
+            self._event("skip", number, fault.name, **skipped)
 
     async def _inject(
         self,

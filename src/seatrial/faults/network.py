@@ -11,16 +11,21 @@ from collections import Counter
 from collections.abc import AsyncGenerator, AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from itertools import permutations
-from typing import Any, ClassVar, Literal
+from typing import Annotated, Any, ClassVar, Literal
+
+import msgspec
 
 from seatrial.cluster.cluster import Cluster, CutMode, LinkContext
 from seatrial.cluster.connectivity import Link
 from seatrial.cluster.links import LinkFault
 from seatrial.env import Rng
-from seatrial.faults.base import Effect, Fault, node_names
+from seatrial.faults.base import CENTURY_MS, Effect, Fault, node_names
 from seatrial.faults.targets import Target
 
 SIDES = (Target.LEADER, Target.HALF, Target.MINORITY)
+
+_WholeMs = Annotated[int, msgspec.Meta(ge=0, le=CENTURY_MS)]
+_Percent = Annotated[float, msgspec.Meta(ge=0, le=100)]
 
 
 class NetworkFault(Fault):
@@ -92,8 +97,8 @@ class Latency(NetworkFault):
 
     takes_out: ClassVar[bool] = False
     targets: ClassVar[tuple[Target, ...]] = (Target.LEADER, Target.ONE, Target.ALL)
-    latency_ms: int = 50
-    jitter_ms: int = 20
+    latency_ms: _WholeMs = 50
+    jitter_ms: _WholeMs = 20
 
     @classmethod
     def draw(cls, rng: Rng) -> dict[str, Any]:
@@ -109,7 +114,7 @@ class Bandwidth(NetworkFault):
     """Let only so many kilobytes a second through each link of the targets."""
 
     takes_out: ClassVar[bool] = False
-    kilobytes_per_second: int = 64
+    kilobytes_per_second: Annotated[int, msgspec.Meta(ge=0)] = 64
 
     @classmethod
     def draw(cls, rng: Rng) -> dict[str, Any]:
@@ -125,7 +130,7 @@ class PacketLoss(NetworkFault):
 
     takes_out: ClassVar[bool] = False
     needs: ClassVar[str] = "packets"
-    percent: float = 5
+    percent: _Percent = 5
 
     @classmethod
     def draw(cls, rng: Rng) -> dict[str, Any]:
@@ -141,7 +146,7 @@ class PacketDuplication(NetworkFault):
 
     takes_out: ClassVar[bool] = False
     needs: ClassVar[str] = "packets"
-    percent: float = 10
+    percent: _Percent = 10
 
     @classmethod
     def draw(cls, rng: Rng) -> dict[str, Any]:
@@ -176,7 +181,7 @@ class Flapping(NetworkFault):
     """Cut the targets off and let them back, again and again: half of each period they are cut off."""
 
     targets: ClassVar[tuple[Target, ...]] = SIDES
-    period_ms: int = 200
+    period_ms: Annotated[int, msgspec.Meta(gt=0, le=CENTURY_MS)] = 200
 
     @classmethod
     def draw(cls, rng: Rng) -> dict[str, Any]:

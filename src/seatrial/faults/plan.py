@@ -65,6 +65,13 @@ class FaultPlan:
             for fault in self.faults
         ]
 
+    def require_nodes(self, count: int) -> None:
+        """Raises ValueError where a fault names another node than 1 to `count`."""
+        for fault in self.faults:
+            for node in () if isinstance(fault.target, str) else fault.target:
+                if not 1 <= node <= count:
+                    raise ValueError(f"{fault.kind}: there is no node {node}; the cluster has 1 to {count}")
+
     @classmethod
     def from_data(cls, data: Iterable[Mapping[str, Any]]) -> Self:
         """Read a plan back.  Raises ValueError that names the fault and what is wrong with it."""
@@ -241,8 +248,8 @@ def _read(number: int, raw: Mapping[str, Any]) -> PlannedFault:
 
 def _target(written: object) -> Target | tuple[int, ...]:
     if isinstance(written, list | tuple) and written and all(type(node) is int for node in written):
-        return tuple(written)
-    if written not in set(Target):
+        return tuple(dict.fromkeys(written))
+    if written not in list(Target):
         raise ValueError(unknown("target", written, Target, more=", or a list of nodes"))
     return Target(str(written))
 

@@ -10,14 +10,16 @@ import asyncio
 import contextlib
 import signal
 from collections.abc import AsyncGenerator, Sequence
-from typing import Any, ClassVar
+from typing import Annotated, Any, ClassVar
+
+import msgspec
 
 from seatrial.cluster.cluster import Cluster
 from seatrial.cluster.errors import ClusterError, DeadlineExceeded
 from seatrial.cluster.node_group import ExitReport
 from seatrial.cluster.status import majority_of
 from seatrial.env import Rng
-from seatrial.faults.base import Effect, Fault, node_names
+from seatrial.faults.base import Effect, Fault, Period, node_names
 from seatrial.faults.targets import Target
 
 FIRST_LEADER_S = 10.0
@@ -125,8 +127,8 @@ class Pause(Fault):
 class Cpu(Fault):
     """Let the targets run for a share of the time only: in each period they are stopped, and continued."""
 
-    share: float = 0.2
-    period_ms: float = 100
+    share: Annotated[float, msgspec.Meta(gt=0, lt=1)] = 0.2
+    period_ms: Period = 100
 
     @classmethod
     def draw(cls, rng: Rng) -> dict[str, Any]:

@@ -26,7 +26,7 @@ from seatrial.env import RealClock
 from seatrial.faults.plan import FaultPlan, generate, parse_kinds
 from seatrial.faults.registry import by_name
 from seatrial.history import Json
-from seatrial.inputs import coroutines
+from seatrial.inputs import coroutines, extensions
 from seatrial.report.console import Console
 from seatrial.report.html import render
 from seatrial.rundir import RecordWriter, RunDirectory, client_log_of, writing
@@ -120,6 +120,8 @@ def plan_of(
             reason = lacks(trial, by_name(fault.kind).needs)
             if reason is not None:
                 raise BadTrial(f"{fault.kind}: {reason}")
+        if not any(extensions.is_reference(fault.kind) for fault in plan.faults):  # which may add nodes
+            plan.require_nodes(trial.nodes)
         return workloads, plan
     except ValueError as error:
         raise BadTrial(str(error)) from error
