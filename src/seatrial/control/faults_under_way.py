@@ -14,6 +14,7 @@ from typing import Any, cast
 from seatrial.cluster.connectivity import Link
 from seatrial.cluster.errors import ClusterError
 from seatrial.faults.base import Injection
+from seatrial.faults.plan import PlannedFault
 from seatrial.scenario import ScenarioCluster
 
 BEGIN_TIMEOUT_S = 60.0
@@ -70,11 +71,14 @@ class FaultsUnderWay:
             if leader is None:
                 raise ClusterError(f"nobody leads {group} now")
             target = leader
+        if target == []:
+            raise ValueError(f"{fault} needs at least one node, or link")
+        built = PlannedFault(at_us=0, duration_us=0, kind=fault, target=(), settings=settings).build()
         links = [link for link in target if isinstance(link, tuple)] if isinstance(target, list) else []
         context: AbstractAsyncContextManager[Injection] = (
             _on_links(self._cluster, fault, links, settings)
             if links
-            else self._cluster.inject(fault, cast("str | int | list[int]", target), **settings)
+            else self._cluster.inject(built, cast("str | int | list[int]", target))
         )
         self._numbers += 1
         under_way = UnderWay(id=self._numbers, fault=fault, links=links or None)
@@ -125,6 +129,8 @@ async def _on_links(
     cluster: ScenarioCluster, fault: str, links: Sequence[Link], settings: Mapping[str, Any]
 ) -> AsyncIterator[Injection]:
     """`cut`, or `latency` with its settings.  Raises ValueError."""
+    if fault == "cut" and "direction" in settings:
+        raise ValueError("a link has its direction: leave that setting out")
     if fault == "cut":
         context = cluster.cut_links(links, **settings)
     elif fault == "latency":

@@ -50,6 +50,10 @@ def on_workers(
         dask: Any = import_module("distributed")
     except ImportError as error:
         raise NoWorkers(f"--on takes Dask: pip install 'seatrial[dask]' ({error})") from error
+    try:
+        dask.comm.resolve_address(scheduler)
+    except (ValueError, OSError) as error:
+        raise NoWorkers(f"--on {scheduler}: {error}; write for example tcp://scheduler:8786") from error
     waiting, ours = iter(items), sources()
     running: dict[Any, Item] = {}
     ended: queue.SimpleQueue[Any] = queue.SimpleQueue()

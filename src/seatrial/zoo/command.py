@@ -22,7 +22,7 @@ import msgspec
 from seatrial.cluster.node_process import die_with_parent
 from seatrial.cluster.packages import CannotInstall, Packages, environment
 from seatrial.ending import complain
-from seatrial.trial.model import Trial
+from seatrial.trial.model import BadTrial, Trial
 from seatrial.zoo import page
 from seatrial.zoo.entry import Entry, by_name, entries
 
@@ -48,6 +48,8 @@ def zoo_command(name: str | None, *, seeds: int | None, save: Path | None, json:
         _list(json=json)
         return 0
     entry = by_name(name)
+    if seeds is not None and seeds < 1:
+        raise BadTrial("--seeds has to be 1 or more")
 
     def say(text: str) -> None:
         print(text, file=sys.stderr, flush=True)

@@ -106,3 +106,10 @@ def _until_there(cluster: Cluster, workers: int) -> None:
 def test_a_scheduler_without_workers_is_told_at_once(cluster: Cluster, capsys: pytest.CaptureFixture[str]) -> None:
     assert run_arguments(["sim", "--seeds", "5", "--level", "core", "--on", cluster.address]) == 2
     assert "has no workers" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("address", ["127.0.0.1", "http://127.0.0.1:1"])
+def test_what_is_no_address_of_a_scheduler_is_told(address: str, capsys: pytest.CaptureFixture[str]) -> None:
+    pytest.importorskip("distributed", reason="Dask is not installed: pip install 'seatrial[dask]'")
+    assert run_arguments(["sim", "--seeds", "5", "--level", "core", "--on", address]) == 2
+    assert "write for example tcp://scheduler:8786" in capsys.readouterr().err
