@@ -28,11 +28,11 @@ lint: $(STAMP)   ## ruff and mypy --strict
 	$(BIN)/ruff format --quiet --check .
 	$(BIN)/mypy
 
-check: lint      ## lint, types, tidy and every test that does not sleep (about a minute)
+check: lint      ## lint, types, tidy and every test that does not sleep (60 to 95 s on two cores)
 	$(BIN)/pytest -q -n 2 --dist worksteal -m 'not slow and not external'
 
 # More workers than cores: half of their time they wait for real processes.
-test: lint       ## everything, real processes included (15 to 20 minutes on two cores)
+test: lint       ## everything, real processes included (15 to 23 minutes on two cores)
 	$(BIN)/pytest -q -n 4 --dist worksteal
 
 plain: $(STAMP)  ## tests of real processes on what a plain `pip install` of the wheel gives, outside the checkout
