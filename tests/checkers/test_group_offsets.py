@@ -146,4 +146,4 @@ def test_an_answer_of_another_shape_is_told_and_accuses_nobody(f, value) -> None
     story = Story().append(0, 10).did(f, value).drain(1)
     verdict = story.verdict()
     assert verdict.validity is Validity.UNKNOWN
-    assert verdict.reason.startswith(f"{story.history[3].place}: {f} has {{")
+    assert verdict.reason.startswith(f"{story.history[3].place}: the answer to {f} is {{")

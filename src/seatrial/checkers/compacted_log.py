@@ -123,7 +123,7 @@ def _partitions(history: History) -> list[_Partition] | str:
                 answer = over.value if over is not None and over.type is OpType.OK else None
                 offset = answer[0] if isinstance(answer, list | tuple) and answer and answer[0] is not None else -1
                 if type(offset) is not int:
-                    return f"{(over or begun).place}: put has [offset, …], not {answer!r:.80}"
+                    return f"{(over or begun).place}: the answer to put is [offset, …], not {answer!r:.80}"
                 partition.puts.setdefault(key, []).append(_Put(value, offset, begun.index, end))
         elif begun.f in COMPACTED_OPERATIONS and over is not None and over.type is OpType.OK:
             records = tuple((offset, str(key), value) for offset, key, value in over.value)

@@ -28,7 +28,8 @@ class Shape(NamedTuple):
             msgspec.convert(op.value, self.kind)
         except msgspec.ValidationError as error:
             value = json.dumps(op.value, default=repr)[:_SHOWN_MAX]
-            return f"{op.place}: {op.f} has {self.written}, not {value} ({error})"
+            what = "the answer to" if op.type is OpType.OK else "the value of"
+            return f"{op.place}: {what} {op.f} is {self.written}, not {value} ({error})"
         return ""
 
 
