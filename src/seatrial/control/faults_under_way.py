@@ -14,7 +14,7 @@ from typing import Any, cast
 from seatrial.cluster.connectivity import Link
 from seatrial.cluster.errors import ClusterError
 from seatrial.faults.base import Injection
-from seatrial.faults.plan import PlannedFault
+from seatrial.faults.plan import build_fault
 from seatrial.scenario import ScenarioCluster
 
 BEGIN_TIMEOUT_S = 60.0
@@ -73,7 +73,7 @@ class FaultsUnderWay:
             target = leader
         if target == []:
             raise ValueError(f"{fault} needs at least one node, or link")
-        built = PlannedFault(at_us=0, duration_us=0, kind=fault, target=(), settings=settings).build()
+        built = build_fault(fault, settings)
         links = [link for link in target if isinstance(link, tuple)] if isinstance(target, list) else []
         context: AbstractAsyncContextManager[Injection] = (
             _on_links(self._cluster, fault, links, settings)
@@ -129,9 +129,9 @@ async def _on_links(
     cluster: ScenarioCluster, fault: str, links: Sequence[Link], settings: Mapping[str, Any]
 ) -> AsyncIterator[Injection]:
     """`cut`, or `latency` with its settings.  Raises ValueError."""
-    if fault == "cut" and "direction" in settings:
-        raise ValueError("a link has its direction: leave that setting out")
     if fault == "cut":
+        if "direction" in settings:
+            raise ValueError("a link has its direction: leave that setting out")
         context = cluster.cut_links(links, **settings)
     elif fault == "latency":
         context = cluster.latency(links, **{"latency_ms": 50, **settings})

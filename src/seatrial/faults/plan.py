@@ -41,15 +41,20 @@ class PlannedFault:
     over_budget: bool = False
 
     def build(self) -> Fault:
-        """The fault that is meant.  Raises ValueError for a setting that it does not have, or of another type."""
-        fault = by_name(self.kind)
-        for name in self.settings:
-            if name not in fault.__struct_fields__:
-                raise ValueError(f"{self.kind}: {unknown('setting', name, sorted(fault.__struct_fields__))}")
-        try:
-            return msgspec.convert(dict(self.settings), fault)
-        except msgspec.ValidationError as error:
-            raise ValueError(f"{self.kind}: {error}") from error
+        """The fault that is meant.  Raises ValueError."""
+        return build_fault(self.kind, self.settings)
+
+
+def build_fault(kind: str, settings: Mapping[str, Any]) -> Fault:
+    """The fault of this name.  Raises ValueError for a setting that it does not have, or of another type."""
+    fault = by_name(kind)
+    for name in settings:
+        if name not in fault.__struct_fields__:
+            raise ValueError(f"{kind}: {unknown('setting', name, sorted(fault.__struct_fields__))}")
+    try:
+        return msgspec.convert(dict(settings), fault)
+    except msgspec.ValidationError as error:
+        raise ValueError(f"{kind}: {error}") from error
 
 
 @dataclass(frozen=True, slots=True)

@@ -25,7 +25,7 @@ from seatrial.cluster.node_group import TERMINATE_TIMEOUT_S, ExitReport, NodeSta
 from seatrial.cluster.status import NodeStatus
 from seatrial.env import Clock, Rng
 from seatrial.faults.base import Fault, Injection, choose_nodes, injected
-from seatrial.faults.plan import PlannedFault
+from seatrial.faults.plan import build_fault
 from seatrial.faults.targets import Target
 from seatrial.history import StatusSample
 from seatrial.scenario.errors import NotSupported
@@ -123,7 +123,7 @@ class RecordedCluster(Cluster):
         """
         target = (at,) if isinstance(at, int) else Target(at) if isinstance(at, str) else tuple(sorted(at))
         if isinstance(fault, str):
-            fault = PlannedFault(at_us=0, duration_us=0, kind=fault, target=target, settings=settings).build()
+            fault = build_fault(fault, settings)
         reason = fault.unavailable(self)
         if reason is not None:
             raise NotSupported(reason)
