@@ -21,6 +21,7 @@ from dataclasses import dataclass
 from difflib import unified_diff
 from importlib.machinery import ModuleSpec, SourceFileLoader
 from pathlib import Path
+from seatrial.inputs import files
 from types import CodeType, ModuleType
 from typing import Any, Final
 
@@ -54,9 +55,8 @@ class Mutant:
 
 def source_path(module: str) -> Path:
     """Of a module of seatrial, whether it is imported or compiled or neither."""
-    root = Path(__file__).resolve().parents[1]
     assert module.startswith(f"{PACKAGE}."), f"{module} is not a module of {PACKAGE}"
-    path = root.joinpath(*module.split(".")[1:])
+    path = files.PACKAGE.joinpath(*module.split(".")[1:])
     return path / "__init__.py" if path.is_dir() else path.with_suffix(".py")
 
 

@@ -14,13 +14,14 @@ import warnings
 from collections.abc import Generator
 from contextlib import contextmanager
 from pathlib import Path
+from seatrial.inputs.files import PACKAGE
 from typing import Any, Final
 
 import pytest
 from _pytest.outcomes import Failed
 
 NEVER_AWAITED: Final = "coroutine '.*' was never awaited"
-_INSTALLED: Final = (str(Path(__file__).parents[1]), *set(sysconfig.get_paths().values()))
+_INSTALLED: Final = (str(PACKAGE), *set(sysconfig.get_paths().values()))
 _NOT_FAILED: Final = (pytest.skip.Exception, pytest.xfail.Exception)
 
 

@@ -23,7 +23,7 @@ import msgspec
 from seatrial.env import RealClock
 from seatrial.search.breeding import Corpus, Line, child_of
 from seatrial.search.pool import in_batches
-from seatrial.search.spread import outcomes_on
+from seatrial.search.batches import outcomes_on
 from seatrial.search.swarm import DURATION_US, draw_case
 from seatrial.sim.case import Case, Level, Outcome, Violation
 from seatrial.sim.sources import SourcesChanged, fingerprint

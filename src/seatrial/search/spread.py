@@ -24,18 +24,13 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from seatrial.search.pool import Item, Result, begin_below
-from seatrial.sim.case import Case, Outcome
+from seatrial.inputs.files import PACKAGE
 
-if TYPE_CHECKING:
-    from seatrial.search.breeding import Line
-    from seatrial.search.hunt import Draw
 
-BATCH: Final = 40
 AHEAD: Final = 2  # batches on their way for each thread of a worker
 CONNECT_S: Final = 10
 COUNT_EVERY_S: Final = 2
 WITHOUT_WORKERS_S: Final = 300
-PACKAGE: Final = Path(__file__).resolve().parent.parent
 
 
 class NoWorkers(OSError):
@@ -99,43 +94,9 @@ def _call(asked: bytes, theirs: str) -> Any:
     return function(item)
 
 
-def outcomes_on(
-    scheduler: str, seeds: Iterable[tuple[int, Line]], draw: Draw, run: Callable[[Case], Outcome]
-) -> Iterator[tuple[int, Outcome]]:
-    """Each seed with its outcome, as they end; it is given with what it is bred from.  Raises NoWorkers."""
-    waiting = iter(seeds)
-    batches = iter(lambda: list(islice(waiting, BATCH)), [])
-    for _, pickled in on_workers(scheduler, partial(_run_batch, draw, run), batches):
-        yield from pickle.loads(pickled)
-
-
 def sources() -> str:
     """Of what this package consists."""
     seen = hashlib.blake2b(digest_size=16)
     for path in sorted(PACKAGE.rglob("*.py")):
         seen.update(f"{path.relative_to(PACKAGE)}\n".encode() + path.read_bytes())
     return seen.hexdigest()
-
-
-def _run_batch(draw: Draw, run: Callable[[Case], Outcome], seeds: list[tuple[int, Line]]) -> bytes:
-    """On a worker: the pickled outcomes."""
-    argv = [sys.executable, "-m", "seatrial.search.spread", str(os.getpid())]
-    done = subprocess.run(argv, input=pickle.dumps((seeds, draw, run)), capture_output=True)
-    if done.returncode != 0:
-        raise RuntimeError(f"a worker could not run its cases: {done.stderr.decode(errors='replace')[-2000:]}")
-    return done.stdout
-
-
-def _main() -> None:
-    from seatrial.search.hunt import outcomes_here
-
-    begin_below(int(sys.argv[1]))
-    answer = os.fdopen(os.dup(1), "wb")
-    os.dup2(2, 1)  # whatever a case prints is no answer
-    seeds, draw, run = pickle.load(sys.stdin.buffer)
-    with answer:
-        pickle.dump(list(outcomes_here(seeds, draw, run, 1)), answer)
-
-
-if __name__ == "__main__":
-    _main()

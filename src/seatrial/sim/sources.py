@@ -17,7 +17,7 @@ from collections.abc import Collection
 from pathlib import Path
 from typing import Final
 
-_PACKAGE: Final = Path(__file__).resolve().parent.parent
+from seatrial.inputs.files import PACKAGE
 
 
 class SourcesChanged(Exception):
@@ -31,7 +31,7 @@ class ImportedLate(Exception):
 def fingerprint() -> str:
     """Of all sources of this package, as they are on disk now: names, sizes and times of change."""
     seen = hashlib.blake2b(digest_size=16)
-    for path in sorted(_PACKAGE.rglob("*.py")):
+    for path in sorted(PACKAGE.rglob("*.py")):
         try:
             found = path.stat()
         except OSError:  # it was there a moment ago: editors replace files
