@@ -48,8 +48,8 @@ flakes: scenarios-sim ## that, and 20 runs of every real one on processes (over 
 	$(BIN)/pytest -q -n 2 tests/scenarios -m real --cluster-env=local --flake-hunt=20
 
 fuzz: $(STAMP)   ## ten million damaged inputs against the Kafka and the Raft listener, until one harms somebody
-	$(BIN)/python tests/fuzz/campaign.py --target kafka --inputs 8000000
-	$(BIN)/python tests/fuzz/campaign.py --target raft --inputs 2000000
+	$(BIN)/python tests/server/fuzz/campaign.py --target kafka --inputs 8000000
+	$(BIN)/python tests/server/fuzz/campaign.py --target raft --inputs 2000000
 
 nightly: $(STAMP) ## the simulator's long search, which must also reach every rare event that the code names
 	$(BIN)/seatrial sim --level core --seeds 20000 --coverage
@@ -67,7 +67,7 @@ compiled: $(STAMP) ## build the hot path with mypyc into .venv-compiled, and run
 	.venv-compiled/bin/python -m pip install --quiet --disable-pip-version-check -c requirements.lock -e '.[dev]'
 	.venv-compiled/bin/python -m pip uninstall --quiet --yes seatrial
 	.venv-compiled/bin/python -m pip install --quiet --force-reinstall --no-deps .venv-compiled/dist/seatrial-*.whl
-	.venv-compiled/bin/python -c 'import seatrial.raft.node as node; assert node.__file__.endswith(".so"), node.__file__'
+	.venv-compiled/bin/python -c 'import seatrial.server.raft.node as node; assert node.__file__.endswith(".so"), node.__file__'
 	.venv-compiled/bin/pytest -q -n 2
 
 lock: $(STAMP)   ## resolve requirements.lock again from pyproject.toml

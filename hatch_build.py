@@ -19,18 +19,18 @@ from typing import Any
 from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 
 COMPILED = (
-    "raft/*.py",
+    "server/raft/*.py",
     "sim/world.py",
     "sim/clocks.py",
-    "sim/core/trace.py",
-    "sim/core/machine.py",
-    "sim/core/disk.py",
-    "sim/core/network.py",
-    "sim/core/ledger.py",
-    "sim/core/outbox.py",
-    "sim/core/service.py",
-    "sim/core/host.py",
-    "sim/core/clients.py",
+    "simtest/core/trace.py",
+    "simtest/core/machine.py",
+    "simtest/core/disk.py",
+    "simtest/core/network.py",
+    "simtest/core/invariants.py",
+    "simtest/core/outbox.py",
+    "simtest/core/apply.py",
+    "simtest/core/host.py",
+    "simtest/core/clients.py",
 )
 SETUP = """
 from setuptools import setup

@@ -11,7 +11,7 @@ from array import array
 from dataclasses import dataclass
 from typing import Final
 
-from seatrial.checkers.columns import (
+from seatrial.checkers.linear.columns import (
     CAS,
     FAIL,
     INFO,

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from seatrial.checkers.columns import CAS, FAIL, MISMATCH, OK, READ, Row
+from seatrial.checkers.linear.columns import CAS, FAIL, MISMATCH, OK, READ, Row
 
 
 def is_linearizable(rows: Sequence[Row], initial: int) -> bool:

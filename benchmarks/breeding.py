@@ -13,8 +13,8 @@ import multiprocessing
 import time
 from functools import partial
 
-from seatrial.mutants.catalogue import MUTANTS
-from seatrial.mutants.mutation import plant
+from seatrial.simtest.mutants.mutation import plant
+from seatrial.simtest.mutants.registry import MUTANTS
 
 # By the seeds that they take in docs/mutants.md.
 HARDEST = (
@@ -34,8 +34,8 @@ Lines = list[tuple[int, ...]]
 
 def bred(learn: int, cases: int) -> Lines:
     """The last cases of a search with breeding."""
-    from seatrial.search.breeding import Corpus
-    from seatrial.search.hunt import Draw, run_quietly
+    from seatrial.simtest.search.campaign import Draw, run_quietly
+    from seatrial.simtest.search.corpus import Corpus
 
     draw, corpus, lines = Draw(level="core"), Corpus(), []
     for seed in range(learn + cases):
@@ -50,7 +50,7 @@ def bred(learn: int, cases: int) -> Lines:
 def found(ways: list[Lines], name: str) -> list[tuple[int, float]]:
     """For each way, how many of its cases fail with this bug, and their CPU time.  In a process of its own."""
     plant(MUTANTS[name])
-    from seatrial.search.hunt import Draw, run_quietly
+    from seatrial.simtest.search.campaign import Draw, run_quietly
 
     results = {}
     for line in {line for lines in ways for line in lines}:

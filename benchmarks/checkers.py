@@ -19,15 +19,15 @@ from typing import TypeVar
 
 from _random_histories import Mix, columns_of, run_register, spoil, with_distinct_times
 from _reference_search import explains, is_linearizable
-from seatrial.checkers import registers_numpy
-from seatrial.checkers.columns import INITIAL, MISMATCH, NO_VALUE, OK, READ, WRITE, Row, columns_by_key
-from seatrial.checkers.explain import minimise
-from seatrial.checkers.linearizability import Linearizability
-from seatrial.checkers.refute import decide
-from seatrial.checkers.registers import ReusedValue, check_unique
-from seatrial.checkers.schedule import Limits
-from seatrial.checkers.search import search
-from seatrial.checkers.weakening import ANY_STATE
+from seatrial.checkers.linear import unique_values_numpy
+from seatrial.checkers.linear.checker import Linearizability
+from seatrial.checkers.linear.columns import INITIAL, MISMATCH, NO_VALUE, OK, READ, WRITE, Row, columns_by_key
+from seatrial.checkers.linear.minimize import minimise
+from seatrial.checkers.linear.refute import decide
+from seatrial.checkers.linear.schedule import Limits
+from seatrial.checkers.linear.search import search
+from seatrial.checkers.linear.unique_values import ReusedValue, check_unique
+from seatrial.checkers.linear.weakening import ANY_STATE
 from seatrial.history import History, Op, OpType
 
 OPERATIONS = 100_000
@@ -72,7 +72,7 @@ def unique_values() -> None:
     speed = OPERATIONS / seconds
     mark = floor(speed >= PLAIN_FLOOR, "plain zone check")
     print(f"  pure Python   {speed / 1e6:6.2f} M ops/s   floor {PLAIN_FLOOR / 1e6:.0f}   {mark}")
-    seconds, linearizable = best_time(lambda: registers_numpy.is_linearizable(columns))
+    seconds, linearizable = best_time(lambda: unique_values_numpy.is_linearizable(columns))
     assert linearizable
     speed = OPERATIONS / seconds
     mark = floor(speed >= NUMPY_FLOOR, "NumPy zone check")
@@ -212,7 +212,7 @@ def zones_agree(rows: list[Row], seed: int, disagreements: list[str]) -> bool:
     expected = is_linearizable([row for row in rows if row.kind != MISMATCH], INITIAL)
     if linearizable is not expected:
         disagreements.append(f"zones, seed {seed}")
-    if registers_numpy.is_linearizable(columns) is not expected:
+    if unique_values_numpy.is_linearizable(columns) is not expected:
         disagreements.append(f"NumPy zones, seed {seed}")
     return True
 

@@ -16,10 +16,10 @@ from itertools import cycle
 
 import httpx
 
-from seatrial.cluster.cluster import Cluster
-from seatrial.cluster.errors import Unavailable
-from seatrial.cluster.spawn import spawn_cluster
-from seatrial.cluster.spec import ClusterSpec
+from seatrial.harness.cluster.cluster import Cluster
+from seatrial.harness.cluster.errors import Unavailable
+from seatrial.harness.cluster.spec import ClusterSpec
+from seatrial.harness.local.spawn import spawn_cluster
 
 ATTEMPT_S = 0.25  # a node that does not answer a write within this is left for the next one
 GIVE_UP_S = 30.0

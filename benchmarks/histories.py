@@ -23,9 +23,9 @@ from pathlib import Path
 from typing import Any, Final
 
 from _random_histories import Mix, run_register
-from seatrial.checkers.columns import CAS, INFO, INITIAL, MISMATCH, READ, WRITE, Row
-from seatrial.checkers.refute import decide
-from seatrial.checkers.schedule import Limits
+from seatrial.checkers.linear.columns import CAS, INFO, INITIAL, MISMATCH, READ, WRITE, Row
+from seatrial.checkers.linear.refute import decide
+from seatrial.checkers.linear.schedule import Limits
 
 PORCUPINE: Final = Path(__file__).parent / "porcupine"
 CLIENTS: Final = 50

@@ -21,9 +21,9 @@ from collections.abc import Callable, Coroutine, Iterable, Iterator
 
 import httpx
 
-from seatrial.cluster.cluster import Cluster
-from seatrial.cluster.spawn import spawn_cluster
-from seatrial.cluster.spec import ClusterSpec
+from seatrial.harness.cluster.cluster import Cluster
+from seatrial.harness.cluster.spec import ClusterSpec
+from seatrial.harness.local.spawn import spawn_cluster
 
 VALUE = os.urandom(1 << 20)
 IDLE_S = 5.0

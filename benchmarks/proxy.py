@@ -24,7 +24,7 @@ from pathlib import Path
 
 import psutil
 
-from seatrial.cluster.proxy.client import ProxyClient
+from seatrial.harness.proxy.client import ProxyClient
 
 CHUNK_BYTES = 256 * 1024
 MESSAGE = b"x" * 128
@@ -144,7 +144,7 @@ def main() -> int:
         print(f"{'':<18}{'MB/s':>7}{'CPU s/GB':>9}{'p50 us':>10}{'p99 us':>8}{'CPU us/trip':>12}")
         measure("direct", upstream, sink.pid, options)
         for loop in ("auto", "asyncio"):
-            command = [sys.executable, "-m", "seatrial.cluster.proxy", "--listen", "127.0.0.1:0", "--event-loop", loop]
+            command = [sys.executable, "-m", "seatrial.harness.proxy", "--listen", "127.0.0.1:0", "--event-loop", loop]
             began = time.monotonic()
             with spawned(command) as process:
                 api = json.loads(first_line(process))["listen"]

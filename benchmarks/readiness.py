@@ -14,12 +14,12 @@ from collections import Counter
 from contextlib import AsyncExitStack, closing
 from http.client import HTTPConnection
 
-from seatrial.cluster.cluster import Cluster
-from seatrial.cluster.errors import Unavailable
-from seatrial.cluster.local_machines import machine_lacks, needed_at_start
-from seatrial.cluster.machines import NEEDS
-from seatrial.cluster.spawn import spawn_cluster
-from seatrial.cluster.spec import ClusterSpec
+from seatrial.harness.cluster.cluster import Cluster
+from seatrial.harness.cluster.errors import Unavailable
+from seatrial.harness.cluster.machine_faults import NEEDS
+from seatrial.harness.cluster.spec import ClusterSpec
+from seatrial.harness.local.machine_faults import machine_lacks, needed_at_start
+from seatrial.harness.local.spawn import spawn_cluster
 
 WRITERS = 4
 TURN_S = 0.3

@@ -18,13 +18,13 @@ import sys
 import time
 from dataclasses import dataclass
 
-import seatrial.raft.node
-from seatrial.search.hunt import run_case_of, run_quietly
-from seatrial.search.swarm import draw_case
+import seatrial.server.raft.node
 from seatrial.sim.case import Case, Fault, Load, Network, Outcome
-from seatrial.sim.core import CoreCluster, run_case
-from seatrial.sim.core.nemesis import Nemesis
 from seatrial.sim.zygote import Died, Zygote
+from seatrial.simtest.core import CoreCluster, run_case
+from seatrial.simtest.core.nemesis import Nemesis
+from seatrial.simtest.search.campaign import run_case_of, run_quietly
+from seatrial.simtest.search.swarm import draw_case
 
 SECOND_US = 1_000_000
 NODES = 5
@@ -182,7 +182,7 @@ def full_level() -> None:
 
 
 def main() -> None:
-    compiled = "compiled" if seatrial.raft.node.__file__.endswith(".so") else "pure Python"
+    compiled = "compiled" if seatrial.server.raft.node.__file__.endswith(".so") else "pure Python"
     print(f"{platform.python_implementation()} {sys.version.split()[0]}, {compiled}, {NODES} nodes")
     core_level()
     full_level()

@@ -28,8 +28,8 @@ from _random_transactions import (
     random_history,
 )
 from seatrial.checkers.base import Evidence, Validity
-from seatrial.checkers.catalogue import by_model
-from seatrial.checkers.transactional import Transactional
+from seatrial.checkers.registry import by_model
+from seatrial.checkers.txn.checker import Transactional
 
 MODELS: Final = {"list-append": "append", "rw-register": "w"}
 SHORT, LONG = 25_000, 100_000

@@ -18,9 +18,9 @@ from collections.abc import Callable
 from typing import Any
 
 from seatrial.env import RealClock, Rng
-from seatrial.raft.ids import GroupId, Index, NodeId, Term
-from seatrial.raft.messages import AppendEntries, AppendEntriesResponse, Entry, Message
-from seatrial.transport import NodeTransport, make_wire
+from seatrial.server.raft.ids import GroupId, Index, NodeId, Term
+from seatrial.server.raft.messages import AppendEntries, AppendEntriesResponse, Entry, Message
+from seatrial.server.transport import NodeTransport, make_wire
 
 GROUP = GroupId(1)
 CASES = [(64, 1), (64, 16), (65536, 1), (65536, 16)]  # bytes of payload, messages under way

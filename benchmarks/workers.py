@@ -12,7 +12,7 @@ import time
 from importlib import import_module
 from importlib.util import find_spec
 
-from seatrial.search.hunt import Draw, hunt
+from seatrial.simtest.search.campaign import Draw, hunt
 
 
 def main() -> None:

@@ -17,9 +17,9 @@ sys.path.insert(0, str(Path(__file__).parent))
 from primary_backup import Node, ask_either, request
 
 from seatrial.env import Rng
-from seatrial.search.shrink import shrink_list
 from seatrial.sim import SimNetwork, simulate
 from seatrial.sim.zygote import Died, Zygote, map_forked
+from seatrial.simtest.search.shrink import shrink_list
 
 NODES = ("alice", "bob")  # alice is the primary
 KINDS = ("pause", "cut", "delay")

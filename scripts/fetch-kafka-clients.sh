@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Fetch the Kafka clients that tests/clients tries and no package manager of the system has: Kafka's own Java clients,
+# Fetch the Kafka clients that tests/server/clients tries and no package manager of the system has: Kafka's own Java clients,
 # console tools and Kafka Streams by Maven, kafkajs by npm, franz-go and sarama by Go where that is installed.  They go
 # into the cache directory, and Go's modules into Go's own; what is there already is left alone.
 set -euo pipefail
@@ -12,7 +12,7 @@ for version in 4.3.0 3.9.1; do
   jars="$cache/kafka-java-$version"
   if [ ! -d "$jars" ]; then
     rm -rf "$jars.part"
-    mvn -q -B -f tests/clients/java/pom.xml "-Dkafka.version=$version" dependency:copy-dependencies "-DoutputDirectory=$jars.part"
+    mvn -q -B -f tests/server/clients/java/pom.xml "-Dkafka.version=$version" dependency:copy-dependencies "-DoutputDirectory=$jars.part"
     mv "$jars.part" "$jars"
   fi
 done
@@ -20,7 +20,7 @@ done
 streams="$cache/kafka-streams-4.3.0"
 if [ ! -d "$streams" ]; then
   rm -rf "$streams.part"
-  mvn -q -B -f tests/clients/java/streams/pom.xml -Dkafka.version=4.3.0 dependency:copy-dependencies "-DoutputDirectory=$streams.part"
+  mvn -q -B -f tests/server/clients/java/streams/pom.xml -Dkafka.version=4.3.0 dependency:copy-dependencies "-DoutputDirectory=$streams.part"
   mv "$streams.part" "$streams"
 fi
 
@@ -34,5 +34,5 @@ if [ ! -d "$packages" ]; then
 fi
 
 if command -v go >/dev/null; then
-  (cd tests/clients/go && go mod download)
+  (cd tests/server/clients/go && go mod download)
 fi

@@ -17,9 +17,9 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final, Protocol
 
-from seatrial.cluster.drivers.base import NodePlace
-from seatrial.cluster.drivers.own import OwnDriver, rack_of
-from seatrial.cluster.errors import Unavailable
+from seatrial.harness.cluster.driver import NodePlace
+from seatrial.harness.cluster.errors import Unavailable
+from seatrial.harness.systems.own_server import OwnDriver, rack_of
 
 KAFKA_VERSION: Final = "4.3.0"
 # What Kafka's own start scripts give the JVM.  With a heap of 256 MB it is slower, and dies of 1,500 partitions.

@@ -27,7 +27,7 @@ from nodes import prepared
 from peers import KAFKA_VERSION, PEERS, Peer
 from sizes import SMALL, WHOLE, Sizes
 
-from seatrial.cluster.errors import ClusterError
+from seatrial.harness.cluster.errors import ClusterError
 
 
 def once(measure: Measure, peer: Peer, sizes: Sizes, results: Results) -> None:

@@ -1,3 +1,5 @@
-"""Seatrial puts Raft clusters through sea trials; see ARCHITECTURE.md for the map."""
+"""Seatrial is a fault-injection testing tool for distributed systems. ARCHITECTURE.md has a map of the source."""
 
-__version__ = "0.1.0"
+from seatrial import former_names as former_names
+
+__version__ = "0.2.0"

@@ -4,16 +4,16 @@ from seatrial.api import Client, Driver
 """
 
 from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
-from seatrial.checkers.models import linearizable
-from seatrial.cluster.drivers.base import NotReady
-from seatrial.cluster.drivers.user import Driver
+from seatrial.checkers.linear.user_model import linearizable
 from seatrial.env import Rng
-from seatrial.faults.base import Effect, Fault
-from seatrial.faults.targets import Target
-from seatrial.node import Address, Node
-from seatrial.workloads.base import Request
-from seatrial.workloads.user_client import Client, Failed
-from seatrial.workloads.user_workload import Workload
+from seatrial.harness.cluster.driver import NotReady
+from seatrial.harness.faults.base import Effect, Fault
+from seatrial.harness.faults.targets import Target
+from seatrial.harness.node import Address, Node
+from seatrial.harness.systems.user_driver import Driver
+from seatrial.harness.workloads.base import Request
+from seatrial.harness.workloads.user_client import Client, Failed
+from seatrial.harness.workloads.user_workload import Workload
 
 __all__ = [
     "Address",

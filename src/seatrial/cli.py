@@ -16,9 +16,9 @@ from typing import Annotated, Any, NoReturn
 import click
 
 from seatrial import __version__
-from seatrial.ending import complain, ended, explain
-from seatrial.inputs.commands import Argument, Option, command_of
-from seatrial.trial.model import BadTrial, Trial, parse_duration, words
+from seatrial.exit_status import complain, ended, explain
+from seatrial.harness.trial.model import BadTrial, Trial, parse_duration, words
+from seatrial.inputs.click_commands import Argument, Option, command_of
 
 USAGE_ERROR = 64
 
@@ -119,7 +119,7 @@ def run(
     json: Json = False,
 ) -> int:
     """Run a trial: a cluster, clients, faults, a verdict and a report."""
-    from seatrial.trial.command import asked_trial, read_plan
+    from seatrial.harness.trial.run_command import asked_trial, read_plan
 
     if etcd_version is not None and system not in (None, "etcd"):
         raise BadTrial(f"--etcd-version goes with --system etcd, not with {system}")
@@ -149,10 +149,10 @@ def _one_or_many(
     runs: int | None, budget: str | None, jobs: int, on: str | None, *, view: bool, keep_going: bool
 ) -> Callable[..., int]:
     if (runs, budget, jobs, on) == (None, None, 1, None):
-        from seatrial.trial.command import run_command
+        from seatrial.harness.trial.run_command import run_command
 
         return partial(run_command, keep_going=keep_going, page=_page() if view else None)
-    from seatrial.search.repeat import Repeats, repeat_command
+    from seatrial.harness.trial.repeat import Repeats, repeat_command
 
     if view:
         raise BadTrial("--view shows one run; leave out --repeat and --budget")
@@ -162,13 +162,13 @@ def _one_or_many(
 
 
 def _shrinker(json: bool) -> Any:
-    from seatrial.search.trials import shrink_run
+    from seatrial.harness.trial.shrink import shrink_run
 
     return partial(shrink_run, out=sys.stderr if json else sys.stdout)
 
 
 def _page() -> Any:
-    from seatrial.view.stored import shown
+    from seatrial.harness.view.replay import shown
 
     return shown
 
@@ -208,7 +208,7 @@ def sim(
     json: Json = False,
 ) -> int:
     """Simulate clusters, faults and clients in virtual time: many seeds, or one, replayed exactly."""
-    from seatrial.search.command import Asked, BadCase, sim_command
+    from seatrial.simtest.search.command import Asked, BadCase, sim_command
 
     try:
         asked = Asked(
@@ -261,7 +261,7 @@ def up(
     json: Json = False,
 ) -> int:
     """Start a cluster any Kafka client can use, and an API that breaks it; until Ctrl-C, or the end of a command."""
-    from seatrial.control.up import Asked, up_command
+    from seatrial.scenario.control.up import Asked, up_command
 
     asked = Asked(
         system=system,
@@ -297,8 +297,8 @@ def view(
     listen_token: Annotated[str, Option(help="What its readers have to know: they open ADDRESS#TOKEN.")] = "",
 ) -> int:
     """Replay a run in a browser: nodes, links, faults, rates and latency at any of its moments."""
-    from seatrial.rundir import RunDirectory
-    from seatrial.view.stored import view_command
+    from seatrial.harness.rundir import RunDirectory
+    from seatrial.harness.view.replay import view_command
 
     try:
         return view_command(RunDirectory(run_directory), listen, listen_token)
@@ -326,7 +326,7 @@ def check(
     json: Json = False,
 ) -> int:
     """Check a stored history again."""
-    from seatrial.trial.recheck import check_command
+    from seatrial.harness.trial.check_command import check_command
 
     return check_command(
         history,
@@ -340,7 +340,7 @@ def check(
 
 def report(run_directory: Annotated[Path, Argument(help="A run directory, finished or not.")]) -> int:
     """Write report.html of a run directory anew, and print its path."""
-    from seatrial.trial.recheck import report_command
+    from seatrial.harness.trial.check_command import report_command
 
     return report_command(run_directory)
 
@@ -351,7 +351,7 @@ def catalogue(
     json: Json = False,
 ) -> int:
     """List what there is, and what this machine lacks for it."""
-    from seatrial.trial.catalogue import catalogue_command
+    from seatrial.harness.trial.list_command import catalogue_command
 
     return catalogue_command(what, json=json)
 
@@ -364,21 +364,21 @@ def zoo(
     json: Json = False,
 ) -> int:
     """Find a known bug of a released system again, and see its control pass."""
-    from seatrial.zoo.command import zoo_command
+    from seatrial.harness.zoo.command import zoo_command
 
     return zoo_command(name, seeds=seeds, save=save, json=json)
 
 
 def docs(page: Annotated[str | None, Argument(help="Such as how-to; without it, all are listed.")] = None) -> int:
     """Print a page of the documentation."""
-    from seatrial.trial.shipped import docs_command
+    from seatrial.harness.trial.docs_command import docs_command
 
     return docs_command(page)
 
 
 def examples(directory: Annotated[Path, Argument(help="Where to (examples).")] = Path("examples")) -> int:
     """Write the files that the documentation works with into a directory."""
-    from seatrial.trial.shipped import examples_command
+    from seatrial.harness.trial.docs_command import examples_command
 
     return examples_command(directory)
 
@@ -403,7 +403,7 @@ def members(
     json: Json = False,
 ) -> int:
     """List or change the members of a running cluster of our own server, and where partitions are."""
-    from seatrial.server.members_command import MembersOptions, members_command
+    from seatrial.server.members.command import MembersOptions, members_command
 
     options = MembersOptions(
         http=http,

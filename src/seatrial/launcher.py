@@ -10,7 +10,7 @@ import signal
 import sys
 from typing import NoReturn
 
-from seatrial.ending import complain, ended, interrupt, leave_threads_behind
+from seatrial.exit_status import complain, ended, interrupt, leave_threads_behind
 
 
 def main() -> NoReturn:
@@ -31,7 +31,7 @@ def _run() -> int:
 
         return serve(rest)
     if command == "proxy":
-        from seatrial.cluster.proxy.process import main as proxy
+        from seatrial.harness.proxy.process import main as proxy
 
         return proxy(rest)
     for number in (signal.SIGTERM, signal.SIGHUP):

@@ -6,8 +6,8 @@ import pytest
 
 from seatrial.inputs.durations import seconds
 from seatrial.inputs.files import toml_of
-from seatrial.inputs.names import nearest, none_of, unknown
 from seatrial.inputs.structs import struct_of, struct_of_json
+from seatrial.inputs.suggestions import nearest, none_of, unknown
 from seatrial.sim.case import Case
 
 KNOWN = ("latency", "slow_close", "environment")

@@ -9,14 +9,14 @@ import pytest
 
 from _random_histories import Mix, columns_of, run_register, spoil
 from _reference_search import explains, is_linearizable
-from seatrial.checkers import registers_numpy
-from seatrial.checkers.columns import INITIAL, MISMATCH, OK, WRITE, Row
-from seatrial.checkers.explain import minimise
-from seatrial.checkers.refute import decide
-from seatrial.checkers.registers import ReusedValue, check_unique
-from seatrial.checkers.schedule import Limits
-from seatrial.checkers.search import search
-from seatrial.checkers.weakening import ANY_STATE, doubt, refuted
+from seatrial.checkers.linear import unique_values_numpy
+from seatrial.checkers.linear.columns import INITIAL, MISMATCH, OK, WRITE, Row
+from seatrial.checkers.linear.minimize import minimise
+from seatrial.checkers.linear.refute import decide
+from seatrial.checkers.linear.schedule import Limits
+from seatrial.checkers.linear.search import search
+from seatrial.checkers.linear.unique_values import ReusedValue, check_unique
+from seatrial.checkers.linear.weakening import ANY_STATE, doubt, refuted
 
 LIMITS = Limits(configurations=1_000_000, deadline=1.0, clock=lambda: 0.0)
 UNUSED_VALUE = 1_000_000
@@ -49,11 +49,11 @@ def test_zones_and_numpy_agree_with_the_reference() -> None:
             violation = check_unique(columns)
         except ReusedValue:
             with pytest.raises(ReusedValue):
-                registers_numpy.is_linearizable(columns)
+                unique_values_numpy.is_linearizable(columns)
             continue
         expected = is_linearizable(rows, INITIAL)
         assert (violation is None) is expected, f"seed {seed}: {violation}"
-        assert registers_numpy.is_linearizable(columns) is expected, f"seed {seed}"
+        assert unique_values_numpy.is_linearizable(columns) is expected, f"seed {seed}"
         if violation is not None:
             bad += 1
             kinds.add(violation.kind)

@@ -10,8 +10,8 @@ import pytest
 
 from seatrial.checkers.availability import Availability
 from seatrial.checkers.base import Checker, Evidence, Validity
-from seatrial.checkers.linearizability import Linearizability
-from seatrial.checkers.partition_log import PartitionLog
+from seatrial.checkers.kafka.partition_log import PartitionLog
+from seatrial.checkers.linear.checker import Linearizability
 from seatrial.checkers.raft_invariants import RaftInvariants
 from seatrial.checkers.replica_equality import ReplicaEquality
 from seatrial.checkers.sessions import Sessions

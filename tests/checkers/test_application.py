@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from seatrial.checkers.application import Passed, Progress, judge_application, stood_still
 from seatrial.checkers.base import Validity
+from seatrial.checkers.kafka.application import Passed, Progress, judge_application, stood_still
 
 
 def records(ids: str, *, key: str | None = None) -> list[Passed]:

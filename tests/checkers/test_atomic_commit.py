@@ -6,8 +6,8 @@ from typing import TypeAlias
 
 import pytest
 
-from seatrial.checkers.atomic_commit import AtomicCommit
 from seatrial.checkers.base import Evidence, Validity, Verdict
+from seatrial.checkers.kafka.atomic_commit import AtomicCommit
 from seatrial.history import History, Json, Op, OpType
 
 Step: TypeAlias = tuple[str, str, Json, OpType, Json]  # f, key, what was asked, how it ended, the answer

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from seatrial.checkers.columns import (
+from seatrial.checkers.linear.columns import (
     CAS,
     FAIL,
     INFO,

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from seatrial.checkers.base import Evidence, Validity, Verdict
-from seatrial.checkers.compacted_log import CompactedLog
+from seatrial.checkers.kafka.compacted_log import CompactedLog
 from seatrial.history import History, Json, Op, OpType
 
 OK, FAIL, INFO, INVOKE = OpType.OK, OpType.FAIL, OpType.INFO, OpType.INVOKE

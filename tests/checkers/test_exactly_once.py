@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from seatrial.checkers.base import Evidence, Validity, Verdict
-from seatrial.checkers.exactly_once import ExactlyOnce
+from seatrial.checkers.kafka.exactly_once import ExactlyOnce
 from seatrial.history import History, Json, Op, OpType
 
 OK, FAIL, INFO = OpType.OK, OpType.FAIL, OpType.INFO

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from seatrial.checkers.base import Evidence, Validity, Verdict
-from seatrial.checkers.group_offsets import GroupOffsets
+from seatrial.checkers.kafka.group_offsets import GroupOffsets
 from seatrial.history import History, Op, OpType
 
 OK, FAIL, INFO = OpType.OK, OpType.FAIL, OpType.INFO

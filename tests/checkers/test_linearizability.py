@@ -9,11 +9,11 @@ from typing import Any
 import pytest
 
 from _random_histories import Mix, columns_of, run_register, with_distinct_times
-from seatrial.checkers import linearizability
 from seatrial.checkers.base import Evidence, Validity, Verdict, run_checkers
 from seatrial.checkers.budget import OutOfBudget
-from seatrial.checkers.columns import CAS, FAIL, INFO, INITIAL, MISMATCH, NO_VALUE, OK, READ, WRITE, Row
-from seatrial.checkers.linearizability import Linearizability
+from seatrial.checkers.linear import checker as linearizability
+from seatrial.checkers.linear.checker import Linearizability
+from seatrial.checkers.linear.columns import CAS, FAIL, INFO, INITIAL, MISMATCH, NO_VALUE, OK, READ, WRITE, Row
 from seatrial.history import History, Op, OpType
 
 OUTCOMES = {OK: OpType.OK, FAIL: OpType.FAIL, INFO: OpType.INFO}
@@ -189,7 +189,7 @@ def test_every_bad_key_is_counted_and_ten_are_explained() -> None:
 
 def test_histories_of_all_kinds_survive_the_way_through_operations() -> None:
     """The random rows, written down as operations and read back, are the same rows."""
-    from seatrial.checkers.columns import columns_by_key
+    from seatrial.checkers.linear.columns import columns_by_key
 
     rows = run_register(200, Mix(unknown=0.05, failed=0.05, mismatches=True), seed=9)
     back = columns_by_key(history_of(rows))["x"]

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from seatrial.checkers.base import Evidence, Validity, Verdict
-from seatrial.checkers.log_sessions import LogSessions
+from seatrial.checkers.kafka.log_sessions import LogSessions
 from seatrial.history import History, Op, OpType
 
 Step = tuple[int, str, str, Any]  # client, "invoke" and so on, f, value

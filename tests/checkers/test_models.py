@@ -9,8 +9,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from seatrial.checkers.base import Evidence, Validity
-from seatrial.checkers.linearizability import Linearizability
-from seatrial.checkers.models import linearizable
+from seatrial.checkers.linear.checker import Linearizability
+from seatrial.checkers.linear.user_model import linearizable
 from seatrial.history import History, Op, OpType
 
 

@@ -4,10 +4,10 @@ import json
 
 import pytest
 
-from seatrial.checkers.catalogue import model
-from seatrial.checkers.stored import load
-from seatrial.checkers.stored_text import UnreadableHistory
-from seatrial.checkers.stored_verdict import judge
+from seatrial.checkers.check_file import judge
+from seatrial.checkers.formats.decoding import UnreadableHistory
+from seatrial.checkers.formats.loader import load
+from seatrial.checkers.registry import model
 
 ODD = [None, 1 << 64, "a", [], [[1]], {"a": 1}]
 RECORD = {"key": "a", "value": 1}

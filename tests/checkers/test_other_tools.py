@@ -6,9 +6,9 @@ import random
 import pytest
 
 from seatrial.checkers.base import Evidence
-from seatrial.checkers.models import linearizable
-from seatrial.checkers.stored import load
-from seatrial.checkers.string_kv import StringKv
+from seatrial.checkers.formats.loader import load
+from seatrial.checkers.linear.string_kv import StringKv
+from seatrial.checkers.linear.user_model import linearizable
 from seatrial.cli import run_arguments
 
 EVENTS = """\

@@ -6,8 +6,8 @@ import pytest
 
 from seatrial.checkers.availability import Availability, connected_windows
 from seatrial.checkers.base import Evidence, Validity
-from seatrial.checkers.catalogue import UnknownModel, by_model, models, names
 from seatrial.checkers.raft_invariants import RaftInvariants
+from seatrial.checkers.registry import UnknownModel, by_model, models, names
 from seatrial.checkers.replica_equality import ReplicaEquality
 from seatrial.checkers.sessions import Sessions
 from seatrial.history import FaultEvent, History, Op, OpType, Standstill, StatusSample

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from seatrial.checkers.base import Evidence, Validity, Verdict
-from seatrial.checkers.partition_log import PartitionLog
+from seatrial.checkers.kafka.partition_log import PartitionLog
 from seatrial.history import History, Op, OpType
 
 KEY = "topic/0"

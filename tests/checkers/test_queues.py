@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from seatrial.checkers.base import Evidence, Validity, Verdict
-from seatrial.checkers.catalogue import by_model
-from seatrial.checkers.models import linearizable
+from seatrial.checkers.linear.user_model import linearizable
+from seatrial.checkers.registry import by_model
 from seatrial.history import History, Op, OpType
 
 Event = tuple[int, str, str, Any]  # client, type, operation, value

@@ -5,8 +5,8 @@ import random
 import pytest
 
 from _random_transactions import long_history
-from seatrial.checkers.catalogue import by_model
-from seatrial.checkers.recent import recent_of
+from seatrial.checkers.online import recent_of
+from seatrial.checkers.registry import by_model
 from seatrial.history import Op, OpType
 
 KEPT = 30

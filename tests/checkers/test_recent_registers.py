@@ -9,9 +9,9 @@ import pytest
 from _random_histories import Mix, run_register, spoil
 from histories import events_of
 from seatrial.checkers.base import Evidence, Validity
-from seatrial.checkers.columns import Row
-from seatrial.checkers.linearizability import Linearizability
-from seatrial.checkers.recent_registers import KEPT, KEYS_KEPT, RecentRegisters
+from seatrial.checkers.linear.checker import Linearizability
+from seatrial.checkers.linear.columns import Row
+from seatrial.checkers.linear.online import KEPT, KEYS_KEPT, RecentRegisters
 from seatrial.history import History, Op, OpType
 
 

@@ -17,12 +17,13 @@ from typing import Any
 import pytest
 import zstandard
 
-from seatrial.checkers import stored, stored_plain
 from seatrial.checkers.base import Validity, Verdict
-from seatrial.checkers.catalogue import model as named
-from seatrial.checkers.stored import load
-from seatrial.checkers.stored_text import UnreadableHistory
-from seatrial.checkers.stored_verdict import judge
+from seatrial.checkers.check_file import judge
+from seatrial.checkers.formats import fast_jsonl
+from seatrial.checkers.formats import loader as stored
+from seatrial.checkers.formats.decoding import UnreadableHistory
+from seatrial.checkers.formats.loader import load
+from seatrial.checkers.registry import model as named
 
 Line = dict[str, Any]
 
@@ -507,7 +508,7 @@ def test_a_long_file_is_judged_without_an_object_for_each_line(
     stale: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Events of one time are kept together, also where a block of the file would end between them."""
-    monkeypatch.setattr(stored_plain, "BLOCK_BYTES", 200)
+    monkeypatch.setattr(fast_jsonl, "BLOCK_BYTES", 200)
     lines = [
         line
         for number in range(1, 200)
@@ -521,7 +522,7 @@ def test_a_long_file_is_judged_without_an_object_for_each_line(
     lines += op(5000, 5001, 3, "read", answer=99 if stale else 197, key="boat 1")
     verdict_of(lines, tmp_path)
     stored = load(tmp_path / "history", named("kv").operations)
-    assert isinstance(stored.ops, stored_plain.PlainOps)
+    assert isinstance(stored.ops, fast_jsonl.PlainOps)
     verdict = judge(stored, "kv")
     assert verdict.validity is (Validity.INVALID if stale else Validity.VALID)
     assert [anomaly.detail["lines"][-2:] for anomaly in verdict.anomalies] == [[797, 798]] * stale
@@ -535,7 +536,7 @@ def test_both_ways_to_read_a_file_lead_to_one_verdict(model: str, monkeypatch: p
     for path in sorted((Path(__file__).parent / "testdata").glob("*.jsonl")):
         if {json.loads(line).get("f") for line in path.read_text().splitlines()} <= named(model).operations:
             quickly = load(path, named(model).operations)
-            assert isinstance(quickly.ops, stored_plain.PlainOps)
+            assert isinstance(quickly.ops, fast_jsonl.PlainOps)
             assert judge(quickly, model) == judge(load(path), model), path.name
             compared += 1
     assert compared >= 20
@@ -560,5 +561,5 @@ def test_what_does_not_fit_into_columns_is_judged_as_in_a_short_log(
     path = tmp_path / "history"
     path.write_text("\n".join(map(json.dumps, [*lines, *op(3, 4, 2, "poll", answer=read, key="t/0")])))
     quickly = load(path, named("log").operations)
-    assert isinstance(quickly.ops, stored_plain.PlainOps)
+    assert isinstance(quickly.ops, fast_jsonl.PlainOps)
     assert judge(quickly, "log") == judge(load(path), "log")

@@ -24,14 +24,14 @@ from _random_transactions import (
 )
 from seatrial.checkers.base import Evidence, Validity, Verdict
 from seatrial.checkers.budget import OutOfBudget
-from seatrial.checkers.catalogue import by_model
-from seatrial.checkers.dependencies import Dependencies
-from seatrial.checkers.isolation import ANOMALIES, LEVELS, PROCESS, REALTIME, forbids, implied, ruled_out_by
-from seatrial.checkers.list_append import ListAppend
-from seatrial.checkers.stored import load
-from seatrial.checkers.stored_verdict import judge
+from seatrial.checkers.check_file import judge
+from seatrial.checkers.formats.loader import load
+from seatrial.checkers.registry import by_model
+from seatrial.checkers.txn.graph import Dependencies
+from seatrial.checkers.txn.levels import ANOMALIES, LEVELS, PROCESS, REALTIME, forbids, implied, ruled_out_by
+from seatrial.checkers.txn.list_append import ListAppend
+from seatrial.harness.trial.check_command import check_command
 from seatrial.history import OpType
-from seatrial.trial.recheck import check_command
 
 
 def txn(client: int, begin: int, end: int, told: str, outcome: str = "ok", *, registers: bool = False) -> Txn:

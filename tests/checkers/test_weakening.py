@@ -9,9 +9,9 @@ from hypothesis import strategies as st
 
 from _random_histories import Mix, run_register, with_distinct_times
 from _reference_search import is_linearizable
-from seatrial.checkers.columns import INITIAL, READ, WRITE, Row
-from seatrial.checkers.explain import evidence_rows
-from seatrial.checkers.weakening import cut_left, cut_right, doubt, drop_unneeded, relevant, without_mismatches
+from seatrial.checkers.linear.columns import INITIAL, READ, WRITE, Row
+from seatrial.checkers.linear.minimize import evidence_rows
+from seatrial.checkers.linear.weakening import cut_left, cut_right, doubt, drop_unneeded, relevant, without_mismatches
 
 linearizable_histories = st.builds(
     lambda count, clients, values, mismatches, unknown, seed: run_register(

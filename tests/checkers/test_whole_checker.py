@@ -16,10 +16,10 @@ import pytest
 from _random_histories import Mix, run_register, spoil
 from _reference_search import is_linearizable
 from seatrial.checkers.base import Evidence, Validity, run_checkers
-from seatrial.checkers.catalogue import by_model
-from seatrial.checkers.columns import CAS, FAIL, INFO, INITIAL, MISMATCH, NEVER, OK, READ, WRITE, Row
-from seatrial.checkers.stored import load
-from seatrial.checkers.stored_verdict import judge
+from seatrial.checkers.check_file import judge
+from seatrial.checkers.formats.loader import load
+from seatrial.checkers.linear.columns import CAS, FAIL, INFO, INITIAL, MISMATCH, NEVER, OK, READ, WRITE, Row
+from seatrial.checkers.registry import by_model
 from seatrial.history import History, Op, OpType, to_json
 
 HISTORIES = int(os.environ.get("SEATRIAL_HISTORIES", "400"))

@@ -15,7 +15,7 @@ import psutil
 import pytest
 
 from seatrial import cli
-from seatrial.rundir import RunDirectory
+from seatrial.harness.rundir import RunDirectory
 
 LAUNCH = [sys.executable, "-c", "from seatrial.launcher import main; main()"]
 FULL = Path("/dev/full")
@@ -77,7 +77,7 @@ def test_a_ctrl_c_that_python_drops_comes_again() -> None:
     thread that sends it again runs before the main one is back from that callback."""
     program = """
 import signal, sys, threading, time
-from seatrial.ending import ended
+from seatrial.exit_status import ended
 
 start = threading.Thread.start
 
@@ -120,7 +120,7 @@ def test_a_defect_of_ours_is_unknown_with_its_place(
     def broken(*_: object, **__: object) -> int:
         raise error
 
-    monkeypatch.setattr("seatrial.trial.recheck.check_command", broken)
+    monkeypatch.setattr("seatrial.harness.trial.check_command.check_command", broken)
     assert cli.run_arguments(["check", "x", "--json"]) == 2
     captured = capsys.readouterr()
     assert "a defect of seatrial itself" in captured.err and "in broken" in captured.err
@@ -152,7 +152,7 @@ def test_what_a_full_disk_holds_of_a_history_are_whole_records(tmp_path: Path) -
 import resource
 from pathlib import Path
 from seatrial.history import Op, OpType
-from seatrial.rundir import CannotRecord, RecordWriter
+from seatrial.harness.rundir import CannotRecord, RecordWriter
 resource.setrlimit(resource.RLIMIT_FSIZE, (1000, 1000))
 writer = RecordWriter(Path({str(tmp_path / "history.jsonl")!r}))
 for index in range(100):

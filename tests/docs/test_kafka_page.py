@@ -5,11 +5,11 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from seatrial.kafka.apis import APIS
-from seatrial.kafka.dispatch import NAMES_BYTES_MAX
-from seatrial.kafka.topic_configs import DYNAMIC_BROKER_CONFIGS, TOPIC_CONFIGS
-from seatrial.kafka.wire import ELEMENTS_MAX
-from seatrial.server.listener import ListenerLimits
+from seatrial.server.kafka.dispatch import NAMES_BYTES_MAX
+from seatrial.server.kafka.protocol.apis import APIS
+from seatrial.server.kafka.protocol.primitives import ELEMENTS_MAX
+from seatrial.server.kafka.topic_configs import DYNAMIC_BROKER_CONFIGS, TOPIC_CONFIGS
+from seatrial.server.net.kafka_listener import ListenerLimits
 
 PAGE = Path(__file__).resolve().parents[2] / "docs" / "kafka.md"
 BEGIN, END = "<!-- requests -->\n", "<!-- end -->\n"

@@ -10,21 +10,24 @@ from pathlib import Path
 
 import pytest
 
-from seatrial import checkers, pytest_plugin, rundir
-from seatrial.checkers import isolation, stored
-from seatrial.checkers.catalogue import MODELS, OPERATIONS
+from seatrial import checkers, pytest_plugin
+from seatrial.checkers.formats import loader
+from seatrial.checkers.registry import MODELS, OPERATIONS
+from seatrial.checkers.txn import levels as isolation
 from seatrial.cli import command_line
-from seatrial.cluster.drivers import registry as systems
-from seatrial.cluster.drivers import template
-from seatrial.cluster.local_machines import TAKES
-from seatrial.cluster.machines import NEEDS, simulation_lacks
-from seatrial.faults import registry as faults
-from seatrial.faults.targets import Target
+from seatrial.harness import rundir
+from seatrial.harness.cluster.machine_faults import NEEDS, simulation_lacks
+from seatrial.harness.faults import registry as faults
+from seatrial.harness.faults.targets import Target
+from seatrial.harness.local.machine_faults import TAKES
+from seatrial.harness.systems import registry as systems
+from seatrial.harness.systems import toml_driver
+from seatrial.harness.trial.model import ENVIRONMENTS, Trial
+from seatrial.harness.workloads import http_outcomes
+from seatrial.harness.workloads import registry as workloads
+from seatrial.harness.workloads.kafka import outcomes
 from seatrial.history import FaultEvent, Op, OpType, StatusSample
 from seatrial.server.config import argument_parser
-from seatrial.trial.model import ENVIRONMENTS, Trial
-from seatrial.workloads import http_outcomes, kafka_outcomes
-from seatrial.workloads import registry as workloads
 
 PAGE = Path(__file__).resolve().parents[2] / "docs" / "reference.md"
 
@@ -119,7 +122,7 @@ def page() -> str:
             "## Systems",
             table(("name", "what"), [(f"`{e.name}`", e.summary) for e in systems.systems()]),
             "### A system of your own, from a TOML file",
-            f"```text\n{inspect.getdoc(template)}\n```",
+            f"```text\n{inspect.getdoc(toml_driver)}\n```",
             "## Environments",
             table(("name", "what"), [(f"`{name}`", line) for name, line in ENVIRONMENTS.items()]),
             "## Workloads",
@@ -144,7 +147,7 @@ def page() -> str:
             "## Checkers",
             table(("name", "what"), [(f"`{name}`", line) for name, line in checkers.names().items()]),
             "## Histories",
-            (inspect.getdoc(stored) or "").partition("\n\n")[2],
+            (inspect.getdoc(loader) or "").partition("\n\n")[2],
             "Operations, with their values and the models that have them:",
             table(
                 ("`f`", "value", "models"),
@@ -190,8 +193,8 @@ def test_outcomes_name_every_answer_that_is_taken_for_a_refusal() -> None:
     rows = {line.split(" | ")[0]: line for line in by_hand("Outcomes").splitlines()}
     for client, refusals in (
         ("| `kv`, our API", http_outcomes.REFUSALS),
-        ("| `log`, `groups`: plain producers", kafka_outcomes.REFUSED_BEFORE_APPEND.values()),
-        ("| `groups`: offset commits", kafka_outcomes.REFUSED_BEFORE_COMMIT.values()),
+        ("| `log`, `groups`: plain producers", outcomes.REFUSED_BEFORE_APPEND.values()),
+        ("| `groups`: offset commits", outcomes.REFUSED_BEFORE_COMMIT.values()),
     ):
         for refusal in refusals:
             assert str(refusal) in rows[client], f"{refusal} of {client}"

@@ -10,9 +10,9 @@ import contextlib
 import re
 from collections.abc import AsyncIterator
 
+from seatrial.harness.workloads.kafka.fetch import Fetched
 from seatrial.scenario import ScenarioCluster, Unavailable, eventually
 from seatrial.scenario.log import Log
-from seatrial.workloads.kafka_fetching import Fetched
 
 NOT_LEADER_OR_FOLLOWER = 6
 OFFSET_NOT_AVAILABLE = 78

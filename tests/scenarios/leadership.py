@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable, Collection
 
 import pytest
 
-from seatrial.cluster.status import NodeStatus
+from seatrial.harness.cluster.status import NodeStatus
 from seatrial.scenario import ScenarioCluster, Unavailable, eventually, retry
 
 TIMEOUTS_S = 1.2  # twice what the most patient node waits for a leader before it stands itself

@@ -21,7 +21,7 @@ from typing import Any
 
 import httpx
 
-from seatrial.cluster.ports import AddressLease, lease_addresses
+from seatrial.harness.cluster.ports import AddressLease, lease_addresses
 
 DEADLINE_S = 40.0
 LOOK_S = 0.05

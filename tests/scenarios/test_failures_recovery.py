@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from seatrial.cluster.errors import ClusterError, DeadlineExceeded, NodeExited
+from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded, NodeExited
 from seatrial.scenario import ScenarioCluster, eventually
 
 

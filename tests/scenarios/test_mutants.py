@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from seatrial.mutants.catalogue import MUTANTS
+from seatrial.simtest.mutants.registry import MUTANTS
 
 HERE = Path(__file__).parent
 CAUGHT: list[dict[str, Any]] = tomllib.loads((HERE / "mutants.toml").read_text())["caught"]

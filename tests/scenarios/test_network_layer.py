@@ -1,6 +1,7 @@
 """Network layer, as far as it takes a cluster: peers out of reach, links that break, other transports, strangers.
 
-`tests/transport/test_contract_*.py` holds what one connection, client or service has to keep, for every transport; here
+`tests/server/transport/test_contract_*.py` holds what one connection, client or service has to keep,
+for every transport; here
 it is what a cluster makes of it.
 """
 

@@ -16,12 +16,12 @@ from pathlib import Path
 import pytest
 from leadership import elected, safe
 
-from seatrial.cluster.errors import DeadlineExceeded
-from seatrial.cluster.machines import NEEDS
 from seatrial.env import Rng
-from seatrial.faults.nemesis import run_plan
-from seatrial.faults.plan import FIRST_AT_US, SECOND_US, FaultPlan, Pace, every_kind, generate, parse_kinds
-from seatrial.faults.registry import FAULTS
+from seatrial.harness.cluster.errors import DeadlineExceeded
+from seatrial.harness.cluster.machine_faults import NEEDS
+from seatrial.harness.faults.nemesis import run_plan
+from seatrial.harness.faults.plan import FIRST_AT_US, SECOND_US, FaultPlan, Pace, every_kind, generate, parse_kinds
+from seatrial.harness.faults.registry import FAULTS
 from seatrial.history import FaultEvent
 from seatrial.scenario import NotDone, ScenarioCluster, eventually
 

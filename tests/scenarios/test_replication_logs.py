@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from seatrial.cluster.status import NodeStatus
+from seatrial.harness.cluster.status import NodeStatus
 from seatrial.scenario import NotDone, ScenarioCluster, Unavailable, eventually
 
 

@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from seatrial.faults.base import Injection
+from seatrial.harness.faults.base import Injection
 from seatrial.scenario import ScenarioCluster, eventually
 
 pytestmark = pytest.mark.cluster(system="own")

@@ -15,71 +15,60 @@ MODULES = sorted(SOURCE.rglob("*.py"))
 TESTS = sorted((ROOT / "tests").rglob("*.py"))
 DOCUMENTS = sorted([*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")])
 
-SERVER_WING = frozenset({"raft", "storage", "transport", "machines", "kafka", "server"})
-# Who may import whom, inside seatrial.  What is not listed is forbidden; a package may always import itself.
-MAY_IMPORT: dict[str, frozenset[str]] = {
-    "env": frozenset(),
-    "marks": frozenset(),
-    "inputs": frozenset(),
-    "ending": frozenset(),
-    "node": frozenset(),
-    "history": frozenset(),
-    "rundir": frozenset({"history"}),
-    "raft": frozenset({"marks"}),
-    "storage": frozenset({"raft", "env", "marks"}),
-    "transport": frozenset({"raft", "env", "marks", "inputs"}),
-    "machines": frozenset({"raft", "marks"}),
-    "kafka": frozenset({"machines", "marks"}),
-    "server": frozenset({"raft", "storage", "transport", "machines", "kafka", "env", "marks", "inputs"}),
-    "checkers": frozenset({"history", "inputs"}),
-    "workloads": frozenset({"history", "checkers", "env", "node", "inputs"}),
-    "cluster": frozenset({"env", "rundir", "node", "inputs"}),
-    "faults": frozenset({"cluster", "history", "env", "inputs"}),
-    "report": frozenset({"history", "rundir", "checkers"}),
-    # The one place where server and trials meet; of the faults only the pure plan and targets.
-    "sim": SERVER_WING | {"env", "marks", "inputs", "history", "rundir", "workloads", "checkers", "faults"},
-    "search": frozenset({"sim", "mutants", "transport", "trial", "report", "rundir", "env", "inputs", "ending"}),
-    "mutants": frozenset({"sim", "search", "env", "inputs"}),
-    "trial": frozenset(
-        {"sim", "cluster", "faults", "workloads", "checkers", "history", "rundir", "report", "env", "node", "inputs"}
-        | {"ending"}
-    ),
-    "api": frozenset({"cluster", "workloads", "faults", "checkers", "env", "node"}),
-    "scenario": frozenset(
-        {"cluster", "workloads", "faults", "history", "checkers", "trial", "sim", "env", "rundir", "inputs"} | {"node"}
-    ),
-    "plugin": frozenset({"scenario", "cluster", "sim", "mutants", "checkers", "history", "rundir", "report", "inputs"}),
-    "pytest_plugin": frozenset({"plugin", "scenario", "cluster", "inputs"}),
-    "view": frozenset({"history", "rundir", "report"}),
-    "control": frozenset(
-        {"view", "report", "scenario", "cluster", "workloads", "faults", "checkers", "history", "trial", "inputs"}
-        | {"node", "ending"}
-    ),
-    "zoo": frozenset({"trial", "cluster", "inputs", "ending"}),
-    "cli": frozenset({"trial", "zoo", "view", "rundir", "search", "control", "server", "inputs", "ending"}),
-    "__main__": frozenset({"launcher"}),
-    "launcher": frozenset({"server", "cluster", "cli", "ending"}),
+# These modules import nothing else from the project, and every package may import them.
+SHARED = {"env", "marks", "inputs", "exit_status", "history", "former_names"}
+# Allowed imports, keyed by package. The longest matching key applies, and a package may always import itself.
+MAY_IMPORT = {
+    **dict.fromkeys(SHARED, ""),
+    "__main__": "launcher",
+    "launcher": "cli server harness.proxy",
+    "cli": "scenario simtest harness server",
+    "pytest_plugin": "scenario simtest.mutants harness checkers sim",
+    "api": "harness checkers",
+    "scenario": "harness checkers sim",
+    "simtest": "harness checkers sim server",
+    "checkers": "",
+    "sim": "",
+    "server": "",
+    "server.raft": "",
+    "server.storage": "server.raft",
+    "server.transport": "server.raft",
+    "server.state": "server.raft",
+    "server.kafka": "server.state",
+    "harness.node": "",
+    "harness.rundir": "",
+    "harness.proxy": "",
+    "harness.cluster": "harness.node harness.proxy",
+    "harness.workloads": "harness.node checkers",
+    "harness.faults": "harness.cluster",
+    "harness.systems": "harness.cluster harness.node",
+    "harness.local": "harness.cluster harness.proxy harness.rundir harness.systems",
+    "harness.simulated": "harness.cluster harness.proxy harness.systems harness.workloads server sim",
+    "harness.report": "harness.rundir checkers",
+    "harness.view": "harness.report harness.rundir",
+    "harness.trial": "harness.cluster harness.faults harness.local harness.node harness.report harness.rundir "
+    "harness.simulated harness.systems harness.workloads checkers sim",
+    "harness.zoo": "harness.local harness.systems harness.trial",
 }
-FORMER_NAMES = frozenset({"sim.shrink", "sim.strategies"})  # of public modules; they only pass on what has moved
-STANDARD_LIBRARY_ONLY = frozenset({"env", "marks", "ending", "node", "history", "rundir", "raft"})
-# A third-party package stands in as few modules as it can.
-STANDS_IN: dict[str, frozenset[str]] = {
-    "jinja2": frozenset({"report.html"}),
-    "click": frozenset({"cli", "inputs.commands"}),
-    "prometheus_client": frozenset({"server.metrics", "cluster.proxy.metrics"}),
-    "uvloop": frozenset({"server.process", "cluster.proxy.process"}),
-    "numpy": frozenset({"checkers.partition_log_numpy", "checkers.registers_numpy"}),
-    "grpc": frozenset({"transport.grpc"}),
-    "cryptography": frozenset({"cluster.certificates"}),
-    "google": frozenset({"transport.raft_pb2"}),
+# These packages are pure state machines, so `marks` is the only shared module that they may use.
+PURE = {"server.raft", "server.state", "server.kafka"}
+STANDARD_LIBRARY_ONLY = {"env", "marks", "exit_status", "history", "harness.node", "harness.rundir", "server.raft"}
+# Each of these third-party packages is confined to the listed modules.
+STANDS_IN = {
+    "jinja2": {"harness.report.html"},
+    "click": {"cli", "inputs.click_commands"},
+    "prometheus_client": {"server.metrics", "harness.proxy.metrics"},
+    "uvloop": {"server.process", "harness.proxy.process"},
+    "numpy": {"checkers.kafka.partition_log_numpy", "checkers.linear.unique_values_numpy"},
+    "grpc": {"server.transport.grpc"},
+    "cryptography": {"harness.systems.certificates"},
+    "google": {"server.transport.raft_pb2"},
 }
-BANNED_IN_SERVER_WING = frozenset(
-    {"time", "random", "secrets", "threading", "uuid", "datetime", "subprocess", "tempfile"}
-)
+BANNED_IN_SERVER = frozenset({"time", "random", "secrets", "threading", "uuid", "datetime", "subprocess", "tempfile"})
 BANNED_NAMES = frozenset({"utils", "util", "common", "helpers", "helper", "misc"})
 MODULE_LINES_MAX = 700
 FUNCTION_LINES_MAX = 70
-MOCK_FREE_TESTS = SERVER_WING | {"sim", "search", "mutants", "checkers"}
+MOCK_FREE_TESTS = {"server", "sim", "simtest", "checkers"}
 
 
 @functools.cache
@@ -93,7 +82,7 @@ def nodes_of(path: Path) -> tuple[ast.AST, ...]:
 
 
 def name_of(path: Path) -> str:
-    """`raft.node` for src/seatrial/raft/node.py; `raft` for its __init__."""
+    """`raft.node` for src/seatrial/server/raft/node.py; `raft` for its __init__."""
     parts = list(path.relative_to(SOURCE).with_suffix("").parts)
     if parts[-1] == "__init__":
         parts.pop()
@@ -123,22 +112,49 @@ def nowhere(offences: Iterator[str]) -> None:
     assert not (found := list(offences)), "\n".join(found)
 
 
+def is_within(module, package):
+    return f"{module}.".startswith(f"{package}.")
+
+
+def layer_of(module):
+    return max((key for key in MAY_IMPORT if is_within(module, key)), key=len, default=None)
+
+
+def may_import(module, target):
+    layer = layer_of(module)
+    shared = {"marks"} if layer in PURE else set() if layer in SHARED else SHARED
+    return any(is_within(target, allowed) for allowed in (layer, "__version__", *shared, *MAY_IMPORT[layer].split()))
+
+
 def test_imports_follow_the_table() -> None:
     def offences() -> Iterator[str]:
         for path in MODULES:
-            if not (package := package_of(name_of(path))):
+            if (name := name_of(path)) in ("", "harness"):
                 continue
-            if package not in MAY_IMPORT:
-                yield f"{path}: {package} has no line in the import table; add it to ARCHITECTURE.md and here"
+            if layer_of(name) is None:
+                yield f"{path} is not in the import table; add its package here and to ARCHITECTURE.md"
                 continue
-            allowed = MAY_IMPORT[package] | {package, "__version__"}
-            if name_of(path) in FORMER_NAMES:
-                allowed |= {"search"}
             for module, line in imports_of(path):
-                if module.startswith("seatrial.") and (target := module.split(".")[1]) not in allowed:
-                    yield f"{path}:{line}: {package} may not import {target}"
+                target = module.removeprefix("seatrial.")
+                # `from seatrial.harness import rundir` also lists the bare parent package.
+                if target not in (module, "harness", "server") and not may_import(name, target):
+                    yield f"{path}:{line}: {layer_of(name)} may not import {target}"
 
     nowhere(offences())
+
+
+def test_the_import_table_applies_inside_the_server_and_the_harness():
+    assert may_import("server.storage.group_log", "server.raft.log")
+    assert not may_import("server.raft.node", "server.storage")
+    assert not may_import("server.raft.node", "env")
+    assert not may_import("server.kafka.handlers.fetch", "server.node")
+    assert not may_import("harness.local.cluster", "server.node")
+    assert not may_import("sim.world", "server.raft")
+
+
+def test_every_name_in_the_tables_exists():
+    named = {*MAY_IMPORT, *STANDARD_LIBRARY_ONLY, *(name for names in STANDS_IN.values() for name in names)}
+    assert named <= {name_of(path) for path in MODULES}
 
 
 def test_third_party_imports_stand_where_they_may() -> None:
@@ -149,7 +165,7 @@ def test_third_party_imports_stand_where_they_may() -> None:
                 top = package_of(module)
                 if top in ("seatrial", "") or top in sys.stdlib_module_names:
                     continue
-                if package_of(name) in STANDARD_LIBRARY_ONLY:
+                if layer_of(name) in STANDARD_LIBRARY_ONLY:
                     yield f"{path}:{line}: {name} is standard library only"
                 if name not in STANDS_IN.get(top, {name}):
                     yield f"{path}:{line}: {top} belongs in {STANDS_IN[top]}"
@@ -160,10 +176,10 @@ def test_third_party_imports_stand_where_they_may() -> None:
 def test_server_wing_takes_time_and_chance_from_the_seams() -> None:
     def offences() -> Iterator[str]:
         for path in MODULES:
-            if package_of(name_of(path)) not in SERVER_WING:
+            if package_of(name_of(path)) != "server":
                 continue
             for module, line in imports_of(path):
-                if package_of(module) in BANNED_IN_SERVER_WING:
+                if package_of(module) in BANNED_IN_SERVER:
                     yield f"{path}:{line}: {module} breaks replay; use env"
             for node in nodes_of(path):
                 if isinstance(node, ast.Call) and isinstance(node.func, ast.Name) and node.func.id == "open":
@@ -207,7 +223,7 @@ def test_every_module_says_what_it_is_for() -> None:
 
 def test_package_init_files_hold_reexports_only() -> None:
     for path in MODULES:
-        if path.name != "__init__.py":
+        if path.name != "__init__.py" or name_of(path) == "pytest_plugin":  # pytest finds its hooks there
             continue
         for node in tree_of(path).body:
             if isinstance(node, ast.FunctionDef) and node.name == "__getattr__":  # re-exports what is slow to import
@@ -221,7 +237,7 @@ def test_no_module_is_dead() -> None:
     """Each module is imported by another, is run by another (`python -m`), or is an entry point."""
     imported = {module for path in MODULES for module, _ in imports_of(path)}
     imported |= {match for path in MODULES for match in re.findall(r'"-m", "([\w.]+)"', path.read_text())}
-    entry_points = {"launcher", "pytest_plugin", "search.strategies", "api", *FORMER_NAMES}
+    entry_points = {"launcher", "pytest_plugin", "simtest.search.strategies", "api"}
     for path in MODULES:
         name = name_of(path)
         if path.name in ("__init__.py", "__main__.py") or name in entry_points:
@@ -266,7 +282,7 @@ def test_links_in_documents_lead_somewhere() -> None:
 def test_architecture_names_every_package() -> None:
     text = (ROOT / "ARCHITECTURE.md").read_text()
     for package in MAY_IMPORT:
-        assert f"`{package}" in text, f"ARCHITECTURE.md does not mention `{package}`"
+        assert re.search(rf"\b{package.rpartition('.')[2]}\b", text), f"ARCHITECTURE.md does not mention `{package}`"
 
 
 def test_what_is_compiled_exists_and_is_named_once() -> None:

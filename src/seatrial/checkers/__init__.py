@@ -1,7 +1,7 @@
 """Checkers: a run's records in, a verdict with evidence out."""
 
 from seatrial.checkers.base import Anomaly, Checker, Evidence, Validity, Verdict, merge, run_checkers
-from seatrial.checkers.catalogue import UnknownModel, by_model, models, names
+from seatrial.checkers.registry import UnknownModel, by_model, models, names
 
 __all__ = [
     "Anomaly",

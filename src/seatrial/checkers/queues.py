@@ -16,7 +16,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
-from seatrial.checkers.transactions import Identity, identity, shown
+from seatrial.checkers.txn.ops import Identity, identity, shown
 from seatrial.history import History, Json, Op, OpType
 
 ENQUEUE: Final = "enqueue"

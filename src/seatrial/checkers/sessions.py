@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from functools import partial
 
 from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
-from seatrial.checkers.columns import (
+from seatrial.checkers.linear.columns import (
     CAS,
     FAIL,
     INITIAL,
@@ -26,7 +26,7 @@ from seatrial.checkers.columns import (
     Row,
     columns_by_key,
 )
-from seatrial.checkers.sentences import show
+from seatrial.checkers.linear.describe import show
 from seatrial.history import History
 
 

@@ -7,7 +7,7 @@ from typing import Any, Final, TypeVar
 
 import msgspec
 
-from seatrial.inputs.names import none_of, unknown
+from seatrial.inputs.suggestions import none_of, unknown
 
 T = TypeVar("T")
 _PLACE: Final = re.compile(r" - at `(?:key in )?\$?(.*)`$")

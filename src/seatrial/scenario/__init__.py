@@ -7,11 +7,11 @@ from typing import TYPE_CHECKING, Any
 from seatrial.scenario.cluster import ScenarioCluster
 from seatrial.scenario.errors import BrokenPromise, CheckFailed, NotDone, NotSupported, Refused, Unavailable
 from seatrial.scenario.local import local
-from seatrial.scenario.patience import WaitTimeout, eventually, retry
+from seatrial.scenario.waiting import WaitTimeout, eventually, retry
 
 if TYPE_CHECKING:
+    from seatrial.harness.simulated.preload import warm
     from seatrial.scenario.simulation import Simulation, simulated
-    from seatrial.sim.full.warm import warm
 
 # Their names in older releases.
 NotHere = NotSupported
@@ -40,7 +40,7 @@ __all__ = [
 def __getattr__(name: str) -> Any:
     """The simulator, imported when somebody wants it."""
     if name == "warm":
-        from seatrial.sim.full.warm import warm
+        from seatrial.harness.simulated.preload import warm
 
         return warm
     if name in ("Simulation", "simulated"):

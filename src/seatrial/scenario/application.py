@@ -14,16 +14,16 @@ from aiokafka.admin import AIOKafkaAdminClient
 from aiokafka.client import AIOKafkaClient
 from aiokafka.errors import KafkaError
 
-from seatrial.checkers.application import Passed, judge_application, stood_still
 from seatrial.checkers.base import Verdict
+from seatrial.checkers.kafka.application import Passed, judge_application, stood_still
+from seatrial.harness.workloads.kafka.aiokafka_clients import shared_settings, started, stopped
+from seatrial.harness.workloads.kafka.aiokafka_final_reads import Incomplete, high_watermark
+from seatrial.harness.workloads.kafka.security import for_aiokafka, login_of
 from seatrial.history import Json
-from seatrial.scenario.commits import CommitWatch
+from seatrial.scenario.commit_watcher import CommitWatch
 from seatrial.scenario.errors import Unavailable
-from seatrial.scenario.patience import retry
-from seatrial.scenario.records import Records
-from seatrial.workloads.kafka_asyncio import shared_settings, started, stopped
-from seatrial.workloads.kafka_asyncio_final import Incomplete, high_watermark
-from seatrial.workloads.kafka_security import for_aiokafka, login_of
+from seatrial.scenario.run_records import Records
+from seatrial.scenario.waiting import retry
 
 READ_TIMEOUT_S = 30.0
 PAUSE_S = 0.25

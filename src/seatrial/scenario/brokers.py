@@ -14,13 +14,13 @@ from aiokafka import TopicPartition
 from aiokafka.client import AIOKafkaClient
 from aiokafka.conn import AIOKafkaConnection, create_conn
 
-from seatrial.cluster.drivers.base import NodeAddresses
-from seatrial.cluster.ports import split_address
-from seatrial.node import KafkaLogin
-from seatrial.scenario.attempts import NoAnswer
+from seatrial.harness.cluster.driver import NodeAddresses
+from seatrial.harness.cluster.ports import split_address
+from seatrial.harness.node import KafkaLogin
+from seatrial.harness.workloads.kafka.aiokafka_clients import BACKOFF_MS, TROUBLE, begun, in_time, shared_settings, told
+from seatrial.harness.workloads.kafka.security import ANYBODY, Servers, for_aiokafka
 from seatrial.scenario.errors import NotSupported
-from seatrial.workloads.kafka_asyncio import BACKOFF_MS, TROUBLE, begun, in_time, shared_settings, told
-from seatrial.workloads.kafka_security import ANYBODY, Servers, for_aiokafka
+from seatrial.scenario.retries import NoAnswer
 
 CLIENT_ID: Final = "seatrial-scenario"
 CONTROL_S: Final = 1.5  # to learn who leads

@@ -15,34 +15,34 @@ from contextlib import AbstractAsyncContextManager
 from typing import Any
 
 from seatrial.checkers.base import Evidence, Validity, Verdict
-from seatrial.cluster.cluster import Cluster
-from seatrial.cluster.errors import ClusterError
-from seatrial.cluster.status import StatusByNode, agreed_leader, of_group
+from seatrial.harness.cluster.cluster import Cluster
+from seatrial.harness.cluster.errors import ClusterError
+from seatrial.harness.cluster.status import StatusByNode, agreed_leader, of_group
+from seatrial.harness.trial.phases import endpoints_of
+from seatrial.harness.workloads.base import Endpoint, Workload
+from seatrial.harness.workloads.cancel import ended
+from seatrial.harness.workloads.detect_protocol import Dialect
+from seatrial.harness.workloads.kafka.librdkafka_settings import bootstrap
+from seatrial.harness.workloads.kafka.log import LogWorkload
+from seatrial.harness.workloads.kafka.security import Servers, for_librdkafka
+from seatrial.harness.workloads.kv_register import KvWorkload
+from seatrial.harness.workloads.registry import found
+from seatrial.harness.workloads.user_workload import UserWorkload as UserWorkloadRun
+from seatrial.harness.workloads.user_workload import Workload as UserWorkload
 from seatrial.history import MessageSeen
 from seatrial.scenario.application import Identify, application_verdict, records_in
-from seatrial.scenario.commits import CommitWatch
+from seatrial.scenario.checking import demand_valid, judge
+from seatrial.scenario.commit_watcher import CommitWatch
+from seatrial.scenario.environment import Surroundings
 from seatrial.scenario.errors import NotSupported
-from seatrial.scenario.judging import demand_valid, judge
+from seatrial.scenario.feed import Records, Sending
 from seatrial.scenario.key_value import KeyValue
 from seatrial.scenario.log import Log
 from seatrial.scenario.members import Members
-from seatrial.scenario.patience import PAUSE_S_MAX, TIMEOUT_S, eventually, retry
-from seatrial.scenario.recorded import RecordedCluster
-from seatrial.scenario.records import HistoryHandle
-from seatrial.scenario.sending import Records, Sending
-from seatrial.scenario.surroundings import Surroundings
+from seatrial.scenario.recording_cluster import RecordedCluster
+from seatrial.scenario.run_records import HistoryHandle
 from seatrial.scenario.traffic import Traffic
-from seatrial.trial.conduct import endpoints_of
-from seatrial.workloads.base import Endpoint, Workload
-from seatrial.workloads.dialect import Dialect
-from seatrial.workloads.ending_tasks import ended
-from seatrial.workloads.kafka_log import LogWorkload
-from seatrial.workloads.kafka_security import Servers, for_librdkafka
-from seatrial.workloads.kafka_settings import bootstrap
-from seatrial.workloads.kv_register import KvWorkload
-from seatrial.workloads.registry import found
-from seatrial.workloads.user_workload import UserWorkload as UserWorkloadRun
-from seatrial.workloads.user_workload import Workload as UserWorkload
+from seatrial.scenario.waiting import PAUSE_S_MAX, TIMEOUT_S, eventually, retry
 
 LOG_LINES = 20
 DIGEST_TIMEOUT_S = 5.0  # for a digest a node has to go through all that it stores

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from seatrial.checkers.base import Validity, Verdict
-from seatrial.cluster.errors import ClusterError
+from seatrial.harness.cluster.errors import ClusterError
 from seatrial.sim.case import Violation
 
 SHOWN_MAX = 8  # anomalies of one verdict in an error's text

@@ -12,12 +12,12 @@ from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from typing import Any
 
-from seatrial.cluster.cluster import LinkControl
-from seatrial.cluster.connectivity import Cuts, Link
-from seatrial.cluster.links import LinkFault
-from seatrial.faults.base import Injection
+from seatrial.harness.cluster.cluster import LinkControl
+from seatrial.harness.cluster.connectivity import Cuts, Link
+from seatrial.harness.cluster.links import LinkFault
+from seatrial.harness.faults.base import Injection
 from seatrial.history import FaultEvent
-from seatrial.scenario.records import Records
+from seatrial.scenario.run_records import Records
 
 # What the proxies' toxics are called in plans and reports.
 NAMES: Mapping[str, str] = {

@@ -16,8 +16,9 @@ from dataclasses import dataclass
 from typing import Any, Protocol, TypeVar
 
 from seatrial.env import Rng
+from seatrial.harness.workloads.base import Request
+from seatrial.harness.workloads.kv_client import MISMATCH
 from seatrial.history import Json, OpType
-from seatrial.scenario.attempts import NoAnswer, until_done
 from seatrial.scenario.errors import NotSupported, Refused
 from seatrial.scenario.key_value_protocols import (
     ABSENT,
@@ -27,10 +28,9 @@ from seatrial.scenario.key_value_protocols import (
     OwnApi,
     Session,
 )
-from seatrial.scenario.patience import TIMEOUT_S
-from seatrial.scenario.records import Records, recorded
-from seatrial.workloads.base import Request
-from seatrial.workloads.kv_client import MISMATCH
+from seatrial.scenario.retries import NoAnswer, until_done
+from seatrial.scenario.run_records import Records, recorded
+from seatrial.scenario.waiting import TIMEOUT_S
 
 T = TypeVar("T")
 ATTEMPT_S = 1.2  # of one attempt of several

@@ -15,10 +15,10 @@ from urllib.parse import quote
 
 import httpx
 
-from seatrial.scenario.attempts import NoAnswer
+from seatrial.harness.workloads.etcd.gateway import EtcdError, decode, encode, post, put_of, transact
+from seatrial.harness.workloads.http_outcomes import NEVER_SENT, REFUSALS
 from seatrial.scenario.errors import NotSupported, Refused
-from seatrial.workloads.etcd_gateway import EtcdError, decode, encode, post, put_of, transact
-from seatrial.workloads.http_outcomes import NEVER_SENT, REFUSALS
+from seatrial.scenario.retries import NoAnswer
 
 Consistency: TypeAlias = Literal["linearizable", "lease", "stale"]
 # (client id, sequence): the server applies a write once, however often it is sent under the same.

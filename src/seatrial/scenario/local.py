@@ -13,16 +13,16 @@ from typing import Any
 
 import httpx
 
-from seatrial.cluster.errors import ClusterError
-from seatrial.cluster.process_cluster import ProcessCluster
-from seatrial.cluster.spawn import spawn_cluster
-from seatrial.cluster.spec import ClusterSpec
 from seatrial.env import Clock, RealClock, Rng
+from seatrial.harness.cluster.errors import ClusterError
+from seatrial.harness.cluster.spec import ClusterSpec
+from seatrial.harness.local.cluster import ProcessCluster
+from seatrial.harness.local.spawn import spawn_cluster
+from seatrial.harness.workloads.http_outcomes import open_client
 from seatrial.scenario.cluster import ScenarioCluster
-from seatrial.scenario.damage import end_of, flipped, is_log_file, newest, torn_write, truncated
+from seatrial.scenario.corruption import end_of, flipped, is_log_file, newest, torn_write, truncated
+from seatrial.scenario.environment import OWN_OPTIONS, Environment
 from seatrial.scenario.errors import NotSupported
-from seatrial.scenario.surroundings import OWN_OPTIONS, Environment
-from seatrial.workloads.http_outcomes import open_client
 
 
 @contextlib.asynccontextmanager

@@ -26,18 +26,18 @@ from aiokafka.protocol.produce import ProduceRequest
 from aiokafka.protocol.transaction import InitProducerIdRequest
 from aiokafka.record.default_records import DefaultRecordBatchBuilder
 
+from seatrial.harness.workloads.base import Endpoint, Request, SetupFailed
+from seatrial.harness.workloads.kafka.aiokafka_clients import TROUBLE, told
+from seatrial.harness.workloads.kafka.aiokafka_final_reads import Incomplete, create_topic, fetch, high_watermark
+from seatrial.harness.workloads.kafka.fetch import FETCH_BYTES, Fetched, fetch_request, fetched
+from seatrial.harness.workloads.kafka.outcomes import REFUSED_BEFORE_APPEND
 from seatrial.history import OpType
 from seatrial.scenario import brokers
-from seatrial.scenario.attempts import NoAnswer, until_done
 from seatrial.scenario.brokers import Brokers
 from seatrial.scenario.errors import Refused, Unavailable
-from seatrial.scenario.patience import TIMEOUT_S
-from seatrial.scenario.records import RecordedOperation, Records, recorded
-from seatrial.workloads.base import Endpoint, Request, SetupFailed
-from seatrial.workloads.kafka_asyncio import TROUBLE, told
-from seatrial.workloads.kafka_asyncio_final import Incomplete, create_topic, fetch, high_watermark
-from seatrial.workloads.kafka_fetching import FETCH_BYTES, Fetched, fetch_request, fetched
-from seatrial.workloads.kafka_outcomes import REFUSED_BEFORE_APPEND
+from seatrial.scenario.retries import NoAnswer, until_done
+from seatrial.scenario.run_records import RecordedOperation, Records, recorded
+from seatrial.scenario.waiting import TIMEOUT_S
 
 Value: TypeAlias = int | str | bytes
 ATTEMPT_S: Final = 1.5

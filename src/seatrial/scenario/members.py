@@ -17,8 +17,8 @@ from typing import Any, Protocol
 
 import httpx
 
-from seatrial.scenario.attempts import NoAnswer, until_done
 from seatrial.scenario.errors import NotSupported, Refused, Unavailable
+from seatrial.scenario.retries import NoAnswer, until_done
 
 TIMEOUT_S = 20.0
 ATTEMPT_S = 3.0  # of one request of several: a node decides within this, or asks in vain

@@ -11,11 +11,11 @@ import contextlib
 from collections.abc import AsyncIterator, Mapping, Sequence
 from typing import Any, Literal
 
-from seatrial.cluster.cluster import Cluster
-from seatrial.cluster.connectivity import Link
-from seatrial.cluster.message_filters import FilterFault
 from seatrial.env import Rng
-from seatrial.faults.base import Injection, node_names
+from seatrial.harness.cluster.cluster import Cluster
+from seatrial.harness.cluster.connectivity import Link
+from seatrial.harness.cluster.message_filters import FilterFault
+from seatrial.harness.faults.base import Injection, node_names
 
 Direction = Literal["in", "out", "both"]
 SIDES: Mapping[Direction, tuple[str, ...]] = {"out": ("send",), "in": ("receive",), "both": ("send", "receive")}

@@ -14,17 +14,17 @@ import asyncio
 from collections.abc import Callable, Coroutine, Mapping
 from typing import Any, TypeVar
 
-from seatrial.cluster.drivers import registry as systems
-from seatrial.cluster.errors import ClusterError, DeadlineExceeded
 from seatrial.env import Clock, Rng
+from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded
+from seatrial.harness.simulated.cluster import SimulatedCluster
+from seatrial.harness.simulated.hosts import TrialHosts, TrialServer
+from seatrial.harness.simulated.http_client import LeanHttp
+from seatrial.harness.systems import registry as systems
 from seatrial.scenario.cluster import ScenarioCluster
-from seatrial.scenario.damage import end_of, is_log_file, newest, torn_write
+from seatrial.scenario.corruption import end_of, is_log_file, newest, torn_write
+from seatrial.scenario.environment import DAMAGES, OWN_OPTIONS, Environment
 from seatrial.scenario.errors import BrokenPromise
-from seatrial.scenario.surroundings import DAMAGES, OWN_OPTIONS, Environment
-from seatrial.sim.full.http import LeanHttp
-from seatrial.sim.network import run as run_world
-from seatrial.sim.trial_hosts import TrialHosts, TrialServer
-from seatrial.trial.simulated_cluster import SimulatedCluster
+from seatrial.sim.net.network import run as run_world
 
 T = TypeVar("T")
 Body = Callable[[ScenarioCluster], Coroutine[Any, Any, T]]

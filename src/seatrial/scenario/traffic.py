@@ -21,13 +21,13 @@ from statistics import median
 from seatrial.checkers.availability import Availability
 from seatrial.checkers.base import Evidence, Validity, Verdict, run_checkers
 from seatrial.env import Rng
+from seatrial.harness.workloads.base import Endpoint, Unsupported, Workload
+from seatrial.harness.workloads.runner import run_final, run_workload
 from seatrial.history import History, Json, Op, OpType
+from seatrial.scenario.checking import demand_valid
 from seatrial.scenario.errors import NotSupported, Unavailable
-from seatrial.scenario.judging import demand_valid
-from seatrial.scenario.patience import TIMEOUT_S
-from seatrial.scenario.records import Records
-from seatrial.workloads.base import Endpoint, Unsupported, Workload
-from seatrial.workloads.runner import run_final, run_workload
+from seatrial.scenario.run_records import Records
+from seatrial.scenario.waiting import TIMEOUT_S
 
 FINAL_TIMEOUT_S = 30.0
 

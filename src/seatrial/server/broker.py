@@ -16,11 +16,36 @@ from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, Final
 
 from seatrial.env import Clock, Rng
-from seatrial.kafka import backend
-from seatrial.kafka.group_settings import GROUPS_TOPIC, TRANSACTIONS_TOPIC, ConsumerLimits, GroupLimits, GroupSettings
-from seatrial.machines.commands import request_id_of
-from seatrial.machines.kv import KeyValueMachine, holds_value, once_id_of
-from seatrial.machines.metadata import (
+from seatrial.marks import reached
+from seatrial.server.config import ServerConfig
+from seatrial.server.data_dir import Directory
+from seatrial.server.errors import OutcomeUnknown, ProposalLost, Removed, StartError
+from seatrial.server.groups.service import Groups
+from seatrial.server.groups.shard import HostedShard
+from seatrial.server.json_logging import Logger
+from seatrial.server.kafka import backend
+from seatrial.server.kafka.groups.settings import (
+    GROUPS_TOPIC,
+    TRANSACTIONS_TOPIC,
+    ConsumerLimits,
+    GroupLimits,
+    GroupSettings,
+)
+from seatrial.server.key_value import KeyValueService, predict_result
+from seatrial.server.members.reconciler import Membership
+from seatrial.server.net.peer_rpc import PEER_CALLS, PeerCalls
+from seatrial.server.partitions.base import HostedReplica
+from seatrial.server.partitions.manager import Hosting
+from seatrial.server.partitions.partition import HostedPartition
+from seatrial.server.partitions.remote_leaders import LeadersElsewhere
+from seatrial.server.raft.errors import NotLeader, ProposalDropped
+from seatrial.server.raft.ids import GroupId, Index, NodeId
+from seatrial.server.raft.roles import Role
+from seatrial.server.replication.multiraft import MultiRaft
+from seatrial.server.replication.replica import Replica, ReplicaOptions
+from seatrial.server.state.commands import request_id_of
+from seatrial.server.state.kv import KeyValueMachine, holds_value, once_id_of
+from seatrial.server.state.metadata import (
     AllocateProducerIds,
     MetadataChange,
     MetadataError,
@@ -33,25 +58,6 @@ from seatrial.machines.metadata import (
     Topic,
     encode_command,
 )
-from seatrial.marks import reached
-from seatrial.raft.errors import NotLeader, ProposalDropped
-from seatrial.raft.ids import GroupId, Index, NodeId
-from seatrial.raft.roles import Role
-from seatrial.server.config import ServerConfig
-from seatrial.server.directory import Directory
-from seatrial.server.errors import OutcomeUnknown, ProposalLost, Removed, StartError
-from seatrial.server.groups.service import Groups
-from seatrial.server.groups.shard import HostedShard
-from seatrial.server.hosted import HostedReplica
-from seatrial.server.hosting import Hosting
-from seatrial.server.key_value import KeyValueService, predict_result
-from seatrial.server.leaders_elsewhere import LeadersElsewhere
-from seatrial.server.logs import Logger
-from seatrial.server.membership import Membership
-from seatrial.server.multiraft import MultiRaft
-from seatrial.server.partition import HostedPartition
-from seatrial.server.peer_calls import PEER_CALLS, PeerCalls
-from seatrial.server.replica import Replica, ReplicaOptions
 
 if TYPE_CHECKING:
     from seatrial.server.transactions.appends import TransactionalAppends
@@ -284,9 +290,9 @@ class Broker:
         return result
 
     def _new_groups(self) -> tuple[Any, Callable[[Replica], Any]]:
-        from seatrial.kafka.group_configs import consumer_limits, kept_as
-        from seatrial.machines.groups import GroupsMachine  # a node without groups need not know it
         from seatrial.server.groups.coordinator import Coordinator
+        from seatrial.server.kafka.groups.configs import consumer_limits, kept_as
+        from seatrial.server.state.groups import GroupsMachine  # a node without groups need not know it
 
         machine = GroupsMachine()
         return machine, lambda replica: Coordinator(
@@ -304,7 +310,7 @@ class Broker:
         )
 
     def _new_transactions(self) -> tuple[Any, Callable[[Replica], Any]]:
-        from seatrial.machines.transactions import TransactionsMachine  # nor one without transactions
+        from seatrial.server.state.transactions import TransactionsMachine  # nor one without transactions
         from seatrial.server.transactions.coordinator import Coordinator
 
         machine = TransactionsMachine()

@@ -13,8 +13,8 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Literal, NoReturn, TypeAlias
 
-from seatrial.inputs import names, options
-from seatrial.server.option_values import (
+from seatrial.inputs import argparse_errors, suggestions
+from seatrial.server.option_parsers import (
     JOIN_WAIT,
     MECHANISMS,
     PEERS_EXAMPLE,
@@ -32,7 +32,7 @@ from seatrial.server.option_values import (
 )
 
 if TYPE_CHECKING:
-    from seatrial.raft.ids import NodeId  # a type only: its package's import would triple this module's
+    from seatrial.server.raft.ids import NodeId  # a type only: its package's import would triple this module's
 
 Durability: TypeAlias = Literal["fsync", "os"]
 TransportName: TypeAlias = Literal["framed", "grpc"]
@@ -334,7 +334,7 @@ OPTIONS: tuple[Option, ...] = (
 
 class _Parser(argparse.ArgumentParser):
     def error(self, message: str) -> NoReturn:
-        raise UsageError(options.explained(self, message))
+        raise UsageError(argparse_errors.explained(self, message))
 
     def exit(self, status: int = 0, message: str | None = None) -> NoReturn:
         raise HelpShown
@@ -379,7 +379,7 @@ def _from_file(path: str, read_file: Callable[[str], bytes]) -> dict[str, Any]:
     known = [option.name for option in OPTIONS]
     values = {str(key).replace("_", "-"): value for key, value in table.items()}
     for name in values.keys() - known:
-        raise UsageError(f"--config {path}: {names.unknown('option', name, known)}")
+        raise UsageError(f"--config {path}: {suggestions.unknown('option', name, known)}")
     return values
 
 

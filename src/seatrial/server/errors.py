@@ -7,7 +7,7 @@ Knows nothing of how an error is told.
 
 from __future__ import annotations
 
-from seatrial.kafka.backend import OutcomeUnknown, ProposalLost
+from seatrial.server.kafka.backend import OutcomeUnknown, ProposalLost
 
 __all__ = ["DeadlinePassed", "NoLeader", "OutcomeUnknown", "ProposalLost", "Refused", "Removed", "StartError"]
 

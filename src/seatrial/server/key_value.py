@@ -11,15 +11,15 @@ import asyncio
 from collections.abc import Callable
 from typing import Any, Final, TypeAlias
 
-from seatrial.machines.kv import KeyValueMachine, KvError, KvResult, encode_delete, encode_put
-from seatrial.machines.sessions import Session as MachineSession
 from seatrial.marks import reached
-from seatrial.raft.errors import NotLeader, ProposalDropped
-from seatrial.raft.ids import Index, Term
-from seatrial.raft.messages import Entry
 from seatrial.server.errors import DeadlinePassed, NoLeader, OutcomeUnknown, ProposalLost, Refused
-from seatrial.server.read_barriers import RETRY_S, until_current
-from seatrial.server.replica import Replica
+from seatrial.server.raft.errors import NotLeader, ProposalDropped
+from seatrial.server.raft.ids import Index, Term
+from seatrial.server.raft.messages import Entry
+from seatrial.server.replication.read_barriers import RETRY_S, until_current
+from seatrial.server.replication.replica import Replica
+from seatrial.server.state.kv import KeyValueMachine, KvError, KvResult, encode_delete, encode_put
+from seatrial.server.state.sessions import Session as MachineSession
 
 CONSISTENCIES: Final = ("linearizable", "lease", "stale")
 SESSION_RESEND_S: Final = 0.5  # a write with a session that was not answered by then is sent again

@@ -14,8 +14,8 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Histo
 from prometheus_client.metrics_core import Metric
 from prometheus_client.registry import Collector
 
-from seatrial.server.disk_room import DiskState
 from seatrial.server.latency import BOUNDS_S, Histogram
+from seatrial.server.replication.disk_space import DiskState
 
 if TYPE_CHECKING:
     from seatrial.server.node import Node

@@ -13,41 +13,41 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from seatrial.env import Clock, Files, Rng
-from seatrial.kafka.backend import BrokerSettings
-from seatrial.kafka.dispatch import Dispatcher
-from seatrial.raft.config import RaftConfig
-from seatrial.raft.ids import GroupId, Index
 from seatrial.server.broker import Broker, group_settings, role_name
-from seatrial.server.compacting import Compacting
 from seatrial.server.config import ServerConfig
-from seatrial.server.directory import start_directory
+from seatrial.server.data_dir import start_directory
 from seatrial.server.disk_latency import TimedFiles
-from seatrial.server.disk_room import DiskRoom
 from seatrial.server.errors import Removed, StartError
-from seatrial.server.exposure import open_doors
-from seatrial.server.http_connections import HttpConnections, HttpLimits
-from seatrial.server.introductions import INTRODUCTIONS, Introductions
-from seatrial.server.joining import join
-from seatrial.server.listener import KafkaListener, ListenerLimits
-from seatrial.server.logs import Logger
-from seatrial.server.multiraft import MultiRaft
-from seatrial.server.patience import PatienceLimits
-from seatrial.server.replica import Replica
-from seatrial.server.retention import Retaining
-from seatrial.server.room import Room
-from seatrial.server.standing import Standing
+from seatrial.server.http.connections import HttpConnections, HttpLimits
+from seatrial.server.json_logging import Logger
+from seatrial.server.kafka.backend import BrokerSettings
+from seatrial.server.kafka.dispatch import Dispatcher
+from seatrial.server.members.join import join
+from seatrial.server.members.local_status import Standing
+from seatrial.server.members.peer_hello import INTRODUCTIONS, Introductions
+from seatrial.server.net.connection_limits import PatienceLimits
+from seatrial.server.net.kafka_listener import KafkaListener, ListenerLimits
+from seatrial.server.partitions.cleaner import Compacting
+from seatrial.server.partitions.retention import Retaining
+from seatrial.server.raft.config import RaftConfig
+from seatrial.server.raft.ids import GroupId, Index
+from seatrial.server.replication.disk_pressure import Room
+from seatrial.server.replication.disk_space import DiskRoom
+from seatrial.server.replication.multiraft import MultiRaft
+from seatrial.server.replication.replica import Replica
+from seatrial.server.security.exposure import open_doors
+from seatrial.server.storage.errors import DamagedLog, DataDirectoryInUse, DiskFull, StorageError, WrongDataDirectory
+from seatrial.server.storage.scrubber import Scrubber
+from seatrial.server.storage.segment_storage import SegmentStorage
 from seatrial.server.sweep import Sweep
-from seatrial.server.wires import chosen_wire
-from seatrial.storage.errors import DamagedLog, DataDirectoryInUse, DiskFull, StorageError, WrongDataDirectory
-from seatrial.storage.scrubber import Scrubber
-from seatrial.storage.segments import SegmentStorage
-from seatrial.transport.limits import Limits
-from seatrial.transport.node_transport import NodeTransport
-from seatrial.transport.wire import Wire
+from seatrial.server.transport.limits import Limits
+from seatrial.server.transport.node_transport import NodeTransport
+from seatrial.server.transport.wire import Wire
+from seatrial.server.transport_factory import chosen_wire
 
 if TYPE_CHECKING:
-    from seatrial.server.client_security import ClientSecurity
-    from seatrial.server.hooks import TestHooks
+    from seatrial.server.http.test_hooks import TestHooks
+    from seatrial.server.security.clients import ClientSecurity
 
 Listen = Callable[..., Awaitable[asyncio.Server]]  # the loop's `create_server`
 HAND_OVER_S: Final = 2.0  # of the time to stop: for giving the lead away
@@ -152,7 +152,7 @@ class Node:
         has_tls = config.kafka_tls_cert or config.http_tls_cert
         if not (has_tls or config.kafka_sasl or config.users_file or config.acls or config.http_users):
             return None
-        from seatrial.server.client_security import ClientSecurity  # only where asked for: nodes should listen soon
+        from seatrial.server.security.clients import ClientSecurity  # only where asked for: nodes should listen soon
 
         return ClientSecurity(config, files, self.logger, lambda: self.broker.metadata)
 
@@ -284,8 +284,8 @@ class Node:
 
     async def _start_admin(self) -> None:
         # Imported here: by now the peers are dialled, and the 40 ms that this takes overlap with their start.
-        from seatrial.server.admin import AdminApi, AdminServer
-        from seatrial.server.members_api import MembersApi
+        from seatrial.server.http.api import AdminApi, AdminServer
+        from seatrial.server.http.members_api import MembersApi
 
         api = AdminApi(
             self,
@@ -411,7 +411,7 @@ class Node:
         return next((r for r in self.multiraft.replicas.values() if r.name == name), None)
 
     def _test_hooks(self) -> TestHooks:
-        from seatrial.server.hooks import TestHooks  # only where tests are: nodes should listen soon
+        from seatrial.server.http.test_hooks import TestHooks  # only where tests are: nodes should listen soon
 
         return TestHooks(self.transport.filters, self.config.node_id, self._group_named, self.logger)
 

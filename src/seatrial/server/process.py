@@ -19,13 +19,13 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 from seatrial.server.config import HelpShown, ServerConfig, UsageError, parse
-from seatrial.server.option_values import Address
+from seatrial.server.option_parsers import Address
 
 if TYPE_CHECKING:
     import asyncio
 
     from seatrial.env import Clock
-    from seatrial.server.logs import Logger
+    from seatrial.server.json_logging import Logger
     from seatrial.server.node import Node
 
 FILES_MAX = 1 << 20  # that a process asks for; the kernel's own bound, where nobody has changed it
@@ -76,7 +76,7 @@ def main(argv: Sequence[str]) -> int:
     import asyncio
 
     from seatrial.env import SteadyClock
-    from seatrial.server.logs import Logger
+    from seatrial.server.json_logging import Logger
 
     clock = SteadyClock()
     logger = Logger(_write_line, clock, config.log_level, node=config.node_id)
@@ -183,8 +183,8 @@ async def _serve(config: ServerConfig, clock: Clock, logger: Logger, sockets: Ma
     from traceback import format_exception
 
     from seatrial.env import RealFiles, Rng, fresh_seed
-    from seatrial.server.allocator import keep_freed_memory
     from seatrial.server.errors import StartError
+    from seatrial.server.malloc_tuning import keep_freed_memory
     from seatrial.server.node import build_node
 
     loop = asyncio.get_running_loop()

@@ -70,7 +70,7 @@ class Disk(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
 
 
 class Raft(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """Settings of the nodes, all alike; the meanings are those of `seatrial.raft.RaftConfig`."""
+    """Settings of the nodes, all alike; the meanings are those of `seatrial.server.raft.RaftConfig`."""
 
     heartbeat_us: int = 50_000
     election_timeout_us: int = 300_000

@@ -239,7 +239,7 @@ KINDS: Final[Mapping[str, Kind]] = {
         family="messages",
         scope="links",
         levels=BOTH,
-        meaning="A message filter of `seatrial.transport.filters.RULES`, by its name.",
+        meaning="A message filter of `seatrial.server.transport.filters.RULES`, by its name.",
         value="the rule's number",
         modes=(),  # the names of the rules
     ),

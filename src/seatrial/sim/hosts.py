@@ -18,15 +18,15 @@ from collections.abc import Callable, Coroutine
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from seatrial.sim.clocks import HostClock
-from seatrial.sim.escape import current
 from seatrial.sim.loop import SimLoop
+from seatrial.sim.net.stack import Stack
+from seatrial.sim.net.tcp import RST
+from seatrial.sim.sandbox import current
 from seatrial.sim.shim import FIELDS, HOSTS, WORLD_US
 from seatrial.sim.signals import Signals
-from seatrial.sim.stack import Stack
-from seatrial.sim.tcp import RST
 
 if TYPE_CHECKING:
-    from seatrial.sim.network import SimNetwork
+    from seatrial.sim.net.network import SimNetwork
 
 T = TypeVar("T")
 

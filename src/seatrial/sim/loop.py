@@ -19,7 +19,7 @@ from collections.abc import Callable, Iterator
 from heapq import heapify, heappop, heappush
 from typing import TYPE_CHECKING, Any, Final, NoReturn, TypeVar, TypeVarTuple
 
-from seatrial.sim.escape import current, escape
+from seatrial.sim.sandbox import current, escape
 from seatrial.sim.shim import WORLD_US
 from seatrial.sim.trace import name_of
 

@@ -29,8 +29,8 @@ from dataclasses import dataclass, field
 from typing import Any, Final, NoReturn, Self, TypeVar
 
 from seatrial.sim.case import Case, Outcome, Violation
-from seatrial.sim.forked import MAIN, MESSAGE_BYTES_MAX, Reference, is_zygote, read_message, write_message
 from seatrial.sim.launch import Pinning, pinned_command, pinned_environment
+from seatrial.sim.zygote_server import MAIN, MESSAGE_BYTES_MAX, Reference, is_zygote, read_message, write_message
 
 A = TypeVar("A")
 R = TypeVar("R")
@@ -155,7 +155,9 @@ class Zygote:
             return
         # The command is the same for every zygote: what it is called with moves what lies behind it in its memory.
         package_root = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))  # noqa: PTH100, PTH120
-        bootstrap = f"import sys; sys.path.insert(0, {package_root!r}); from seatrial.sim.forked import serve; serve()"
+        bootstrap = (
+            f"import sys; sys.path.insert(0, {package_root!r}); from seatrial.sim.zygote_server import serve; serve()"
+        )
         self._process = subprocess.Popen(
             pinned_command(["-P", "-c", bootstrap]),
             env=self._environment,

@@ -13,10 +13,8 @@ import programs
 import psutil
 import pytest
 
-from seatrial.search.hunt import run_case_of, run_quietly
-from seatrial.search.swarm import draw_case
 from seatrial.sim.case import Case, Outcome
-from seatrial.sim.sources import were_edited_since
+from seatrial.sim.source_check import were_edited_since
 from seatrial.sim.zygote import (
     Died,
     ParentGone,
@@ -28,6 +26,8 @@ from seatrial.sim.zygote import (
     run_forked,
     run_many,
 )
+from seatrial.simtest.search.campaign import run_case_of, run_quietly
+from seatrial.simtest.search.swarm import draw_case
 
 pytestmark = pytest.mark.slow
 
@@ -213,7 +213,7 @@ def test_a_run_that_imports_a_part_of_ours_only_then_is_refused_and_told() -> No
     with Zygote(run_quietly) as zygote:  # which imports a level where it is first needed
         died = zygote.run(run_quietly, draw_case(1, "core", duration_us=100_000))
         assert isinstance(died, Died)
-        assert "seatrial.sim.core.run" in died.reason
+        assert "seatrial.simtest.core.run" in died.reason
         assert "imported during the run" in died.reason
     with Zygote(run_quietly, run_case_of("core")) as zygote:
         assert isinstance(zygote.run(run_quietly, draw_case(1, "core", duration_us=100_000)), Outcome)

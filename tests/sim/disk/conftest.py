@@ -8,12 +8,12 @@ from typing import Any
 
 import pytest
 
-from seatrial.raft.ids import Index, NodeId, Term
-from seatrial.raft.messages import Configuration, Entry, HardState, Snapshot, SnapshotMeta
+from seatrial.server.raft.ids import Index, NodeId, Term
+from seatrial.server.raft.messages import Configuration, Entry, HardState, Snapshot, SnapshotMeta
+from seatrial.server.storage import SegmentStorage
 from seatrial.sim.case import Disk
-from seatrial.sim.disk import SimDisk
+from seatrial.sim.fs.disk import SimDisk
 from seatrial.sim.world import World
-from seatrial.storage import SegmentStorage
 
 
 class Bench:

@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 
 from seatrial.sim.case import Disk
-from seatrial.sim.disk import SimDisk
-from seatrial.sim.disk_content import SECTOR
-from seatrial.sim.disk_files import LifeEnded
+from seatrial.sim.fs.content import SECTOR
+from seatrial.sim.fs.disk import SimDisk
+from seatrial.sim.fs.files import LifeEnded
 from seatrial.sim.world import World
 
 

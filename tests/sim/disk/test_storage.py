@@ -8,12 +8,12 @@ from typing import Any
 import pytest
 
 from seatrial.env import Rng
-from seatrial.raft.ids import GroupId, Index, NodeId, Term
-from seatrial.raft.messages import Entry, HardState
-from seatrial.server.directory import start_directory
+from seatrial.server.data_dir import start_directory
+from seatrial.server.raft.ids import GroupId, Index, NodeId, Term
+from seatrial.server.raft.messages import Entry, HardState
+from seatrial.server.storage import DamagedLog, StorageError, StorageFailed
+from seatrial.server.storage.snapshots import write_snapshot
 from seatrial.sim.clocks import HostClock
-from seatrial.storage import DamagedLog, StorageError, StorageFailed
-from seatrial.storage.snapshots import write_snapshot
 
 GROUP = GroupId(7)
 MakeBench = Callable[..., Any]

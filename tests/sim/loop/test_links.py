@@ -10,7 +10,7 @@ import pytest
 from test_tcp import PORT, Recorder, ask, connected, later, serve
 
 from seatrial.sim import Network, SimNetwork, World, run
-from seatrial.sim.links import IMPOSABLE, Link
+from seatrial.sim.net.links import IMPOSABLE, Link
 
 SECOND = 1_000_000
 

@@ -11,8 +11,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from seatrial.sim import Network, SimNetwork, World, run
-from seatrial.sim.links import IMPOSABLE
-from seatrial.sim.tcp import WINDOW_BYTES
+from seatrial.sim.net.links import IMPOSABLE
+from seatrial.sim.net.tcp import WINDOW_BYTES
 
 PORT = 7000
 

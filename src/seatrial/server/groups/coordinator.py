@@ -16,17 +16,19 @@ from typing import Any, Final, Protocol
 
 from msgspec.structs import replace
 
-from seatrial.kafka.classic_group import ClassicGroup
-from seatrial.kafka.consumer_messages import JOINING, Beat, TopicsSeen
-from seatrial.kafka.errors import ErrorCode
-from seatrial.kafka.group_backend import (
+from seatrial.marks import reached
+from seatrial.server.errors import NoLeader, OutcomeUnknown, ProposalLost
+from seatrial.server.groups.proposals import Decisions
+from seatrial.server.kafka.groups.backend import (
     CONSUMER,
     GroupView,
     ListedGroup,
     MemberView,
     NewOffset,
 )
-from seatrial.kafka.group_messages import (
+from seatrial.server.kafka.groups.classic import ClassicGroup
+from seatrial.server.kafka.groups.consumer_messages import JOINING, Beat, TopicsSeen
+from seatrial.server.kafka.groups.messages import (
     Answer,
     BeatResult,
     GroupState,
@@ -37,10 +39,12 @@ from seatrial.kafka.group_messages import (
     SyncRequest,
     SyncResult,
 )
-from seatrial.kafka.group_settings import ConsumerLimits, GroupLimits
-from seatrial.kafka.mixed_group import MixedGroup
-from seatrial.machines.consumer_groups import SaveConsumers
-from seatrial.machines.groups import (
+from seatrial.server.kafka.groups.mixed import MixedGroup
+from seatrial.server.kafka.groups.settings import ConsumerLimits, GroupLimits
+from seatrial.server.kafka.protocol.errors import ErrorCode
+from seatrial.server.raft.errors import NotLeader, ProposalDropped
+from seatrial.server.state.consumer_groups import SaveConsumers
+from seatrial.server.state.groups import (
     NEVER,
     Command,
     CommitOffsets,
@@ -55,10 +59,6 @@ from seatrial.machines.groups import (
     TopicPartition,
     encode_command,
 )
-from seatrial.marks import reached
-from seatrial.raft.errors import NotLeader, ProposalDropped
-from seatrial.server.errors import NoLeader, OutcomeUnknown, ProposalLost
-from seatrial.server.groups.decisions import Decisions
 
 READ_TIMEOUT_S: Final = 2.0
 LOST: Final = ErrorCode.NOT_COORDINATOR

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator
 
-from seatrial.machines.groups import NEVER, StoredGroup
+from seatrial.server.state.groups import NEVER, StoredGroup
 
 
 def expired(

@@ -12,16 +12,16 @@ import asyncio
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Final, Protocol
 
-from seatrial.kafka.errors import ErrorCode
-from seatrial.kafka.group_settings import GROUPS_TOPIC, GroupSettings, shard_of
-from seatrial.machines.metadata import MetadataMachine
-from seatrial.raft.ids import NodeId
 from seatrial.server.errors import NoLeader, OutcomeUnknown
 from seatrial.server.groups.shard import HostedShard
-from seatrial.server.replica import Replica
+from seatrial.server.kafka.groups.settings import GROUPS_TOPIC, GroupSettings, shard_of
+from seatrial.server.kafka.protocol.errors import ErrorCode
+from seatrial.server.raft.ids import NodeId
+from seatrial.server.replication.replica import Replica
+from seatrial.server.state.metadata import MetadataMachine
 
 if TYPE_CHECKING:
-    from seatrial.kafka.group_backend import GroupCoordinator  # imported when somebody asks for a group
+    from seatrial.server.kafka.groups.backend import GroupCoordinator  # imported when somebody asks for a group
 
 METADATA_TIMEOUT_S: Final = 2.0
 EXPIRY_CHECK_S: Final = 600.0  # as Kafka's offsets.retention.check.interval.ms

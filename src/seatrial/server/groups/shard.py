@@ -11,13 +11,13 @@ import asyncio
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from seatrial.kafka.errors import ErrorCode
-from seatrial.machines.metadata import Partition as Placement
-from seatrial.machines.metadata import Topic
 from seatrial.marks import reached
-from seatrial.raft.ids import Term
-from seatrial.server.hosted import HostedReplica
-from seatrial.server.replica import Replica
+from seatrial.server.kafka.protocol.errors import ErrorCode
+from seatrial.server.partitions.base import HostedReplica
+from seatrial.server.raft.ids import Term
+from seatrial.server.replication.replica import Replica
+from seatrial.server.state.metadata import Partition as Placement
+from seatrial.server.state.metadata import Topic
 
 
 class HostedShard(HostedReplica):

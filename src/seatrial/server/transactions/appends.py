@@ -14,21 +14,21 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from seatrial.kafka import backend
-from seatrial.kafka.backend import TransactionalBatch, TransactionRefused
-from seatrial.kafka.errors import ErrorCode
-from seatrial.kafka.records import marker
-from seatrial.kafka.transaction_backend import Joined
-from seatrial.machines.partition_log import AppendOutcome, encode_append, encode_end
-from seatrial.machines.transactions import Pair, Participant
 from seatrial.marks import reached
-from seatrial.raft.ids import Term
-from seatrial.server.append_queue import pass_on
-from seatrial.server.proposals import fail
+from seatrial.server.kafka import backend
+from seatrial.server.kafka.backend import TransactionalBatch, TransactionRefused
+from seatrial.server.kafka.protocol.errors import ErrorCode
+from seatrial.server.kafka.protocol.records import marker
+from seatrial.server.kafka.transaction_backend import Joined
+from seatrial.server.partitions.append_queue import pass_on
+from seatrial.server.raft.ids import Term
+from seatrial.server.replication.proposals import fail
+from seatrial.server.state.partition_log import AppendOutcome, encode_append, encode_end
+from seatrial.server.state.transactions import Pair, Participant
 from seatrial.server.transactions.coordinator import Ending
 
 if TYPE_CHECKING:
-    from seatrial.server.partition import HostedPartition
+    from seatrial.server.partitions.partition import HostedPartition
 
 Append = asyncio.Future[AppendOutcome]
 # The client sends the batch again after these, and may have more luck.

@@ -15,10 +15,12 @@ from typing import Any, Final, NamedTuple, Protocol
 
 from msgspec.structs import replace
 
-from seatrial.kafka import transaction_rules as rules
-from seatrial.kafka.errors import ErrorCode
-from seatrial.kafka.transaction_backend import Joined, Renewed
-from seatrial.machines.transactions import (
+from seatrial.marks import reached
+from seatrial.server.groups.proposals import Decisions
+from seatrial.server.kafka import transaction_rules as rules
+from seatrial.server.kafka.protocol.errors import ErrorCode
+from seatrial.server.kafka.transaction_backend import Joined, Renewed
+from seatrial.server.state.transactions import (
     ForgetTransaction,
     Pair,
     Participant,
@@ -28,8 +30,6 @@ from seatrial.machines.transactions import (
     TransactionState,
     encode_command,
 )
-from seatrial.marks import reached
-from seatrial.server.groups.decisions import Decisions
 
 SETTLED_WAIT_S: Final = 0.5  # for an end that is under way, before a client is told to come again: kafkajs does not
 CONFIRM_S: Final = 2.0  # for a majority to confirm that this node still leads

@@ -14,20 +14,20 @@ from typing import TYPE_CHECKING, Final, Protocol, TypeAlias
 
 import msgspec
 
-from seatrial.kafka.backend import Leadership
-from seatrial.kafka.errors import ErrorCode
-from seatrial.kafka.group_settings import GROUPS_TOPIC, TRANSACTIONS_TOPIC, shard_of
-from seatrial.kafka.transaction_backend import Joined, TransactionCoordinator
-from seatrial.machines.metadata import MetadataMachine
-from seatrial.machines.transactions import Pair, Participant
-from seatrial.raft.ids import NodeId
 from seatrial.server.groups.service import Groups
 from seatrial.server.groups.shard import HostedShard
+from seatrial.server.kafka.backend import Leadership
+from seatrial.server.kafka.groups.settings import GROUPS_TOPIC, TRANSACTIONS_TOPIC, shard_of
+from seatrial.server.kafka.protocol.errors import ErrorCode
+from seatrial.server.kafka.transaction_backend import Joined, TransactionCoordinator
+from seatrial.server.raft.ids import NodeId
+from seatrial.server.state.metadata import MetadataMachine
+from seatrial.server.state.transactions import Pair, Participant
 from seatrial.server.transactions.coordinator import Ending
 
 if TYPE_CHECKING:
-    from seatrial.server.partition import HostedPartition
-    from seatrial.server.peer_calls import PeerCalls
+    from seatrial.server.net.peer_rpc import PeerCalls
+    from seatrial.server.partitions.partition import HostedPartition
 
 ASK_S: Final = 1.0  # for one answer
 JOIN_S: Final = 2.0  # for a coordinator that can say yes or no

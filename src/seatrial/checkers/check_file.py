@@ -1,0 +1,140 @@
+"""What a model says of a stored history, together with what the file leaves open.
+
+Rule: an operation whose name the model does not know, or an answer that cannot be paired, leaves its key undecided, so
+that the verdict is not VALID; a violation on any other key stands.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from typing import Final
+
+from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict, run_checkers
+from seatrial.checkers.formats.loader import StoredHistory
+from seatrial.checkers.formats.records import StoredOp
+from seatrial.checkers.linear.checker import Linearizability
+from seatrial.checkers.linear.columns import REGISTER_OPERATIONS
+from seatrial.checkers.registry import MODELS, Model
+from seatrial.checkers.registry import model as named
+from seatrial.checkers.txn.checker import Transactional
+from seatrial.history import History
+from seatrial.inputs.suggestions import nearest
+
+# What else the names are that people give to the operations.
+_ALSO_CALLED: Final[Mapping[str, str]] = {
+    "get": "read",
+    "put": "write",
+    "set": "write",
+    "update": "write",
+    "insert": "write",
+    "remove": "delete",
+    "del": "delete",
+    "compare-and-set": "cas",
+    "compare-and-swap": "cas",
+    "swap": "cas",
+    "acquire": "cas",
+    "lock": "acquire",
+    "unlock": "release",
+    "release": "cas",
+    "send": "append",
+    "produce": "append",
+    "fetch": "poll",
+}
+_STALE_READ: Final = "stale-read"  # promises nothing, and so says nothing
+
+
+def judge(
+    stored: StoredHistory,
+    model: str,
+    *,
+    consistency: str | None = None,
+    seconds_max: float | None = None,
+    memory_bytes_max: int | None = None,
+) -> Verdict:
+    """The verdict; its operations are numbered as in the file, and `detail["lines"]` says where they are.
+
+    `consistency`: of transactions.  A search for an order ends at the limits, or at those that it has of its own.
+    Raises UnknownModel.
+    """
+    known = named(model)
+    undecided, unusable = dict(stored.undecided), set(stored.unusable)
+    for key, why in _unknown_operations(stored.history, model, known).items():
+        undecided.setdefault(key, why)
+        unusable.add(key)
+    history = stored.history
+    keys = {key for _, key in history.first_of()}
+    if unusable and (not known.by_key or None in unusable):
+        unusable |= keys  # without a key it may have been any
+    if unusable:
+        history = history.select(lambda op: op.key not in unusable)
+    checker = known.checker()
+    if isinstance(checker, Linearizability):
+        checker = checker.within(seconds_max, memory_bytes_max)
+    if isinstance(checker, Transactional) and consistency is not None:
+        checker = replace(checker, consistency=consistency)
+    (verdict,) = run_checkers([checker], Evidence(history=history))
+    verdict = replace(
+        verdict,
+        anomalies=tuple(_located(anomaly, stored.ops) for anomaly in verdict.anomalies),
+        reason=verdict.reason and verdict.reason + _fitting(stored.history, known),
+    )
+    if not undecided:
+        return verdict
+    reasons = [*dict.fromkeys(undecided.values())]
+    more = f" (and {len(reasons) - 1} more such)" if len(reasons) > 1 else ""
+    also = f"; {verdict.reason}" if verdict.reason and len(unusable) < len(keys) else ""
+    validity = max(verdict.validity, Validity.UNKNOWN)
+    return replace(verdict, validity=validity, reason=f"{reasons[0]}{more}{also}")
+
+
+def _fitting(history: History, known: Model) -> str:
+    """Where this model knows none of the operations: those that know them all."""
+    names = {f for f, _ in history.first_of()}
+    fitting = [name for name, model in MODELS.items() if names and names <= model.operations]
+    if not fitting or names & known.operations:
+        return ""
+    return f"; for {', '.join(sorted(names))} there is --model {' or '.join(fitting)}"
+
+
+def _unknown_operations(history: History, name: str, known: Model) -> dict[str | None, str]:
+    """By key, the first operation that the model does not know.
+
+    One history can hold several workloads.  Registers and logs pass over each other's operations, unless they share a
+    key, and a log those of a log that say nothing to it.
+    """
+    strange = {f for f, _ in history.first_of()} - known.operations - {_STALE_READ}
+    if not strange or not known.operations:
+        return {}
+    of_registers = bool(known.operations & REGISTER_OPERATIONS)
+    elsewhere = frozenset[str]().union(*(model.operations for model in MODELS.values())) - {"get"}  # a read, misnamed
+    of_others = {f for f in strange & elsewhere if (f in REGISTER_OPERATIONS) != of_registers}
+    doubtful = strange if of_registers else strange - (elsewhere - of_others)
+    own_keys = {key for f, key in history.first_of() if f in known.operations}
+    found: dict[str | None, str] = {}
+    for (f, key), index in history.first_of().items():
+        if f in doubtful and key not in found and (f not in of_others or key in own_keys):
+            found[key] = f"{history[index].place}: {_unknown(f, name, known)}"
+    return found
+
+
+def _unknown(f: str, name: str, known: Model) -> str:
+    meant = _ALSO_CALLED.get(f.replace("_", "-")) or nearest(f, known.operations)
+    hint = f"; did you mean {meant!r}?" if meant in known.operations else "."
+    others = [other for other, model in MODELS.items() if f in model.operations]
+    if others and f in _ALSO_CALLED and meant in known.operations:
+        hint += f" As it is, it is for --model {' or '.join(others)}."
+    elif others:
+        hint = f", which is for --model {' or '.join(others)}."
+    return f"the model {name} has no operation {f!r}{hint} It has: {', '.join(sorted(known.operations))}"
+
+
+def _located(anomaly: Anomaly, ops: Sequence[StoredOp]) -> Anomaly:
+    """The anomaly with the file's own numbers in place of ranks in time, and with its lines."""
+    detail = {**anomaly.detail, "lines": [ops[index].line for index in anomaly.ops]}
+    if "core" in detail:
+        detail["core"] = [
+            {**row, **{part: ops[row[part]].number for part in ("op", "completion") if row[part] is not None}}
+            for row in detail["core"]
+        ]
+    return replace(anomaly, ops=tuple(ops[index].number for index in anomaly.ops), detail=detail)

@@ -1,0 +1,34 @@
+"""Checkers as functions: of a run, to the anomalies that it shows; and of a model, to a checker of linearizability."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from typing import Any
+
+from seatrial.checkers.base import Anomaly, Checker, Evidence, Validity, Verdict
+from seatrial.inputs import plugins
+
+
+def as_checker(brought: Any) -> Checker:
+    """A checker from what a user wrote: a function `(run) -> anomalies`, a checker, or a class of checkers."""
+    if isinstance(brought, type):
+        brought = brought()
+    if hasattr(brought, "check"):
+        checker: Checker = brought
+        return checker
+    if not callable(brought):
+        raise plugins.BadExtension(f"{brought!r} is no checker: write a function of the run that yields anomalies")
+    return _Function(brought)
+
+
+class _Function:
+    def __init__(self, function: Callable[[Evidence], Iterable[Anomaly]]) -> None:
+        self._function = function
+        self.name = getattr(function, "__name__", type(function).__name__).replace("_", "-")
+
+    def check(self, evidence: Evidence) -> Verdict:
+        found = tuple(self._function(evidence) or ())
+        for anomaly in found:
+            if not isinstance(anomaly, Anomaly):
+                raise TypeError(f"{self.name} has to yield anomalies, not {anomaly!r:.200}")
+        return Verdict(checker=self.name, validity=Validity.INVALID if found else Validity.VALID, anomalies=found)

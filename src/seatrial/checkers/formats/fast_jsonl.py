@@ -1,0 +1,197 @@
+"""Long histories as runs record them, read without keeping an object for each line.
+
+A file is plain if it has one JSON object a line in the order of time, with numbers as clients and each answer to its
+client's latest request.  Whoever judges it is given one operation after the other, and keeps what it needs of them; a
+record that a message names is read again.
+
+Rule: what is not plain raises NotPlain and is read by `stored_records`; both ways lead to the same verdict.
+"""
+
+from __future__ import annotations
+
+from array import array
+from bisect import bisect_right
+from collections.abc import Iterator, Sequence
+from operator import itemgetter, le, lt
+from pathlib import Path
+from typing import Final, NamedTuple, TypeAlias, cast, overload
+
+import msgspec
+
+from seatrial.checkers.formats.ordering import separate_equal_times
+from seatrial.checkers.formats.records import StoredOp
+from seatrial.checkers.linear.columns import NEVER
+from seatrial.history import OpType
+
+BLOCK_BYTES: Final = 1 << 15  # its events fit into a processor's cache
+_SAME_TIME_BYTES_MAX: Final = 1 << 24
+_REPEATED: Final = frozenset({"write", "cas", "delete"})  # whose answer has the value of the request, or none
+_TRANSLATED: Final = frozenset({"acquire", "lock", "release", "unlock", "txn"})  # by `stored_values`
+
+Scalar: TypeAlias = int | str | None
+
+
+class NotPlain(Exception):
+    """The file has something that takes more than its lines in their order."""
+
+
+class PlainOp(msgspec.Struct, gc=False):
+    """What `history.Op` is, of fewer types; its `index` becomes its place in time."""
+
+    type: OpType
+    f: str
+    client: int
+    time_ns: int
+    key: str
+    index: int | None = None
+    value: Scalar | list[Scalar | tuple[int, int]] = None
+    error: str | None = None
+    node: int | None = None
+
+
+class _Block(NamedTuple):
+    """Whole lines of the file; equal times are in one block."""
+
+    first: int  # how many records come before it
+    position: int  # in bytes
+    length: int
+
+
+class PlainOps(Sequence[StoredOp]):
+    """The events of a plain file in the order of time, each read again when it is asked for."""
+
+    def __init__(self, path: Path) -> None:
+        self.first_of: dict[tuple[str, str | None], int] = {}  # by operation and key, the first request
+        self.requests = array("q")  # by answer, its request; -1 for a request
+        self._path = path
+        self._blocks: list[_Block] = []
+        self._is_numbered = True
+        self._read_again: tuple[int, list[StoredOp]] = (-1, [])
+
+    def operations(self) -> Iterator[tuple[PlainOp, PlainOp | None]]:
+        """Each request with its answer, once that is read; to be called once.  Raises OSError, NotPlain."""
+        invoke, requests, first_of = OpType.INVOKE, self.requests, self.first_of
+        under_way: dict[int, PlainOp] = {}
+        for ops in self._read():
+            for op in ops:
+                if op.type is invoke:
+                    if op.client in under_way:  # it gave that one up
+                        yield under_way[op.client], None
+                    under_way[op.client] = op
+                    if first_of.get((op.f, op.key), NEVER) > op.index:  # type: ignore[operator]
+                        first_of[op.f, op.key] = op.index  # type: ignore[assignment]
+                    continue
+                asked = under_way.pop(op.client, None)
+                if asked is None or asked.f != op.f or asked.key != op.key:
+                    raise NotPlain
+                if op.value is not None and op.value != asked.value and not _is_answer(op, asked):
+                    raise NotPlain
+                requests[cast(int, op.index)] = cast(int, asked.index)
+                yield asked, op
+        for asked in under_way.values():
+            yield asked, None
+        names = {f for f, _ in first_of}
+        if not names or names & _TRANSLATED or any(f != f.strip().removeprefix(":").lower() for f in names):
+            raise NotPlain
+        self.first_of = dict(sorted(first_of.items(), key=itemgetter(1)))
+
+    def _read(self) -> Iterator[list[PlainOp]]:
+        """The events in the order of lines, with their places in time."""
+        decoder = msgspec.json.Decoder(PlainOp)
+        position, latest, text = 0, -1, b""
+        with self._path.open("rb") as file:
+            while True:
+                more = file.read(max(BLOCK_BYTES, len(text)))  # doubling, where a line or one time fills blocks
+                text += more
+                lines = text[: text.rfind(b"\n") + 1] if more else text
+                if not lines:
+                    if more:
+                        continue
+                    return
+                try:
+                    ops = decoder.decode_lines(lines)
+                except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
+                    raise NotPlain from error
+                if len(ops) != lines.count(b"\n") + (not lines.endswith(b"\n")):
+                    raise NotPlain
+                length = _before_the_last_time(lines, ops) if more else len(lines)
+                if not length:
+                    if len(text) > _SAME_TIME_BYTES_MAX:
+                        raise NotPlain
+                    continue
+                if ops[0].time_ns <= latest:
+                    raise NotPlain
+                latest = ops[-1].time_ns
+                first = len(self.requests)
+                self._blocks.append(_Block(first, position, length))
+                numbers, ordered = [op.index for op in ops], _in_order(ops)
+                if ordered is not ops or numbers != [*range(first, first + len(ops))]:
+                    self._is_numbered &= None not in numbers
+                    for place, op in enumerate(ordered, first):
+                        op.index = place
+                self.requests += array("q", [-1]) * len(ops)
+                yield ops
+                position, text = position + length, text[length:]
+
+    def __len__(self) -> int:
+        return len(self.requests)
+
+    @overload
+    def __getitem__(self, place: int) -> StoredOp: ...
+    @overload
+    def __getitem__(self, place: slice) -> list[StoredOp]: ...
+    def __getitem__(self, place: int | slice) -> StoredOp | list[StoredOp]:
+        if isinstance(place, slice):
+            return [self[one] for one in range(*place.indices(len(self)))]
+        place = range(len(self))[place]
+        number = bisect_right(self._blocks, place, key=lambda block: block.first) - 1
+        return self._block(number)[place - self._blocks[number].first]
+
+    def __iter__(self) -> Iterator[StoredOp]:
+        for number in range(len(self._blocks)):
+            yield from self._block(number)
+
+    def _block(self, number: int) -> list[StoredOp]:
+        if self._read_again[0] != number:
+            block = self._blocks[number]
+            with self._path.open("rb") as file:
+                file.seek(block.position)
+                ops = msgspec.json.Decoder(StoredOp).decode_lines(file.read(block.length))
+            for place, op in enumerate(ops, block.first):
+                op.line = place + 1
+                op.number = op.index if self._is_numbered else place
+            ops = separate_equal_times(ops, ())
+            for place, op in enumerate(ops, block.first):
+                op.index = place
+            self._read_again = number, ops
+        return self._read_again[1]
+
+
+def _is_answer(op: PlainOp, asked: PlainOp) -> bool:
+    """Whether it can have another value than its request."""
+    if op.f == "append":
+        return type(op.value) is list and len(op.value) == 2 and op.value[1] == asked.value
+    return op.f not in _REPEATED
+
+
+def _before_the_last_time(lines: bytes, ops: list[PlainOp]) -> int:
+    """Leave out those at the end that the next block may go on with; the length of the lines before them."""
+    last, length = ops[-1].time_ns, len(lines)
+    while ops and ops[-1].time_ns == last:
+        ops.pop()
+        length = lines.rfind(b"\n", 0, length - 1) + 1
+    return length
+
+
+def _in_order(ops: list[PlainOp]) -> list[PlainOp]:
+    """The events as `separate_equal_times` has them.  Raises NotPlain where they are not in the order of time."""
+    times = [op.time_ns for op in ops]
+    if all(map(lt, times, times[1:])):
+        return ops
+    if not all(map(le, times, times[1:])):
+        raise NotPlain
+    if len({(op.time_ns, op.index) for op in ops}) != len(ops):
+        whole = {(op.time_ns, op.index, op.type, op.f, op.client, op.key, repr(op.value)) for op in ops}
+        if len(whole) != len(ops):
+            raise NotPlain  # a record may stand there twice
+    return cast(list[PlainOp], separate_equal_times(cast(list[StoredOp], ops), ()))

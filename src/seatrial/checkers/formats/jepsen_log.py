@@ -1,0 +1,53 @@
+"""A history as Jepsen logs it, a line for each event: `jepsen.log`, `history.txt`, and Porcupine's test data.
+
+    INFO  jepsen.util - 3   :ok   :cas   [3 0]
+
+Other lines of a log are passed over.  A line that begins as an event and does not go on so is damage.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterator
+from typing import Final
+
+from seatrial.checkers.formats.decoding import UnreadableHistory
+from seatrial.checkers.formats.edn import decode
+from seatrial.history import Json
+
+_EVENT: Final = re.compile(r"(?:^|\bjepsen\.(?:util|print)(?::| -)?)[ \t]*(\d+)[ \t]+:(.*)", re.MULTILINE)
+_FIELDS: Final = re.compile(r"(invoke|ok|fail|info)\s+:(\S+)\s+(\S.*)")
+
+
+def is_log(text: str) -> bool:
+    """Whether some line of it is an event."""
+    return any(_FIELDS.match(event[2]) for event in _EVENT.finditer(text))
+
+
+def events(text: str, warnings: list[str]) -> Iterator[tuple[int, dict[str, Json]]]:
+    """Each event of a client, with the number of its line.  Raises UnreadableHistory."""
+    lines = text.split("\n")
+    for number, line in enumerate(lines, 1):
+        if event := _EVENT.search(line):
+            if (record := _record(event[2])) is not None:
+                yield number, {"process": int(event[1]), **record}
+            elif number == len(lines):
+                warnings.append(f"line {number} is cut off, as after a kill: judged up to the line before")
+            else:
+                raise UnreadableHistory("damaged: an event has a process, a :type, an :operation and a value", number)
+
+
+def _record(text: str) -> dict[str, Json] | None:
+    fields = _FIELDS.match(text)
+    if fields is None:
+        return None
+    kind, f, rest = fields.groups()
+    try:
+        value, end = decode(rest)
+    except json.JSONDecodeError:
+        return None
+    error = rest[end:].strip().removeprefix(":") or None
+    if kind in ("fail", "info") and error is None and rest.startswith(":"):
+        value, error = None, value  # early versions wrote `:timed-out` in the value's place
+    return {"type": kind, "f": f, "value": value, "error": error}

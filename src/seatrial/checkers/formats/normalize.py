@@ -1,0 +1,94 @@
+"""What the values of others' records mean, where they are written otherwise than ours.
+
+Rule: only what can be meant in one way alone is changed, and in the whole history alike.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from typing import Final
+
+from seatrial.checkers.formats.records import StoredOp, key_text
+from seatrial.checkers.txn.ops import READ as READ_PART
+from seatrial.checkers.txn.ops import TRANSACTION
+from seatrial.history import Json, OpType
+
+_TAKEN: Final = [None, "held"]
+_LOCKS: Final = {"acquire": _TAKEN, "lock": _TAKEN, "release": _TAKEN[::-1], "unlock": _TAKEN[::-1]}
+_SWAPPED: Final = (("from", "to"), ("old", "new"), ("expected", "new"))
+NOTHING: Final = ("", "nil", "null", "None")
+_NUMBER: Final = re.compile(r"-?(0|[1-9]\d*)")
+
+
+def translate(ops: Sequence[StoredOp]) -> None:
+    """Change the events' keys and values to what this project's own records have."""
+    _take_keys_from_values(ops)
+    _take_swaps(ops)
+    _take_values_from_text(ops)
+    _take_lists_from_text(ops)
+
+
+def _take_keys_from_values(ops: Sequence[StoredOp]) -> None:
+    """Jepsen's `independent` workloads write `[key, value]` as the value, and `[key, null]` where a read asks."""
+    asked = [op.value for op in ops if op.f == "read" and op.type is OpType.INVOKE]
+    if asked and all(_is_pair(value) and value[1] is None for value in asked):
+        for op in ops:
+            if op.key is None and _is_pair(op.value):
+                op.key, op.value = key_text(op.value[0]), op.value[1]
+
+
+def _take_swaps(ops: Sequence[StoredOp]) -> None:
+    """A lock is a register that is taken from nothing and given back; and a swap's two values may have names."""
+    for op in ops:
+        if op.f in _LOCKS and op.value is None:
+            op.f, op.value = "cas", _LOCKS[op.f]
+        elif op.f == "cas" and isinstance(op.value, dict):
+            op.value = next(
+                ([op.value[old], op.value[new]] for old, new in _SWAPPED if op.value.keys() == {old, new}), op.value
+            )
+
+
+def _take_values_from_text(ops: Sequence[StoredOp]) -> None:
+    """Stores that know text alone give back "3" for 3, and "" or "nil" where there is nothing."""
+    answers = [op for op in ops if op.f == "read" and op.type is not OpType.INVOKE and op.value is not None]
+    if not any(type(op.value) is str for op in answers):
+        return
+    asked = [op for op in ops if op.type is OpType.INVOKE and op.value is not None]
+    written = [op.value for op in asked if op.f == "write"]
+    written += [value for op in asked if op.f == "cas" and _is_pair(op.value) for value in op.value]
+    nothing = [word for word in NOTHING if word not in written]
+    for op in answers:
+        if op.value in nothing:
+            op.value = None
+    kinds = {type(op.value) for op in answers if op.value is not None}
+    if kinds == {str} and {type(value) for value in written if value is not None} == {int}:
+        for op in answers:
+            if op.value is not None and _NUMBER.fullmatch(op.value):
+                op.value = int(op.value)
+
+
+def _take_lists_from_text(ops: Sequence[StoredOp]) -> None:
+    """The same of transactions: what was written as numbers and read as text alone was numbers."""
+    parts = [
+        (op.type, part)
+        for op in ops
+        if op.f == TRANSACTION and type(op.value) is list
+        for part in op.value
+        if _is_part(part)
+    ]
+    read = [part for kind, part in parts if part[0] == READ_PART and kind is OpType.OK and part[2] is not None]
+    seen = [value for part in read for value in (part[2] if type(part[2]) is list else [part[2]])]
+    if not seen or type(seen[0]) is not str or not all(type(one) is str and _NUMBER.fullmatch(one) for one in seen):
+        return
+    if all(type(part[2]) is int for _, part in parts if part[0] != READ_PART):
+        for part in read:
+            part[2] = [int(one) for one in part[2]] if type(part[2]) is list else int(part[2])
+
+
+def _is_part(part: Json) -> bool:
+    return type(part) is list and len(part) == 3
+
+
+def _is_pair(value: Json) -> bool:
+    return type(value) is list and len(value) == 2

@@ -1,0 +1,130 @@
+"""The events of a stored history in the order of time, whatever the order of its lines.
+
+Rule: equal times are concurrent.  Without any times, the file's own `index` is the order where every record has one of
+its own, and the order of the lines where not.
+Knows nothing of what operations mean.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import re
+from bisect import bisect_right
+from collections.abc import Collection, Iterator, Sequence
+from datetime import UTC, datetime
+from decimal import Decimal, InvalidOperation
+from itertools import compress
+from operator import eq, ge, le
+from typing import Final
+
+from seatrial.checkers.formats.decoding import UnreadableHistory
+from seatrial.checkers.formats.records import StoredOp
+from seatrial.history import Json, OpType
+
+_NANOSECONDS: Final = 1_000_000_000
+_ROUNDED: Final = re.compile(r"\d[.,]?\d{0,5}[eE]\+\d\d")
+_FRACTION: Final = re.compile(r"[.,](\d+)")
+
+
+def put_in_order(ops: list[StoredOp]) -> list[StoredOp]:
+    """The same events by time, each with a whole number as its `time_ns`; those of equal times in the order of lines.
+
+    Raises UnreadableHistory.
+    """
+    indexes = _own_indexes(ops)
+    for op, number in zip(ops, range(len(ops)) if indexes is None else indexes, strict=True):
+        op.number = number
+    times = _times(ops)
+    if times is None:
+        has_own = indexes is not None and len(set(indexes)) == len(indexes)
+        times = indexes if has_own and indexes is not None else list(range(len(ops)))
+    for op, time in zip(ops, times, strict=True):
+        op.time_ns = time
+    if all(map(le, times, times[1:])):
+        return ops
+    if all(map(ge, times, times[1:])):
+        ops = ops[::-1]  # the newest first, as log stores export
+    return sorted(ops, key=lambda op: op.time_ns)
+
+
+def separate_equal_times(ops: Sequence[StoredOp], several: Collection[Json]) -> list[StoredOp]:
+    """The events as one sequence in which an operation precedes another only if it surely ended before that began.
+
+    Of equal times, what begins comes before what ends.  Only one client's own order can be kept there: it is that of
+    the first who ended one operation and began the next, and is not among those with several under way.
+    """
+    arranged = list(ops)
+    times = [op.time_ns for op in ops]
+    end = 0
+    for begin in compress(range(len(times)), map(eq, times, times[1:])):
+        if begin >= end:
+            end = bisect_right(times, times[begin], begin)
+            arranged[begin:end] = _arranged(arranged[begin:end], several)
+    return arranged
+
+
+def _arranged(together: Sequence[StoredOp], several: Collection[Json]) -> Iterator[StoredOp]:
+    ended: set[Json] = set()
+    kept: Json = None
+    for op in together:
+        if op.type is not OpType.INVOKE:
+            ended.add(op.client)
+        elif op.client in ended and op.client not in several:
+            kept = op.client
+            break
+    theirs = [op for op in together if op.client == kept]
+    others = [op for op in together if op.client != kept]
+    yield from (op for op in others if op.type is OpType.INVOKE)
+    yield from theirs
+    yield from (op for op in others if op.type is not OpType.INVOKE)
+
+
+def _times(ops: Sequence[StoredOp]) -> list[int] | None:
+    """Nanoseconds, or None where no record has a time."""
+    given: list[Json] = [op.time if op.time_ns is None else op.time_ns for op in ops]
+    if None in given:
+        given = [op.timestamp if time is None else time for op, time in zip(ops, given, strict=True)]
+    if {type(time) for time in given} <= {int}:
+        return given
+    without = [op for op, time in zip(ops, given, strict=True) if time is None]
+    if len(without) == len(ops):
+        return None
+    if without:
+        raise UnreadableHistory("no time, and others have one: what came first cannot be known", without[0].line)
+    numbers = [_time(op, time) for op, time in zip(ops, given, strict=True)]
+    if all(number == int(number) for number in numbers):
+        return list(map(int, numbers))
+    return [round(number * _NANOSECONDS) for number in numbers]  # fractions: these are seconds
+
+
+def _time(op: StoredOp, time: Json) -> int | Decimal:
+    if isinstance(time, int):
+        return time
+    text = str(time).strip()
+    if _ROUNDED.fullmatch(text):
+        raise UnreadableHistory(f"{text} is rounded, as spreadsheets do with long numbers: export it as text", op.line)
+    with contextlib.suppress(InvalidOperation):
+        number = Decimal(text)
+        if number.is_finite():
+            return number
+    fraction = _FRACTION.search(text)  # datetime keeps six digits of it
+    try:
+        date = datetime.fromisoformat(_FRACTION.sub("", text))
+    except ValueError:
+        raise UnreadableHistory(f"{time!r} is no time; write a number, or a date as in ISO 8601", op.line) from None
+    seconds = int((date if date.tzinfo else date.replace(tzinfo=UTC)).timestamp())
+    return seconds + Decimal(f"0.{fraction[1]}" if fraction else 0)
+
+
+def _own_indexes(ops: Sequence[StoredOp]) -> list[int] | None:
+    """The file's own `index` of each record; None where some have none, or something else than a number."""
+    column = [op.index for op in ops]
+    kinds = {type(index) for index in column}
+    if kinds <= {int}:
+        return column
+    if not kinds <= {int, float, str}:
+        return None
+    try:
+        return [int(float(index)) for index in column]
+    except (ValueError, OverflowError):
+        return None

@@ -1,0 +1,241 @@
+"""The records of a stored history, each with its line: as JSON, as EDN, as a table, or as Jepsen's log.
+
+Rule: a record that the end of the file cut off is dropped with a warning that names its line; any other damage is an
+error that names it.
+Knows nothing of order in time, nor of which answer belongs to which request.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import re
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final, TypeAlias
+
+import msgspec
+
+from seatrial.checkers.formats import csv_table, edn, jepsen_log
+from seatrial.checkers.formats.decoding import StoredText, UnreadableHistory
+from seatrial.history import Json, OpType
+
+_BLANK: Final = b" \t\r\n\0"  # a power cut leaves zeros where the last lines were
+_NOT_CLIENTS: Final = ("nemesis", ":nemesis")  # Jepsen writes down its faults between the operations
+_Decode: TypeAlias = Callable[[str, int], tuple[Json, int]]  # text and position: the value there, and where it ends
+_BETWEEN: Final = re.compile(r"[\s,\[\]]*")
+
+
+class StoredOp(msgspec.Struct, gc=False):
+    """What `history.Op` is, as others write it: `process` and `time` are Jepsen's names, and keys may be lists."""
+
+    type: OpType
+    f: str
+    client: Json = None
+    time_ns: Json = None
+    index: Json = None  # the file's own; its place in time once that is known
+    key: Json = None
+    value: Json = None
+    error: Json = None
+    node: Json = None
+    process: Json = None
+    time: Json = None
+    timestamp: Json = None
+    line: Json = None  # where it stands in the file, whatever the file says of it
+    number: Json = None  # by which reports name it: the file's own index, or how many records come before it
+
+    @property
+    def place(self) -> str:
+        """How a message names this record."""
+        return f"line {self.line}"
+
+
+@dataclass(slots=True)
+class StoredRecords:
+    """Operations' events in the order of the file; `warnings` say what was left out."""
+
+    ops: list[StoredOp] = field(default_factory=list)
+    warnings: list[str] = field(default_factory=list)
+    fields: tuple[str, ...] = ()  # of the first record
+    _names: dict[str, str] = field(default_factory=dict)
+    _keys: dict[str, str] = field(default_factory=dict)
+
+    def add(self, ops: Iterable[StoredOp], lines: Iterable[int | str]) -> None:
+        """Append events, with equal names and keys held once, and other writers' names for things made ours."""
+        names, keys = self._names, self._keys
+        for op, line in zip(ops, lines, strict=True):
+            op.line = line
+            if op.f not in names:
+                names[op.f] = op.f.strip().removeprefix(":").lower()
+            op.f = names[op.f]
+            if op.key is not None:
+                key = key_text(op.key)
+                op.key = keys.setdefault(key, key)
+            if op.client is None:
+                op.client = op.process
+            if op.client not in _NOT_CLIENTS:
+                self.ops.append(op)
+
+    def drop_repeats(self) -> None:
+        """Count a record once that stands in the file twice, as where exports overlap or a log was shipped again.
+
+        Only where index or time tell all other records apart: with a coarse clock they may be two operations.
+        """
+        try:
+            stamps = {_stamp(op) for op in self.ops}
+        except TypeError:  # no numbers or text: whoever needs them says so
+            return
+        if len(stamps) == len(self.ops):
+            return
+        distinct: dict[tuple[Json, ...], StoredOp] = {}
+        for op in self.ops:
+            distinct.setdefault((_stamp(op), op.type, op.f, str(op.client), op.key, repr(op.value)), op)
+        if len(stamps) == len(distinct):
+            self.warnings.append(f"{len(self.ops) - len(distinct):,} records stand there twice, and count once")
+            self.ops = list(distinct.values())
+
+
+def _stamp(op: StoredOp) -> tuple[Json, ...]:
+    return op.index, op.time_ns, op.time, op.timestamp
+
+
+def key_text(key: Json) -> str:
+    """JSON has one kind of number: 1.0 is 1."""
+    if type(key) is str:
+        return key
+    whole = int(key) if type(key) is float and key.is_integer() else key
+    return json.dumps(whole, sort_keys=True, ensure_ascii=False)
+
+
+def read_records(path: Path) -> StoredRecords:
+    """Read a whole file.  Raises OSError, UnreadableHistory."""
+    records = StoredRecords()
+    text = StoredText(path)
+    decoder = msgspec.json.Decoder(StoredOp)
+    blocks = text.blocks()
+    line = 1
+    rest: list[bytes] = []  # what was read of the line that the next block goes on with
+    for block in blocks:
+        ended, newline, after = block.rpartition(b"\n")
+        if not newline:
+            rest.append(block)
+            continue
+        whole = b"".join((*rest, ended, newline))
+        try:
+            ops = decoder.decode_lines(whole)
+        except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+            ops = []
+        count = whole.count(b"\n")
+        lines = range(line, line + count) if len(ops) == count else _lines_with_text(whole, line)
+        if len(ops) != len(lines):
+            # An array, objects over several lines, or damage: slower, and exact about where.
+            rest = [whole, after, *blocks]
+            break
+        if not records.fields and ops:
+            records.fields = tuple(json.loads(whole.split(b"\n", lines[0] - line + 1)[lines[0] - line]))
+        records.add(ops, lines)
+        line, rest = line + count, [after]
+    _scan(b"".join(rest), line, records)
+    records.drop_repeats()
+    if records.ops and (unknown := _unknown_fields(records)):
+        records.warnings.append(unknown)
+    if text.torn:
+        records.warnings.append("the compressed file breaks off; what could be unpacked was judged")
+    return records
+
+
+def _unknown_fields(records: StoredRecords) -> str:
+    """What may be the keys or times under another name, where there are none."""
+    unknown = [name for name in records.fields if name and name not in StoredOp.__struct_fields__]
+    if not unknown:
+        return ""
+    lacking = [
+        name
+        for name, has in (
+            ("key", any(op.key is not None for op in records.ops)),
+            ("time", any(time is not None for op in records.ops for time in (op.time_ns, op.time, op.timestamp))),
+        )
+        if not has
+    ]
+    return f"no record has a {' or '.join(lacking)}; passed over: {', '.join(unknown)}" if lacking else ""
+
+
+def _lines_with_text(text: bytes, first: int) -> Sequence[int]:
+    return [number for number, line in enumerate(text.split(b"\n"), first) if line.strip()]
+
+
+def _scan(text: bytes, line: int, records: StoredRecords) -> None:
+    """Append the records of a text that begins on this line, whatever is around them and however they are written."""
+    before = 0
+    for count, (number, value) in enumerate(_values(text, line, records), 1):
+        if isinstance(value, dict):
+            records.fields = records.fields or tuple(value)
+            if lacking := [name for name in ("type", "f") if name not in value]:
+                why = f"no record of an operation: it has no {lacking[0]}, but {', '.join(value) or 'nothing'}"
+                raise UnreadableHistory(f"{why}.  An operation has two records, its request and its answer", number)
+        try:
+            op = msgspec.convert(value, StoredOp)
+        except msgspec.ValidationError as error:
+            kinds = f" ({', '.join(OpType)})" if "$.type" in str(error) else ""
+            raise UnreadableHistory(f"no record of an operation: {error}{kinds}", number) from error
+        records.add([op], [number if number != before else f"{number}, record {count}"])
+        before = number
+
+
+def _values(text: bytes, line: int, records: StoredRecords) -> Iterator[tuple[int, Json]]:
+    decoded = _decoded(text, line)
+    if edn.is_edn(decoded):
+        return _objects(decoded, line, records, edn.BETWEEN, edn.decode)
+    if decoded and not records.ops and not decoded.lstrip().startswith(("{", "[")):
+        rows = csv_table.rows(decoded)
+        if rows is not None:
+            return rows
+        if jepsen_log.is_log(decoded):
+            return jepsen_log.events(decoded, records.warnings)
+        why = "neither JSON nor EDN, nor a table whose header has type, f and client, nor a log of Jepsen's"
+        raise UnreadableHistory(why, line)
+    return _objects(decoded, line, records, _BETWEEN, json.JSONDecoder().raw_decode)
+
+
+def _decoded(text: bytes, line: int) -> str:
+    text = text.rstrip(_BLANK).replace(b"\r\n", b"\n").replace(b"\r", b"\n")
+    try:
+        return text.decode()
+    except UnicodeDecodeError as error:
+        if error.reason == "unexpected end of data":
+            return text[: error.start].decode()
+        number = line + text.count(b"\n", 0, error.start)
+        why = f"byte 0x{text[error.start]:02x} is not UTF-8; save the file as UTF-8"
+        raise UnreadableHistory(why, number) from error
+
+
+def _objects(
+    text: str, line: int, records: StoredRecords, between: re.Pattern[str], decode: _Decode
+) -> Iterator[tuple[int, Json]]:
+    """Each object with its line; between them may be white space, commas and the brackets of an array."""
+    position = counted = 0
+    while (found := between.match(text, position)) and (position := found.end()) < len(text):
+        line += text.count("\n", counted, position)
+        counted = position
+        try:
+            value, position = decode(text, position)
+        except (json.JSONDecodeError, RecursionError) as error:
+            if not records.ops or not _is_torn(text[position:], decode):
+                why = error.msg if isinstance(error, json.JSONDecodeError) else "brackets inside brackets, too deep"
+                raise UnreadableHistory(f"damaged: {why}", line) from error
+            records.warnings.append(f"line {line} is cut off, as after a kill: judged up to the line before")
+            return
+        yield line, value
+
+
+def _is_torn(text: str, decode: _Decode) -> bool:
+    """Whether a damaged record only lacks its end, and is the file's last: no whole one follows."""
+    if not edn.is_truncated(text):
+        return False
+    _, _, later = text.partition("\n")
+    for line in later.splitlines():
+        with contextlib.suppress(ValueError):
+            if isinstance(decode(line.strip(" \t,]"), 0)[0], dict):
+                return False
+    return True

@@ -1,0 +1,227 @@
+"""Compacted topics: of each key the last record stays, in its place, and a deleted key does not come back.
+
+Needs: `put`s, {"key", "value"} with a number of its own for each value, or null to delete the key (ok: [offset, …]; of
+one with "aborts" the transaction never commits), and `scan`s of a whole partition, [[offset, key, value], …], in the
+end `final-scan`s.
+Rule: a record may be gone only where a later one of its key may be there.  A scan may end early, where a leader was cut
+off; a final one may not.  Only final ones tell of deleted keys: before, the tombstone may go while somebody reads.
+Knows nothing of when anything is compacted.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, field
+from itertools import pairwise
+from typing import Any, Final, NamedTuple, TypeAlias, TypedDict
+
+from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
+from seatrial.checkers.schemas import Shape, first_misfit
+from seatrial.history import History, Json, OpType
+
+COMPACTED_OPERATIONS: Final = frozenset({"put", "scan", "final-scan"})
+ANOMALIES_MAX: Final = 20  # of each kind; more would say the same
+
+
+_Value: TypeAlias = int | float | str | bool | None
+
+
+class _Keyed(TypedDict):
+    key: Any
+
+
+class _Record(_Keyed, total=False):
+    value: _Value
+
+
+_RECORD: Final = Shape(_Record, '{"key": …, "value": …}')
+_SCANNED: Final = Shape(list[tuple[int, Any, _Value]], "[[offset, key, value], …]")
+
+
+class _Put(NamedTuple):
+    """Of one key.  `offset`: where it was acknowledged; -1 where nobody knows whether it is there at all."""
+
+    value: Json
+    offset: int
+    begun: int  # indexes of operations
+    over: int
+
+
+class _Scan(NamedTuple):
+    """`records`: (offset, key, value) in the order in which they were read."""
+
+    records: tuple[tuple[int, str, Json], ...]
+    begun: int
+    over: int
+    node: int | None
+    is_final: bool
+
+
+@dataclass(slots=True)
+class _Partition:
+    key: str
+    puts: dict[str, list[_Put]] = field(default_factory=dict)  # by key; without those that surely were not committed
+    uncommitted: set[Json] = field(default_factory=set)
+    refused: set[Json] = field(default_factory=set)
+    scans: list[_Scan] = field(default_factory=list)
+
+
+class CompactedLog:
+    """A `Checker`."""
+
+    name = "compacted-log"
+
+    def check(self, evidence: Evidence) -> Verdict:
+        partitions = _partitions(evidence.history)
+        if isinstance(partitions, str):
+            return Verdict(checker=self.name, validity=Validity.UNKNOWN, reason=partitions)
+        counts: Counter[str] = Counter()
+        shown: list[Anomaly] = []
+        for partition in partitions:
+            for anomaly in _anomalies(partition):
+                counts[anomaly.name] += 1
+                if counts[anomaly.name] <= ANOMALIES_MAX:
+                    shown.append(anomaly)
+        finals = [scan for partition in partitions for scan in _final(partition)]
+        compacted = sum(map(_compacted, partitions))
+        stats: dict[str, Json] = {
+            "puts": sum(len(puts) for partition in partitions for puts in partition.puts.values()),
+            "scans": sum(len(partition.scans) for partition in partitions),
+            "compacted": compacted,
+            "anomalies": dict(counts),
+        }
+        if shown:
+            return Verdict(checker=self.name, validity=Validity.INVALID, anomalies=tuple(shown), stats=stats)
+        reason = ""
+        if not finals:
+            reason = "nobody read a whole partition in the end"
+        elif not compacted:
+            reason = "nothing was compacted: all records are there that were acknowledged"
+        return Verdict(
+            checker=self.name, validity=Validity.UNKNOWN if reason else Validity.VALID, reason=reason, stats=stats
+        )
+
+
+def _partitions(history: History) -> list[_Partition] | str:
+    """What each partition's operations say; or the first that has not the shape that is asked for."""
+    if misfit := first_misfit(history, {"scan": _SCANNED, "final-scan": _SCANNED}):
+        return misfit
+    found: dict[str, _Partition] = {}
+    for begun, over in history.pairs():
+        partition = found.setdefault(begun.key or "", _Partition(begun.key or ""))
+        end = len(history) if over is None else over.index
+        if begun.f == "put":
+            if misfit := _RECORD.misfit(begun):
+                return misfit
+            key, value = str(begun.value["key"]), begun.value.get("value")
+            if begun.value.get("aborts"):
+                partition.uncommitted.add(value)
+            elif over is not None and over.type is OpType.FAIL:
+                partition.refused.add(value)
+            else:
+                answer = over.value if over is not None and over.type is OpType.OK else None
+                offset = answer[0] if isinstance(answer, list | tuple) and answer and answer[0] is not None else -1
+                if type(offset) is not int:
+                    return f"{(over or begun).place}: the answer to put is [offset, …], not {answer!r:.80}"
+                partition.puts.setdefault(key, []).append(_Put(value, offset, begun.index, end))
+        elif begun.f in COMPACTED_OPERATIONS and over is not None and over.type is OpType.OK:
+            records = tuple((offset, str(key), value) for offset, key, value in over.value)
+            partition.scans.append(_Scan(records, begun.index, over.index, over.node, begun.f != "scan"))
+    return list(found.values())
+
+
+def _final(partition: _Partition) -> Iterator[_Scan]:
+    return (scan for scan in partition.scans if scan.is_final)
+
+
+def _compacted(partition: _Partition) -> int:
+    """How many acknowledged records the last scan does not have."""
+    finals = list(_final(partition))
+    if not finals:
+        return 0
+    there = {offset for offset, _, _ in finals[-1].records}
+    return sum(put.offset >= 0 and put.offset not in there for puts in partition.puts.values() for put in puts)
+
+
+def _anomalies(partition: _Partition) -> Iterator[Anomaly]:
+    yield from _order(partition)
+    yield from _places(partition)
+    for scan in partition.scans:
+        latest: dict[str, tuple[int, Json]] = {}
+        for offset, key, value in scan.records:
+            if value is None or value not in partition.uncommitted:
+                latest[key] = offset, value
+        for key, puts in partition.puts.items():
+            yield from _last_of_key(partition, scan, key, puts, latest.get(key))
+
+
+def _last_of_key(
+    partition: _Partition,
+    scan: _Scan,
+    key: str,
+    puts: Iterable[_Put],
+    shown: tuple[int, Json] | None,
+) -> Iterator[Anomaly]:
+    """Whether a scan shows a key's last record, or a later one."""
+    reached = scan.records[-1][0] if scan.records else -1
+    acknowledged = [
+        put for put in puts if put.offset >= 0 and put.over < scan.begun and (scan.is_final or put.offset <= reached)
+    ]
+    if not acknowledged:
+        return
+    last = max(acknowledged, key=lambda put: put.offset)
+    if shown is not None and shown[0] >= last.offset:
+        return
+    for put in puts:  # of which the scan may have missed the record, and whose record may have displaced the last one
+        if put.begun < scan.over and (put.offset > last.offset or put.offset < 0):
+            return
+    instead = "nothing" if shown is None else f"{shown[1]!r} at offset {shown[0]}"
+    where = "" if scan.node is None else f" on node {scan.node}"
+    if last.value is not None:
+        message = (
+            f"the last record of {key} is {last.value!r} at offset {last.offset} of {partition.key}, and there is "
+            f"{instead}{where}"
+        )
+        yield Anomaly(name="lost-write", message=message, ops=(last.over, scan.over), key=partition.key, node=scan.node)
+    elif shown is not None and shown[1] is not None and scan.is_final:
+        message = f"{key} was deleted at offset {last.offset} of {partition.key}, and there is {instead}{where}"
+        yield Anomaly(
+            name="deleted-key-is-back", message=message, ops=(last.over, scan.over), key=partition.key, node=scan.node
+        )
+
+
+def _order(partition: _Partition) -> Iterator[Anomaly]:
+    for scan in partition.scans:
+        for before, after in pairwise(offset for offset, _, _ in scan.records):
+            if after <= before:
+                message = f"a scan of {partition.key} went from offset {before} to {after}"
+                yield Anomaly(name="nonmonotonic-scan", message=message, ops=(scan.over,), key=partition.key)
+
+
+def _places(partition: _Partition) -> Iterator[Anomaly]:
+    """Each offset holds one record for good, each value stands at one offset, and somebody has written it."""
+    at: dict[int, tuple[str, Json, int]] = {}
+    places: dict[Json, int] = {}
+    written = {(key, put.value): put for key, puts in partition.puts.items() for put in puts}
+    for key, puts in partition.puts.items():
+        for put in puts:
+            if put.offset >= 0:
+                at.setdefault(put.offset, (key, put.value, put.over))
+    for scan in partition.scans:
+        for offset, key, value in scan.records:
+            known = at.setdefault(offset, (key, value, scan.over))
+            if known[:2] != (key, value):
+                message = f"offset {offset} of {partition.key} held {known[0]}={known[1]!r} and {key}={value!r}"
+                yield Anomaly(
+                    name="inconsistent-offsets", message=message, ops=(known[2], scan.over), key=partition.key
+                )
+            if value is None or value in partition.uncommitted:
+                continue
+            if places.setdefault(value, offset) != offset:
+                message = f"{value!r} was put once into {partition.key}, and stands at {places[value]} and {offset}"
+                yield Anomaly(name="duplicate", message=message, ops=(scan.over,), key=partition.key)
+            if (key, value) not in written:
+                what = "its put had surely failed" if value in partition.refused else "nobody had put that"
+                message = f"a scan of {partition.key} returned {key}={value!r} at offset {offset}, and {what}"
+                yield Anomaly(name="phantom", message=message, ops=(scan.over,), key=partition.key)

@@ -1,0 +1,193 @@
+"""Exactly once: each input has its effect, all of it, and none twice; nothing of an aborted transaction is read.
+
+A transaction takes some records of an input topic, writes each to two partitions of an output topic, with its own name
+beside the value ("7:name"), and commits how far it has read.
+Needs: appends (ok [offset, value]), transactions (`transform`: {"name", "inputs", "commits"}, ok: committed or aborted
+as asked; fail: surely not committed), what `read_committed` consumers were given meanwhile (poll), and one `finish`:
+all inputs were processed, and this is the whole output ({partition: [[offset, "value:name"], …]}).
+Rule: a transaction of which nobody heard the outcome may be there or not, but whole.  Knows nothing of clients.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Any, Final, NamedTuple, TypedDict
+
+from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
+from seatrial.checkers.schemas import APPENDED, RECORDS, RECORDS_BY_PARTITION, Shape, first_misfit
+from seatrial.history import History, Json, OpType
+
+TRANSACTION_OPERATIONS: Final = frozenset({"append", "transform", "poll", "assign", "finish"})
+COPIES: Final = 2  # of each input, in as many partitions
+ANOMALIES_MAX: Final = 20  # of each kind; more would say the same
+
+
+class _Transform(TypedDict):
+    name: Any
+    inputs: list[Any]
+    commits: Any
+
+
+_TRANSFORM: Final = Shape(_Transform, '{"name": …, "inputs": […], "commits": …}')
+_TRANSFORM_OF_NOTHING: Final = _TRANSFORM._replace(kind=dict)
+_ANSWERS: Final = {"append": APPENDED, "poll": RECORDS, "finish": RECORDS_BY_PARTITION}
+
+
+class _Seen(NamedTuple):
+    """An output record, as an operation found it."""
+
+    partition: str
+    offset: int
+    value: str
+    transaction: str
+    op: int
+
+
+class _Transaction(NamedTuple):
+    inputs: tuple[str, ...]
+    commits: bool | None  # None: nobody heard how it ended
+    op: int
+
+
+class ExactlyOnce:
+    """A `Checker`."""
+
+    name = "exactly-once"
+
+    def check(self, evidence: Evidence) -> Verdict:
+        history = evidence.history
+        if malformed := first_misfit(history, _ANSWERS) or _misfit_transform(history):
+            return Verdict(checker=self.name, validity=Validity.UNKNOWN, reason=malformed)
+        transactions = _transactions(history)
+        polled, finished = _outputs(history)
+        found = [*_uncommitted(transactions, [*polled, *(finished or ())])]
+        if finished is not None:
+            found += [*_gone(polled, finished), *_effects(history, finished), *_torn(transactions, finished)]
+        stats: dict[str, Json] = {
+            "transactions": len(transactions),
+            "aborted": sum(one.commits is False for one in transactions.values()),
+            "outputs": len(finished or ()),
+        }
+        anomalies = tuple(_first_of_each(found))
+        if anomalies:
+            return Verdict(checker=self.name, validity=Validity.INVALID, anomalies=anomalies, stats=stats)
+        if finished is None:
+            reason = "nobody processed at last what was left, and read the whole output: an effect may be missing"
+            return Verdict(checker=self.name, validity=Validity.UNKNOWN, reason=reason, stats=stats)
+        return Verdict(checker=self.name, validity=Validity.VALID, stats=stats)
+
+
+def _first_of_each(anomalies: Iterable[Anomaly]) -> Iterator[Anomaly]:
+    counts: dict[str, int] = {}
+    for anomaly in anomalies:
+        counts[anomaly.name] = counts.get(anomaly.name, 0) + 1
+        if counts[anomaly.name] <= ANOMALIES_MAX:
+            yield anomaly
+
+
+def _misfit_transform(history: History) -> str:
+    """The first that has not its shape, however it ended; or nothing."""
+    for begun, over in history.pairs():
+        if begun.f == "transform":
+            told = begun if over is None or over.value is None else over
+            takes_part = isinstance(told.value, dict) and told.value.get("inputs")
+            if misfit := (_TRANSFORM if takes_part else _TRANSFORM_OF_NOTHING).misfit(told):
+                return misfit
+    return ""
+
+
+def _transactions(history: History) -> Mapping[str, _Transaction]:
+    found: dict[str, _Transaction] = {}
+    for begun, over in history.pairs():
+        if begun.f != "transform" or over is None or not (over.value or {}).get("inputs"):
+            continue
+        commits = over.value["commits"] if over.type is OpType.OK else False if over.type is OpType.FAIL else None
+        inputs = tuple(map(str, over.value["inputs"]))
+        found[str(over.value["name"])] = _Transaction(inputs, commits, over.index)
+    return found
+
+
+def _outputs(history: History) -> tuple[list[_Seen], list[_Seen] | None]:
+    """What consumers were given meanwhile, and the whole output; None: it was never read."""
+    polled: list[_Seen] = []
+    finished: list[_Seen] | None = None
+    for begun, over in history.pairs():
+        if over is None or over.type is not OpType.OK:
+            continue
+        if begun.f == "poll":
+            partition = (begun.key or "").rpartition("/")[2]
+            polled += _seen(partition, over.value, over.index)
+        elif begun.f == "finish":
+            finished = []
+            for partition, records in over.value.items():
+                finished += _seen(str(partition), records, over.index)
+    return polled, finished
+
+
+def _seen(partition: str, records: Iterable[tuple[int, Json]], op: int) -> Iterator[_Seen]:
+    for offset, text in records:
+        value, _, name = str(text).partition(":")
+        yield _Seen(partition, offset, value, name, op)
+
+
+def _uncommitted(transactions: Mapping[str, _Transaction], seen: Iterable[_Seen]) -> Iterator[Anomaly]:
+    told: set[str] = set()
+    for one in seen:
+        known = transactions.get(one.transaction)
+        if known is not None and known.commits is False and one.transaction not in told:
+            told.add(one.transaction)
+            message = (
+                f"transaction {one.transaction} was not committed, and {one.value} of it was read at offset "
+                f"{one.offset} of partition {one.partition}"
+            )
+            yield Anomaly(name="aborted-read", message=message, ops=(known.op, one.op))
+
+
+def _gone(polled: Iterable[_Seen], finished: Iterable[_Seen]) -> Iterator[Anomaly]:
+    """Whatever was read as committed is there for good."""
+    there = {(one.partition, one.offset): one for one in finished}
+    for one in polled:
+        last = there.get((one.partition, one.offset))
+        if last is None or (last.value, last.transaction) != (one.value, one.transaction):
+            instead = "nothing" if last is None else f"{last.value}:{last.transaction}"
+            message = (
+                f"{one.value}:{one.transaction} was read as committed at offset {one.offset} of partition "
+                f"{one.partition}, and in the end there was {instead}"
+            )
+            yield Anomaly(name="committed-read-gone", message=message, ops=(one.op,))
+
+
+def _effects(history: History, finished: Iterable[_Seen]) -> Iterator[Anomaly]:
+    """Each acknowledged input is there once in each of its partitions."""
+    there: dict[str, list[_Seen]] = {}
+    for one in finished:
+        there.setdefault(one.value, []).append(one)
+    for begun, over in history.pairs():
+        if begun.f == "append" and over is not None and over.type is OpType.OK and str(over.value[1]) not in there:
+            message = f"input {over.value[1]} was acknowledged at offset {over.value[0]}, and has no effect"
+            yield Anomaly(name="lost-effect", message=message, ops=(begun.index, over.index), key=begun.key)
+    for value, places in there.items():
+        names = sorted({one.transaction for one in places})
+        if len(names) > 1 or len(places) > COPIES:
+            message = (
+                f"input {value} has {len(places)} effects and not {COPIES}: of the transactions {', '.join(names)}"
+            )
+            yield Anomaly(name="effect-twice", message=message, ops=(places[0].op,))
+
+
+def _torn(transactions: Mapping[str, _Transaction], finished: Iterable[_Seen]) -> Iterator[Anomaly]:
+    """Of each transaction there is all or nothing."""
+    there: dict[str, dict[str, set[str]]] = {}
+    for one in finished:
+        there.setdefault(one.transaction, {}).setdefault(one.value, set()).add(one.partition)
+    for name, known in transactions.items():
+        if known.commits and name not in there:
+            message = f"transaction {name} was committed, and nothing of it is there: {', '.join(known.inputs)}"
+            yield Anomaly(name="lost-transaction", message=message, ops=(known.op,))
+    for name, values in there.items():
+        inputs = transactions[name].inputs if name in transactions else tuple(values)
+        missing = [value for value in inputs if len(values.get(value, ())) < COPIES]
+        if missing:
+            ops = (transactions[name].op,) if name in transactions else ()
+            message = f"of transaction {name} there is only a part: {', '.join(missing)} are not in all partitions"
+            yield Anomaly(name="torn-transaction", message=message, ops=ops)

@@ -1,0 +1,122 @@
+"""A history's appends and reads as columns of integers, one set for each partition: what long logs are judged by.
+
+Rule: what does not fit into them makes its partition `odd`, and `log_records` has it instead.
+"""
+
+from __future__ import annotations
+
+from array import array
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+from typing import Final
+
+from seatrial.checkers.kafka.log_records import LOG_OPERATIONS
+from seatrial.checkers.linear.columns import FAIL, INFO, NEVER, OK
+from seatrial.history import History, Op, OpType
+
+NOWHERE: Final = -1  # an offset that is not known
+APPEND_FIELDS: Final = ("value", "client", "start", "end", "status", "offset")
+READ_FIELDS: Final = ("start", "end", "length", "previous", "complete")
+
+_OK: Final = OpType.OK  # looking up an enum's member takes longer than all else that is done with an event
+_INFO: Final = OpType.INFO
+_DOES_NOT_FIT: Final = (TypeError, ValueError, OverflowError)  # no integer, no pair, more than 64 bits
+
+
+def _integers() -> array[int]:
+    return array("q")
+
+
+@dataclass(slots=True)
+class LogColumns:
+    """One partition; `appends` and `reads` hold the fields named above, row after row."""
+
+    appends: array[int] = field(default_factory=_integers)
+    reads: array[int] = field(default_factory=_integers)
+    pairs: array[int] = field(default_factory=_integers)  # of all reads: offset, value, offset, value, …
+    positions: dict[int, int] = field(default_factory=dict)  # by client, the offset where its next poll goes on
+    unread: set[int | None] = field(default_factory=set)  # nodes without a final read that was complete
+    odd: bool = False
+
+    @property
+    def sent(self) -> int:
+        return len(self.appends) // len(APPEND_FIELDS)
+
+    @property
+    def answered(self) -> int:
+        """How many reads were."""
+        return len(self.reads) // len(READ_FIELDS)
+
+    @property
+    def acknowledged(self) -> int:
+        return self.appends[APPEND_FIELDS.index("status") :: len(APPEND_FIELDS)].count(OK)
+
+    def add(self, invoked: Op, completed: Op | None) -> None:
+        """Enter one operation that is no append.  Raises one of `_DOES_NOT_FIT`."""
+        if invoked.f == "assign":
+            self.positions.pop(invoked.client, None)
+        elif invoked.f in ("poll", "final-read"):
+            self._add_read(invoked, completed)
+        else:
+            self.odd = True
+
+    def _add_read(self, invoked: Op, completed: Op | None) -> None:
+        is_final = invoked.f == "final-read"
+        answered = completed is not None and completed.type is _OK
+        is_complete = is_final and answered and completed is not None and completed.error is None
+        if is_final:
+            node = invoked.node if completed is None or completed.node is None else completed.node
+            if is_complete:
+                self.unread.discard(node)
+            elif node is not None:
+                self.unread.add(node)
+        if completed is None or not answered:
+            return
+        told = [] if completed.value is None else completed.value
+        if type(told) is not list:
+            raise TypeError
+        previous = NOWHERE if is_final else self.positions.get(invoked.client, NOWHERE)
+        self.reads.fromlist([invoked.index, completed.index, len(told), previous, is_complete])
+        if told:
+            numbers: list[int] = []
+            for offset, value in told:
+                numbers += offset, value
+            self.pairs.fromlist(numbers)
+            if not is_final:
+                self.positions[invoked.client] = offset
+
+
+class LogHistory(History):
+    """A history whose logs were put in columns as it was read."""
+
+    __slots__ = ("logs",)
+
+    logs: Mapping[str, LogColumns]
+
+
+def logs_of(operations: Iterable[tuple[Op, Op | None]]) -> dict[str, LogColumns]:
+    """The columns of each partition, from each operation as it ends."""
+    found: dict[str, LogColumns] = {}
+    for invoked, completed in operations:
+        f = invoked.f
+        log = found.get(invoked.key)  # type: ignore[arg-type]
+        if log is None:
+            if f not in LOG_OPERATIONS or f == "assign" or invoked.key is None:
+                continue
+            log = found[invoked.key] = LogColumns()
+        try:
+            # Appends are entered here, and by `fromlist`: a call for each, or `extend`, takes longer than all else.
+            if f != "append":
+                if f in LOG_OPERATIONS:
+                    log.add(invoked, completed)
+            elif completed is None or completed.type is _INFO:
+                log.appends.fromlist([invoked.value, invoked.client, invoked.index, NEVER, INFO, NOWHERE])
+            elif completed.type is _OK:
+                offset, _ = completed.value
+                offset = NOWHERE if offset is None or offset < 0 else offset
+                log.appends.fromlist([invoked.value, invoked.client, invoked.index, completed.index, OK, offset])
+            else:
+                log.appends.fromlist([invoked.value, invoked.client, invoked.index, completed.index, FAIL, NOWHERE])
+        except _DOES_NOT_FIT:
+            log.odd = True
+    return found

@@ -1,0 +1,98 @@
+"""The rules of `partition_log`, vectorised: whether a long log is beyond reproach.
+
+Rule: True only where `partition_log` finds nothing at all, be it wrong or unchecked; it says what is the matter with
+the others.  Importing it without NumPy raises ImportError.
+"""
+
+from __future__ import annotations
+
+from typing import TypeAlias
+
+import numpy as np
+from numpy.typing import NDArray
+
+from seatrial.checkers.kafka.log_columns import APPEND_FIELDS, NOWHERE, READ_FIELDS, LogColumns
+from seatrial.checkers.linear.columns import FAIL, OK
+
+Ints: TypeAlias = NDArray[np.int64]
+
+
+def is_sound(log: LogColumns) -> bool:
+    """Whether everything that was acknowledged was read by somebody, at one place and in order, and nothing else."""
+    if log.odd or log.unread:
+        return False
+    value, client, start, end, status, offset = _columns(log.appends, len(APPEND_FIELDS))
+    read_start, read_end, length, previous, complete = _columns(log.reads, len(READ_FIELDS))
+    at, what = _columns(log.pairs, 2)
+    by_value = np.argsort(value)
+    values = value[by_value]
+    if (values[1:] == values[:-1]).any() or (len(at) and at.min() < 0):
+        return False
+    # Every record that was read: who sent it.
+    place = np.searchsorted(values, what)
+    if (place == len(values)).any() or (values[place] != what).any():
+        return False
+    sent = by_value[place]
+    reader = np.repeat(np.arange(len(length)), length)
+    if (status[sent] == FAIL).any() or (start[sent] > read_end[reader]).any():
+        return False
+    seen = np.zeros(len(value), dtype=np.bool_)
+    seen[sent] = True
+    if not seen[status == OK].all():
+        return False
+    # One offset a record, and one record an offset.
+    told = np.flatnonzero(offset != NOWHERE)
+    offsets, owner = np.concatenate((offset[told], at)), np.concatenate((told, sent))
+    order = np.lexsort((owner, offsets))
+    offsets, owner = offsets[order], owner[order]
+    is_first = np.ones(len(offsets), dtype=np.bool_)
+    is_first[1:] = offsets[1:] != offsets[:-1]
+    if (owner[1:] != owner[:-1])[~is_first[1:]].any():
+        return False
+    offsets, owner = offsets[is_first], owner[is_first]
+    if len(np.unique(owner)) != len(owner):
+        return False
+    return (
+        _sent_in_order(told, client, start, offset)
+        # Walking up the log, nothing had ended before something lower began.
+        and not (end[owner][1:] < np.maximum.accumulate(start[owner])[:-1]).any()
+        and _read_in_order(offsets, at, length, previous)
+        and _final_reads_have_all(np.flatnonzero(complete), read_start, length, sent, end, status == OK)
+    )
+
+
+def _columns(rows: object, count: int) -> Ints:
+    return np.frombuffer(rows, dtype=np.int64).reshape(-1, count).T  # type: ignore[call-overload, no-any-return]
+
+
+def _sent_in_order(told: Ints, client: Ints, start: Ints, offset: Ints) -> bool:
+    """Whether each client's records stand in the order in which it sent them."""
+    order = told[np.lexsort((start[told], client[told]))]
+    same = client[order][1:] == client[order][:-1]
+    return not (offset[order][1:] <= offset[order][:-1])[same].any()
+
+
+def _read_in_order(offsets: Ints, at: Ints, length: Ints, previous: Ints) -> bool:
+    """Whether each read goes on with the next record that is known."""
+    if not len(at):
+        return True
+    rank = np.searchsorted(offsets, at)
+    before = np.empty_like(rank)
+    before[1:] = rank[:-1]
+    filled = length > 0
+    firsts = (np.cumsum(length) - length)[filled]
+    goes_on = previous[filled]
+    before[firsts] = np.where(goes_on == NOWHERE, rank[firsts] - 1, np.searchsorted(offsets, goes_on))
+    return bool((rank - before == 1).all())
+
+
+def _final_reads_have_all(
+    reads: Ints, read_start: Ints, length: Ints, sent: Ints, end: Ints, acknowledged: NDArray[np.bool_]
+) -> bool:
+    firsts = np.cumsum(length) - length
+    for read in reads:
+        has = np.zeros(len(end), dtype=np.bool_)
+        has[sent[firsts[read] : firsts[read] + length[read]]] = True
+        if (acknowledged & (end < read_start[read]) & ~has).any():
+            return False
+    return True

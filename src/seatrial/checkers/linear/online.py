@@ -1,0 +1,117 @@
+"""Registers judged while a run goes on: what is kept is what is open, and the latest operations of the latest keys.
+
+Rule: a violation stays one whatever comes later.  One that shows only beside operations of long ago is left to the
+verdict of the whole run.
+"""
+
+from __future__ import annotations
+
+import time
+from collections import OrderedDict
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import Final
+
+from seatrial.checkers.linear.columns import INITIAL, OK, REGISTER_OPERATIONS, MalformedHistory, columns_as_they_end
+from seatrial.checkers.linear.describe import show
+from seatrial.checkers.linear.minimize import minimise
+from seatrial.checkers.linear.schedule import Limits
+from seatrial.checkers.linear.weakening import ANY_STATE, cut_left, refuted, relevant
+from seatrial.history import Op, OpType
+
+KEPT: Final = 24  # operations of a key that are over; up to twice as many before the older ones go
+KEYS_KEPT: Final = 1_000  # beside those with an operation that may still take effect
+_CONFIGURATIONS: Final = 10_000
+
+
+@dataclass(slots=True)
+class _Register:
+    over: list[tuple[Op, Op | None]] = field(default_factory=list)  # by their ends; None: its outcome is unknown
+    begin: int = 0  # what was over before this event is forgotten
+    open: dict[int, Op] = field(default_factory=dict)  # by client
+
+
+@dataclass(slots=True)
+class RecentRegisters:
+    """All keys of a history that grows, with null as their initial value."""
+
+    clock: Callable[[], float] = time.monotonic
+    _registers: dict[str | None, _Register] = field(default_factory=dict)
+    _used: OrderedDict[str | None, None] = field(default_factory=OrderedDict)  # the latest keys, the oldest first
+    _has_forgotten: bool = False  # a whole key: from then on one that is not known may have any value
+    _keys: dict[int, str | None] = field(default_factory=dict)  # by client, what its latest request was about
+    _changed: dict[str | None, None] = field(default_factory=dict)
+
+    def __len__(self) -> int:
+        """How many operations are kept."""
+        return sum(len(one.over) + len(one.open) for one in self._registers.values())
+
+    def add(self, op: Op) -> None:
+        """Take in the next event."""
+        if op.f not in REGISTER_OPERATIONS:
+            return
+        if op.type is OpType.INVOKE:
+            if op.client in self._keys:
+                self._end(self._keys[op.client], op.client, None)
+            self._keys[op.client] = op.key
+            if op.key not in self._registers:
+                self._registers[op.key] = _Register(begin=op.index if self._has_forgotten else 0)
+            self._registers[op.key].open[op.client] = op
+        elif op.client in self._keys:
+            self._end(self._keys.pop(op.client), op.client, op)
+
+    def _end(self, key: str | None, client: int, completed: Op | None) -> None:
+        register = self._registers[key]
+        invoked = register.open.pop(client)
+        self._used[key] = None
+        self._used.move_to_end(key)
+        if completed is None or completed.type is OpType.INFO:
+            if invoked.f != "read":
+                register.over.append((invoked, None))
+        elif completed.type is OpType.OK or completed.error == "mismatch":
+            register.over.append((invoked, completed))
+            self._changed[key] = None
+
+    def violation(self) -> str:
+        """The first among keys that had answers since the last call; empty where there is none."""
+        changed, self._changed = self._changed, {}
+        for key in changed:
+            register = self._registers[key]
+            if found := self._judged(key, register):
+                return found
+            self._forget(register)
+        while len(self._used) > KEYS_KEPT:
+            key, _ = self._used.popitem(last=False)
+            register = self._registers[key]
+            if not register.open and all(end is not None for _, end in register.over):
+                del self._registers[key]
+                self._has_forgotten = True
+        return ""
+
+    def _judged(self, key: str | None, register: _Register) -> str:
+        operations = [*register.over, *((op, None) for op in register.open.values())]
+        try:
+            rows = relevant(columns_as_they_end(operations)[key].rows())
+        except MalformedHistory:
+            return ""  # the verdict says so
+        initial = INITIAL
+        if register.begin:
+            rows, initial = cut_left(rows, register.begin), ANY_STATE
+        limits = Limits(configurations=_CONFIGURATIONS, deadline=self.clock() + 1, clock=self.clock)
+        if not refuted(rows, initial, limits):
+            return ""
+        core = minimise(rows, initial, limits)
+        last = max(row.end for row in (core.rows if core else rows) if row.status == OK)
+        invoked, answer = next((one, end) for one, end in register.over if end is not None and end.index == last)
+        value = show(answer.value if invoked.f == "read" else invoked.value)
+        return f"no order of the operations allows client {invoked.client}'s {invoked.f} of {value} on key {key}"
+
+    def _forget(self, register: _Register) -> None:
+        certain = [end.index for _, end in register.over if end is not None]
+        if len(certain) < 2 * KEPT:
+            return
+        # What is open may have to be explained by all that came since it began.
+        begin = min((certain[-KEPT], *(op.index for op in register.open.values())))
+        if begin > register.begin:
+            register.begin = begin
+            register.over = [(one, end) for one, end in register.over if end is None or end.index >= begin]

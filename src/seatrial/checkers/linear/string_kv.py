@@ -1,0 +1,43 @@
+"""A linearizable store of strings with get, put and append: the model of Porcupine's key-value tests.
+
+Concurrent appends give another string in each order.  All strings that no answer begins with are one state, which only
+a put leaves, so the search does not try these orders one by one.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Hashable
+from typing import Final
+
+from seatrial.checkers.base import Evidence, Verdict
+from seatrial.checkers.linear.user_model import linearizable
+from seatrial.history import Json, OpType
+
+STRING_OPERATIONS: Final = frozenset({"get", "put", "append"})
+_NEVER_READ: Final = object()
+
+
+class StringKv:
+    """Each key is judged on its own, and is empty at first."""
+
+    name = "string-kv"
+
+    def check(self, evidence: Evidence) -> Verdict:
+        history = evidence.history.select(lambda op: op.f in STRING_OPERATIONS)
+        answers = sorted({_text(op.value) for op in history if op.f == "get" and op.type is OpType.OK})
+
+        def step(state: Hashable, f: str, value: Json, answer: Json) -> Hashable:
+            if f == "get":
+                return state if answer is not ... and _text(answer) == state else None  # unanswered: as if never asked
+            if f == "append" and state is _NEVER_READ:
+                return state
+            text = _text(value) if f == "put" else f"{state}{_text(value)}"
+            place = bisect_left(answers, text)
+            return text if place < len(answers) and answers[place].startswith(text) else _NEVER_READ
+
+        return linearizable(step, "", name=self.name).check(Evidence(history=history))
+
+
+def _text(value: Json) -> str:
+    return "" if value is None else str(value)

@@ -1,0 +1,202 @@
+"""Checkers by the names that users give them.
+
+Rule: every checker that works without settings is here, with one line for `seatrial list checkers`.
+Knows nothing of trials: workloads name the checkers they need themselves.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from typing import Final
+
+from seatrial.checkers.availability import Availability
+from seatrial.checkers.base import Checker
+from seatrial.checkers.custom import as_checker
+from seatrial.checkers.kafka.compacted_log import COMPACTED_OPERATIONS, CompactedLog
+from seatrial.checkers.kafka.exactly_once import TRANSACTION_OPERATIONS, ExactlyOnce
+from seatrial.checkers.kafka.group_offsets import GROUP_OPERATIONS, GroupOffsets
+from seatrial.checkers.kafka.log_records import LOG_OPERATIONS
+from seatrial.checkers.kafka.log_sessions import TAIL, LogSessions
+from seatrial.checkers.kafka.partition_log import PartitionLog
+from seatrial.checkers.linear.checker import Linearizability
+from seatrial.checkers.linear.columns import REGISTER_OPERATIONS
+from seatrial.checkers.linear.string_kv import STRING_OPERATIONS, StringKv
+from seatrial.checkers.queues import QUEUE_OPERATIONS, QUEUES
+from seatrial.checkers.raft_invariants import RaftInvariants
+from seatrial.checkers.replica_equality import ReplicaEquality
+from seatrial.checkers.sessions import Sessions
+from seatrial.checkers.sets_counters import ADDING_OPERATIONS, Adding, of_counter, of_set
+from seatrial.checkers.txn.checker import Transactional
+from seatrial.checkers.txn.list_append import ListAppend
+from seatrial.checkers.txn.ops import TRANSACTION
+from seatrial.checkers.txn.rw_register import RwRegister
+from seatrial.checkers.watches import WATCH_OPERATIONS, Watches
+from seatrial.inputs import plugins
+from seatrial.inputs.suggestions import unknown
+
+
+@dataclass(frozen=True, slots=True)
+class Model:
+    """What a stored history can be judged against."""
+
+    summary: str
+    checker: Callable[[], Checker]
+    operations: frozenset[str]  # the names that it knows; none: whatever there is
+    by_key: bool = True  # each key is judged on its own
+
+
+_TRANSACTIONS: Final = frozenset({TRANSACTION})
+_REGISTER: Final = frozenset({"read", "write"})
+_CAS_REGISTER: Final = frozenset({"read", "write", "cas"})
+
+MODELS: Final[Mapping[str, Model]] = {
+    "register": Model(
+        "linearizable reads and writes, each key on its own", lambda: Linearizability(operations=_REGISTER), _REGISTER
+    ),
+    "cas-register": Model(
+        "linearizable reads, writes and compare-and-sets, each key on its own",
+        lambda: Linearizability(operations=_CAS_REGISTER),
+        _CAS_REGISTER,
+    ),
+    "kv": Model(
+        "linearizable key-value store: reads, writes, compare-and-sets and deletes",
+        Linearizability,
+        REGISTER_OPERATIONS,
+    ),
+    "mutex": Model(
+        "a lock: nobody acquires it before it was released",
+        lambda: Linearizability(operations=_CAS_REGISTER),
+        _CAS_REGISTER,
+    ),
+    "set": Model(
+        "a linearizable set that only grows, and is read whole", lambda: Adding("set", of_set), ADDING_OPERATIONS
+    ),
+    "counter": Model(
+        "a counter: reads lie between what surely was added before and what may have been",
+        lambda: Adding("counter", of_counter),
+        ADDING_OPERATIONS,
+    ),
+    **{name: Model(summary, maker, QUEUE_OPERATIONS) for name, (summary, maker) in QUEUES.items()},
+    "log": Model("Kafka-log anomalies of appends, polls and final reads", PartitionLog, LOG_OPERATIONS),
+    "log-sessions": Model(
+        "what readers are told of a log's end: it never goes back, nor is it before what was acknowledged",
+        LogSessions,
+        frozenset({"append", TAIL}),
+    ),
+    "groups": Model(
+        "consumer groups: nothing acknowledged is lost to them, no committed offset goes back",
+        GroupOffsets,
+        GROUP_OPERATIONS,
+        by_key=False,
+    ),
+    "transactions": Model(
+        "transactions that consume, transform and produce: each input has its effect once, and none is torn",
+        ExactlyOnce,
+        TRANSACTION_OPERATIONS,
+        by_key=False,
+    ),
+    "list-append": Model(
+        "transactions that append to lists and read them: Adya's anomalies, at a --consistency of your choice",
+        lambda: Transactional(name="list-append", operations=ListAppend.operations, objects=ListAppend),
+        _TRANSACTIONS,
+        by_key=False,
+    ),
+    "rw-register": Model(
+        "the same of transactions that write and read several registers, also known as a multi-register",
+        lambda: Transactional(name="rw-register", operations=RwRegister.operations, objects=RwRegister),
+        _TRANSACTIONS,
+        by_key=False,
+    ),
+    "watches": Model(
+        "watches of a store, as etcd has them: every change comes once, whole and in order",
+        Watches,
+        WATCH_OPERATIONS,
+        by_key=False,
+    ),
+    "compacted": Model(
+        "compacted topics: the last record of each key stays, and a deleted key does not come back",
+        CompactedLog,
+        COMPACTED_OPERATIONS,
+    ),
+    "string-kv": Model("linearizable strings with get, put and append, as in Porcupine", StringKv, STRING_OPERATIONS),
+    "sessions": Model(
+        "monotonic reads and read-your-writes of each client, where reads may be stale", Sessions, REGISTER_OPERATIONS
+    ),
+}
+
+# What an operation's value is, in its request and, where it is another, in its ok.
+OPERATIONS: Final[Mapping[str, str]] = {
+    "read": "ok: what was read; nothing, or null, where the key has no value; of a set `[element, …]`",
+    "write": "the new value",
+    "delete": "none; the same as to write null",
+    "cas": "compare-and-set: `[expected, new]`, with null for no value. A `fail` says that it was not done. Only with "
+    '`"error": "mismatch"` does it also say that the value was not the expected one',
+    "get": "ok: the string; empty, or null, where the key has none",
+    "add": "an element that is added once; of a counter a number, which may be negative",
+    "enqueue": "an element, another one each time",
+    "dequeue": "ok: the element, or null where the queue was empty",
+    "append": "a number or text of its own for each record; ok: `[offset, value]`, offset null where unknown. "
+    "In `string-kv`: what is added to the string",
+    "poll": "ok: what a consumer was given next, `[[offset, value], …]`",
+    "final-read": "ok: all that `node` has, `[[offset, value], …]`",
+    "assign": "none; the client's position was set anew, for `key` or for all",
+    "delete-records": "the offset before which records may go; ok: where the log starts now",
+    "log-start": "ok: where the log starts",
+    "tail": "ok: the offset behind the last record",
+    "consume": "ok: what a member of the group was given, `{partition: [[offset, value], …]}`",
+    "offset-commit": "ok: `{partition: next offset}`",
+    "late-commit": "the same, of a member that had left",
+    "offset-fetch": "ok: what is committed, `{partition: next offset}`",
+    "rejoin": "none",
+    "transform": 'one transaction, `{"name": …, "commits": …}`, in its completion with its `"inputs": […]`. A `fail` '
+    "says that it was not committed",
+    "finish": 'ok: the whole output, once all was processed, `{partition: [[offset, "input:name"], …]}`',
+    "txn": 'one transaction, `[["append", key, value], ["r", key, null], …]`, of registers with `"w"`; ok: the same '
+    "with what was read",
+    "change": "one transaction, `{key: value, …}`, null where a key is deleted; ok: its revision",
+    "watch": "ok: what came from a revision on, answer by answer: "
+    '`{"from": …, "told": [[[revision, key, value], …], …]}`',
+    "compact": "the revision up to which the past may be forgotten",
+    "put": 'a keyed record, `{"key": …, "value": …}`, with a number of its own, or null to delete the key, and '
+    '`"aborts": true` in a transaction that is aborted; ok: `[offset, …]`. In `string-kv`: the new string',
+    "scan": "ok: a whole partition, `[[offset, key, value], …]`",
+    "final-scan": "ok: the same of `node`, or of the leader, when nobody writes any more",
+    "drain": "ok: all that a queue had left, `[element, …]`; or what a group had left, "
+    '`{"start": {partition: offset}, "records": {partition: [[offset, value]]}}`',
+}
+
+_OVER_THE_RUN: Final[Mapping[str, str]] = {
+    RaftInvariants().name: "Raft's own promises over the nodes' status: leaders, terms, commit and applied indexes",
+    ReplicaEquality().name: "equal states at equal applied indexes, and all replicas caught up at the end",
+    Availability().name: "longest time without an acknowledgement under a connected majority; recovery after faults",
+}
+
+
+class UnknownModel(ValueError):
+    """No checker of a history has this name; the message lists those that exist."""
+
+
+def by_model(name: str) -> Checker:
+    """The checker of a stored history against a model, or a user's (`file.py:Name`).  Raises UnknownModel."""
+    return model(name).checker()
+
+
+def model(name: str) -> Model:
+    """The model of this name, or a user's.  Raises UnknownModel."""
+    if plugins.is_reference(name):
+        brought = as_checker(plugins.find(name))
+        return Model(name, lambda: brought, frozenset(), by_key=False)
+    if name not in MODELS:
+        raise UnknownModel(unknown("model", name, MODELS, more=", or FILE.py:NAME for your own"))
+    return MODELS[name]
+
+
+def models() -> tuple[str, ...]:
+    """What `by_model` takes."""
+    return tuple(MODELS)
+
+
+def names() -> dict[str, str]:
+    """Every checker's name with one line on what it checks; models first."""
+    return {name: model.summary for name, model in MODELS.items()} | dict(_OVER_THE_RUN)

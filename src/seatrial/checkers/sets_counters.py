@@ -1,0 +1,205 @@
+"""The checkers of sets and counters that things are added to: is there one order of all operations that explains what
+was read?
+
+Rule: INVALID only for what no sound set or counter could show.  Of a set, to which each element is added once, VALID is
+exact too; of a counter it says that no read was out of bounds.  Time grows with what was added and read.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, field
+from itertools import accumulate
+from typing import Final, TypeAlias
+
+from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
+from seatrial.checkers.txn.ops import Identity, identity, shown
+from seatrial.history import History, Json, OpType
+
+ADD: Final = "add"
+READ: Final = "read"
+ADDING_OPERATIONS: Final = frozenset({ADD, READ})
+_SHOWN_MAX: Final = 5  # anomalies of one name and key
+_NEVER: Final = 1 << 60
+
+
+@dataclass(frozen=True, slots=True)
+class _Operation:
+    """An addition, or a read that was answered; `end` is _NEVER where nobody knows whether it was done."""
+
+    f: str
+    begin: int
+    end: int
+    value: Json
+
+
+@dataclass(slots=True)
+class _Added:
+    """What was done to one key; `refused` was surely not added."""
+
+    adds: list[_Operation] = field(default_factory=list)
+    reads: list[_Operation] = field(default_factory=list)
+    refused: list[_Operation] = field(default_factory=list)
+
+
+_Found: TypeAlias = tuple[str, str, Sequence[_Operation]]  # a name, a message, and the operations that show it
+
+
+class BadValue(ValueError):
+    """A value that no set or counter has."""
+
+
+@dataclass(frozen=True, slots=True)
+class Adding:
+    """Judges each key by a rule."""
+
+    name: str
+    rule: Callable[[_Added], Iterator[_Found]]
+
+    def check(self, evidence: Evidence) -> Verdict:
+        added = _by_key(evidence.history)
+        found: list[Anomaly] = []
+        undecided = [] if any(here.reads for here in added.values()) else ["nothing to check: no read was answered"]
+        for key, here in added.items():
+            counts: Counter[str] = Counter()
+            try:
+                for name, message, shown_by in self.rule(here):
+                    counts[name] += 1
+                    if counts[name] > _SHOWN_MAX:
+                        continue
+                    ops = sorted({op for one in shown_by for op in (one.begin, one.end) if op < _NEVER})
+                    time_ns = evidence.history[ops[-1]].time_ns
+                    found.append(Anomaly(name=name, message=message, ops=tuple(ops), key=key, time_ns=time_ns))
+            except BadValue as error:
+                undecided.append(str(error))
+        return Verdict(
+            checker=self.name,
+            validity=Validity.INVALID if found else Validity.UNKNOWN if undecided else Validity.VALID,
+            anomalies=tuple(found),
+            reason="; ".join(undecided[:3]),
+            stats={
+                "adds": sum(len(here.adds) for here in added.values()),
+                "reads": sum(len(here.reads) for here in added.values()),
+            },
+        )
+
+
+def _by_key(history: History) -> dict[str | None, _Added]:
+    found: dict[str | None, _Added] = {}
+    for begun, ended in history.pairs():
+        if begun.f not in ADDING_OPERATIONS:
+            continue
+        here = found.setdefault(begun.key, _Added())
+        outcome = None if ended is None else ended.type
+        end = ended.index if ended is not None and outcome is not OpType.INFO else _NEVER
+        if begun.f == ADD:
+            (here.refused if outcome is OpType.FAIL else here.adds).append(
+                _Operation(ADD, begun.index, end, begun.value)
+            )
+        elif ended is not None and outcome is OpType.OK:
+            here.reads.append(_Operation(READ, begun.index, end, ended.value))
+    return found
+
+
+def of_set(here: _Added) -> Iterator[_Found]:
+    """Reads have more and more, and each element was added between the last that lacks it and the first that has it."""
+    adds: dict[Identity, _Operation] = {}
+    for one in here.adds:
+        if adds.setdefault(identity(one.value), one) is not one:
+            raise BadValue(f"{shown(one.value)} was added more than once: since when it is there cannot be told")
+    refused = {identity(one.value): one for one in here.refused}
+    sets: list[tuple[frozenset[Identity], list[_Operation]]] = []
+    for read in here.reads:
+        if type(read.value) not in (list, type(None)):
+            raise BadValue(f"{shown(read.value)[:80]} was read, which is no set")
+    for read in sorted(here.reads, key=lambda read: len(read.value or ())):
+        elements = frozenset(map(identity, read.value or ()))
+        if sets and sets[-1][0] == elements:
+            sets[-1][1].append(read)
+            continue
+        new = elements - sets[-1][0] if sets else elements
+        if sets and (lacking := sets[-1][0] - elements):
+            other = sets[-1][1][0]
+            message = f"one read has {_text(lacking)} and lacks {_text(new)}, and another the other way round"
+            yield "incompatible-reads", message, (other, read)
+            return
+        for element in sorted(new - adds.keys(), key=str):
+            tried = refused.get(element)
+            why = "which nobody ever tried to add" if tried is None else "which surely had not been added"
+            yield "unexpected", f"{_text({element})} was read, {why}", (read, tried or read)
+        sets.append((elements, [read]))
+    yield from _in_order(adds, sets)
+
+
+def _in_order(
+    adds: dict[Identity, _Operation], sets: Sequence[tuple[frozenset[Identity], list[_Operation]]]
+) -> Iterator[_Found]:
+    """Additions and reads by what was read; nothing that comes later there was over before something earlier began."""
+    latest: _Operation | None = None  # of the earlier ones, the one that began last
+    had: frozenset[Identity] = frozenset()
+    steps: list[list[_Operation]] = []
+    for elements, reads in sets:
+        steps += [[adds[element] for element in elements - had if element in adds], reads]
+        had = elements
+    steps.append([one for element, one in adds.items() if element not in had and one.end < _NEVER])
+    for step in steps:
+        first = min(step, key=lambda one: one.end, default=None)
+        if latest is not None and first is not None and first.end < latest.begin:
+            yield _misplaced(latest, first)
+        latest = max([*step, *([latest] if latest else [])], key=lambda one: one.begin, default=None)
+
+
+def _misplaced(earlier: _Operation, later: _Operation) -> _Found:
+    """By what was read, `earlier` was done first; it began when `later` was over."""
+    if earlier.f == READ:
+        what = (
+            f"{shown(later.value)} had been added" if later.f == ADD else "another read had more elements, and was over"
+        )
+        return "lost" if later.f == ADD else "stale-read", f"{what} before a read began that lacks it", (earlier, later)
+    if later.f == READ:
+        return "unexpected", f"{shown(earlier.value)} was read before anybody tried to add it", (earlier, later)
+    message = f"{shown(later.value)} had been added before {shown(earlier.value)}, and a read has only the second"
+    return "lost", message, (earlier, later)
+
+
+def _text(elements: frozenset[Identity] | set[Identity]) -> str:
+    one = min(elements, key=str)
+    return one[0] if isinstance(one, tuple) else shown(one)
+
+
+def of_counter(here: _Added) -> Iterator[_Found]:
+    """A read has all that surely was added before, and nothing that was added only afterwards."""
+    for one in (*here.adds, *here.reads):
+        if type(one.value) not in ((int,) if one.f == ADD else (int, type(None))):
+            raise BadValue(f"{shown(one.value)[:80]} is no number that a counter has")
+    before = {sign: _Sums([one for one in here.adds if one.value * sign > 0]) for sign in (1, -1)}
+    for read in here.reads:
+        least = before[1].surely(read) + before[-1].possibly(read)
+        most = before[1].possibly(read) + before[-1].surely(read)
+        value = read.value or 0
+        if not least <= value <= most:
+            bounds = f"{least:,}" if least == most else f"between {least:,} and {most:,}"
+            yield "out-of-bounds", f"the counter was read as {value:,}, and had to be {bounds}", (read,)
+
+
+class _Sums:
+    """What additions of one sign come to, by time."""
+
+    def __init__(self, adds: Sequence[_Operation]) -> None:
+        self._begins = [one.begin for one in adds]
+        self._begun = [0, *accumulate(one.value for one in adds)]
+        ended = sorted((one.end, one.value) for one in adds if one.end < _NEVER)
+        self._ends = [end for end, _ in ended]
+        self._ended = [0, *accumulate(value for _, value in ended)]
+
+    def surely(self, read: _Operation) -> int:
+        """Of those that were over when it began."""
+        total: int = self._ended[bisect_left(self._ends, read.begin)]
+        return total
+
+    def possibly(self, read: _Operation) -> int:
+        """Of those that had begun when it ended."""
+        total: int = self._begun[bisect_left(self._begins, read.end)]
+        return total

@@ -1,0 +1,202 @@
+"""Transactions that write registers and read them: a read tells whose write it saw, and nothing of those before it.
+
+What is known of the order of writes: all of them follow the initial value, null; who reads a value and writes another
+wrote the next one; and where time counts, a value that was seen before another one was is the older.
+
+Rule: what this finds is so; that there is no order at all may also have reasons that it does not look for.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple
+
+from seatrial.checkers.txn.graph import BY_TIME, RW, WR, Dependencies, Edge
+from seatrial.checkers.txn.ops import (
+    READ,
+    Find,
+    Identity,
+    Transaction,
+    Transactions,
+    identity,
+    shown,
+    value_of,
+    written,
+)
+from seatrial.checkers.txn.writes import NOBODY, Known, TransactionObjects
+from seatrial.history import Json
+
+WRITE: Final = "w"
+_NULL: Final = identity(None)
+_NEVER: Final = 1 << 60
+_BESIDE_MAX: Final = 64  # values seen at the same time as another one that are held against it
+
+
+@dataclass(slots=True)
+class _Register(Known):
+    readers: dict[Identity, list[int]] = field(default_factory=dict)
+    ahead: list[int] = field(default_factory=list)  # who wrote a value that it had read before
+    updates: dict[Identity, list[int]] = field(default_factory=dict)  # by value: who read it and wrote another
+
+
+class _Seen(NamedTuple):
+    """A value and its time: somebody who saw it had ended at `first`, and somebody who saw it began at `last`."""
+
+    last: int
+    first: int
+    value: Identity
+
+
+class RwRegister(TransactionObjects[_Register]):
+    """What a history says of its registers."""
+
+    operations = frozenset({WRITE, READ})
+
+    def __init__(self, history: Transactions, find: Find) -> None:
+        super().__init__(history, find, _Register)
+
+    def _enter(self, number: int, one: Transaction) -> None:
+        known: dict[Identity, Json] = {}
+        latest: dict[Identity, Identity] = {}  # the last value that it wrote
+        for part in one.operations:
+            here, name, value = self._object(part[1]), identity(part[1]), value_of(part)
+            seen = identity(value)
+            if part[0] == WRITE:
+                here.writers[seen] = NOBODY if seen in here.writers else number
+                if name in latest:
+                    here.followed.add(latest[name])
+                elif name in known:
+                    if identity(known[name]) == seen:
+                        here.ahead.append(number)
+                    else:
+                        here.updates.setdefault(identity(known[name]), []).append(number)
+                latest[name] = seen
+                known[name] = value
+            elif one.is_ok:
+                self.reads += 1
+                if name in known and identity(known[name]) != seen:
+                    did = "written" if name in latest else "read"
+                    message = f"T1 had {did} {shown(known[name])} and then read {shown(part[1])} as {shown(value)}"
+                    self._find("internal", message, here, one)
+                if latest.get(name) != seen:
+                    here.readers.setdefault(seen, []).append(number)
+                known[name] = value
+
+    def _is_told_apart(self, here: _Register) -> bool:
+        if _NULL in here.writers or _NULL in here.aborted:
+            self.undecided.append(f"null was written to {shown(here.key)}, as if nothing had been")
+            return False
+        for value, writer in here.writers.items():
+            if writer == NOBODY:
+                self.undecided.append(f"{_text(value)} was written to {shown(here.key)} more than once")
+                return False
+        return True
+
+    def _judge(self, here: _Register) -> None:
+        for number in here.ahead:
+            message = f"T1 read what it wrote to {shown(here.key)} before it wrote it"
+            self._find("future-read", message, here, self._all[number])
+        for value, readers in here.readers.items():
+            reader = self._all[readers[0]]
+            writer = here.writers.get(value)
+            if writer is not None:
+                self._happened[writer] = True
+                others = [number for number in readers if number != writer]
+                if value in here.followed and others:
+                    message = f"T1 read {_text(value)} of {shown(here.key)}, which T2 wrote over before it ended"
+                    self._find("G1b", message, here, self._all[others[0]], self._all[writer])
+            elif value in here.aborted:
+                message = (
+                    f"T1 read {_text(value)} of {shown(here.key)}, which T2 had written, and T2 surely was aborted"
+                )
+                self._find("G1a", message, here, reader, here.aborted[value])
+            elif value != _NULL:
+                message = f"T1 read {_text(value)} of {shown(here.key)}, which nobody ever tried to write"
+                self._find("phantom", message, here, reader)
+        for value, updating in here.updates.items():
+            for other in updating[1:]:
+                message = f"T1 and T2 both read {_text(value)} of {shown(here.key)}, and then both wrote it"
+                self._find("lost-update", message, here, self._all[updating[0]], self._all[other])
+
+    def connect(self, graph: Dependencies) -> None:
+        """Add what comes before what."""
+        for here in self._objects.values():
+            for value, readers in here.readers.items():
+                writer = here.writers.get(value, NOBODY)
+                if writer != NOBODY:
+                    for reader in readers:
+                        graph.add(writer, reader, WR)
+                        if value in here.followed:
+                            graph.add(reader, writer, RW)
+                graph.add_all(readers, here.updates.get(value, ()), RW)
+            writers = sorted({writer for writer in here.writers.values() if self._happened[writer]})
+            graph.add_all(here.readers.get(_NULL, ()), writers, RW)
+            self._connect_by_time(here, graph)
+
+    def _seen(self, here: _Register) -> list[_Seen]:
+        """All values but the initial one, by when somebody last began who saw them."""
+        found = []
+        for value, number in here.writers.items():
+            if self._happened[number] and value not in here.followed:
+                seeing = [self._all[one] for one in (number, *here.readers.get(value, ()))]
+                ends = [one.end for one in seeing if one.end is not None]
+                found.append(_Seen(max(one.begin for one in seeing), min(ends, default=_NEVER), value))
+        return sorted(found)
+
+    def _connect_by_time(self, here: _Register, graph: Dependencies) -> None:
+        """Who saw a value that is older than another one comes before whoever wrote that."""
+        values = self._seen(here)
+        if len(values) < 2:
+            return
+        writers = [here.writers[one.value] for one in values]
+        writing, later = set(writers), graph.chain(writers)
+        lasts = [one.last for one in values]
+        for place, one in enumerate(values):
+            # Who wrote another value itself is none of them: its own write tells as much.
+            seeing = {writers[place], *(set(here.readers.get(one.value, ())) - writing)}
+            first = bisect_right(lasts, one.first)
+            following = max(first, place + 1)
+            beside = writers[max(first, place - _BESIDE_MAX) : place]
+            for number in seeing:
+                for writer in beside:
+                    graph.add(number, writer, BY_TIME)
+                if following < len(later):
+                    graph.add(number, later[following], BY_TIME)
+
+    def why(self, edge: Edge, source: str, target: str) -> str:
+        """Why one transaction comes before the other, in words that call them by these names."""
+        first, second = self._all[edge.source], self._all[edge.target]
+        if edge.kind == WR:
+            for part in second.operations:
+                here = self._objects.get(identity(part[1]))
+                if part[0] == READ and here and here.writers.get(identity(value_of(part))) == edge.source:
+                    return f"{target} read {shown(value_of(part))} of {shown(part[1])}, which {source} had written"
+            raise AssertionError(f"no reason for {edge}")
+        for key, value in written(second):
+            here = self._objects.get(identity(key))
+            if here is None:
+                continue
+            for part in first.operations:
+                if identity(part[1]) != identity(key) or identity(old := value_of(part)) == identity(value):
+                    continue
+                if edge.kind == RW and part[0] == READ and self._is_next(here, identity(old), edge.target):
+                    return f"{source} read {shown(old)} of {shown(key)}, and {target} wrote {shown(value)} over it"
+                if edge.kind == BY_TIME and self._is_older(here, identity(old), identity(value)):
+                    saw = f"{source} {'read' if part[0] == READ else 'wrote'} {shown(old)} of {shown(key)}"
+                    return (
+                        f"{saw}, which is older than {shown(value)} of {target}: somebody who saw {shown(old)} "
+                        f"had ended when somebody began who saw {shown(value)}"
+                    )
+        raise AssertionError(f"no reason for {edge}")
+
+    def _is_next(self, here: _Register, old: Identity, writer: int) -> bool:
+        return old == _NULL or writer in here.updates.get(old, ()) or here.writers.get(old) == writer
+
+    def _is_older(self, here: _Register, old: Identity, new: Identity) -> bool:
+        times = {one.value: one for one in self._seen(here)}
+        return old in times and new in times and times[old].first < times[new].last
+
+
+def _text(value: Identity) -> str:
+    return value[0] if isinstance(value, tuple) else shown(value)

@@ -1,0 +1,41 @@
+"""Faults of the network between clients and nodes; the nodes reach each other as before."""
+
+from __future__ import annotations
+
+from typing import ClassVar
+
+from seatrial.env import Rng
+from seatrial.harness.cluster.cluster import Cluster, LinkContext
+from seatrial.harness.cluster.connectivity import Link
+from seatrial.harness.cluster.links import CLIENTS
+from seatrial.harness.faults.base import node_names
+from seatrial.harness.faults.network import Cut, Latency
+from seatrial.harness.faults.targets import Target
+
+
+def _links(targets: tuple[int, ...]) -> list[Link]:
+    return [link for node in targets for link in ((CLIENTS, node), (node, CLIENTS))]
+
+
+class CutClients(Cut):
+    """Cut clients off from the targets, which the other nodes still reach."""
+
+    nodes_min: ClassVar[int] = 1
+    needs: ClassVar[str] = "clients"
+    targets: ClassVar[tuple[Target, ...]] = (Target.LEADER, Target.ONE)
+
+    def begin(self, cluster: Cluster, rng: Rng, targets: tuple[int, ...]) -> tuple[str, LinkContext]:
+        return f"cut clients off from {node_names(targets)} ({self.mode})", cluster.cut_links(
+            _links(targets), self.mode
+        )
+
+
+class SlowClients(Latency):
+    """Delay everything between clients and the targets, with jitter."""
+
+    nodes_min: ClassVar[int] = 1
+    needs: ClassVar[str] = "clients"
+
+    def begin(self, cluster: Cluster, rng: Rng, targets: tuple[int, ...]) -> tuple[str, LinkContext]:
+        description = f"delay what clients and {node_names(targets)} send by {self.latency_ms} ± {self.jitter_ms} ms"
+        return description, cluster.latency(_links(targets), self.latency_ms, self.jitter_ms)

@@ -1,0 +1,296 @@
+"""Faults of a node's machine: its disk, its clock, its power.
+
+Rule: each node is hit by itself, and tells what its disk refused, delayed or lost.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import AsyncGenerator
+from contextlib import AsyncExitStack, suppress
+from typing import Annotated, Any, ClassVar, Literal
+
+import msgspec
+
+from seatrial.env import Rng
+from seatrial.harness.cluster.cluster import Cluster
+from seatrial.harness.cluster.errors import ClusterError
+from seatrial.harness.cluster.file_corruption import Damage
+from seatrial.harness.cluster.machine_faults import WRITTEN_BACK_S, CallKind
+from seatrial.harness.faults.base import CENTURY_MS, GIVE_UP_S, Delay, Effect, Fault, Period, node_names
+from seatrial.harness.faults.process import start_again
+from seatrial.harness.faults.targets import Target
+
+
+class DiskFull(Fault):
+    """Let no write to the targets' disks succeed."""
+
+    needs: ClassVar[str] = "disks"
+    may_exit: ClassVar[bool] = True
+
+    async def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
+        effect = Effect(description=f"the disk of {node_names(nodes)} is full")
+        async with AsyncExitStack() as stack:
+            for node in nodes:
+                await stack.enter_async_context(cluster.machines.full_disk(node, effect.counted))
+            yield effect
+
+
+class SlowDisk(Fault):
+    """Let each sync of the targets' disks take longer."""
+
+    needs: ClassVar[str] = "disks"
+    takes_out: ClassVar[bool] = False
+    delay_ms: Delay = 50
+
+    @classmethod
+    def draw(cls, rng: Rng) -> dict[str, Any]:
+        return {"delay_ms": rng.integer(5, 100)}
+
+    async def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
+        effect = Effect(description=f"each sync of {node_names(nodes)} takes {self.delay_ms:g} ms more")
+        async with AsyncExitStack() as stack:
+            for node in nodes:
+                await stack.enter_async_context(cluster.machines.slow_disk(node, self.delay_ms, effect.counted))
+            yield effect
+
+
+class DiskError(Fault):
+    """Let the next sync of the targets' disks, or the next write (`on`), fail with EIO."""
+
+    needs: ClassVar[str] = "disks"
+    may_exit: ClassVar[bool] = True
+    on: Literal["sync", "write"] = "sync"
+
+    @classmethod
+    def draw(cls, rng: Rng) -> dict[str, Any]:
+        return {"on": rng.choice(("sync", "write"))}
+
+    async def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
+        effect = Effect(description=f"the next {self.on} of {node_names(nodes)} fails")
+        async with AsyncExitStack() as stack:
+            for node in nodes:
+                await stack.enter_async_context(cluster.machines.failing_disk(node, self.on, effect.counted))
+            yield effect
+
+
+class OnCalls(Fault):
+    """What `DelayCall` and `FailCall` share: which calls they are about."""
+
+    needs: ClassVar[str] = "calls"
+    on: CallKind = "write"
+    files: str = "*"
+    nth: Annotated[int, msgspec.Meta(ge=1)] = 1
+    times: Annotated[int, msgspec.Meta(ge=0)] = 0  # 0: all
+
+    async def hit(
+        self, cluster: Cluster, nodes: tuple[int, ...], does: str, **how: Any
+    ) -> AsyncGenerator[Effect, None]:
+        """Do this to the calls."""
+        which = f"{self.on} {self.nth}" if self.times == 1 else f"each {self.on}"
+        effect = Effect(description=f"{which} of {node_names(nodes)} to {self.files} {does}")
+        how |= {"files": self.files, "nth": self.nth, "times": self.times}
+        async with AsyncExitStack() as stack:
+            for node in nodes:
+                await stack.enter_async_context(cluster.machines.hit_calls(node, self.on, effect.counted, **how))
+            yield effect
+
+
+class DelayCall(OnCalls):
+    """Let the targets' writes, or syncs (`on`), to files that match wait before they are done, from the nth on."""
+
+    targets: ClassVar[tuple[Target, ...]] = (Target.LEADER, Target.ONE, Target.ALL)
+    takes_out: ClassVar[bool] = False
+    delay_ms: Period = 1000
+
+    @classmethod
+    def draw(cls, rng: Rng) -> dict[str, Any]:
+        return {"on": rng.choice(("sync", "write")), "delay_ms": rng.choice((30, 1000, 3000))}
+
+    def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
+        return self.hit(cluster, nodes, f"waits {self.delay_ms:g} ms", delay_ms=self.delay_ms)
+
+
+class FailCall(OnCalls):
+    """Let the targets' nth write, or sync (`on`), to files that match fail, and more where `times` says so."""
+
+    may_exit: ClassVar[bool] = True
+    times: Annotated[int, msgspec.Meta(ge=0)] = 1
+    error: Literal["EIO", "ENOSPC", "EDQUOT", "EFBIG", "EROFS", "EINTR"] = "EIO"
+
+    @classmethod
+    def draw(cls, rng: Rng) -> dict[str, Any]:
+        return {"on": rng.choice(("sync", "write")), "nth": rng.integer(1, 10), "error": rng.choice(("EIO", "ENOSPC"))}
+
+    def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
+        return self.hit(cluster, nodes, f"fails with {self.error}", error=self.error)
+
+
+class OpenFiles(Fault):
+    """Let the targets open no more files and connections than they have open now."""
+
+    needs: ClassVar[str] = "limits"
+    may_exit: ClassVar[bool] = True
+    what: ClassVar[Literal["memory", "files"]] = "files"
+
+    async def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
+        effect = Effect(description=f"no more {self.what} for {node_names(nodes)}")
+        async with AsyncExitStack() as stack:
+            for node in nodes:
+                await stack.enter_async_context(cluster.machines.limited(node, self.what, effect.counted))
+            yield effect
+
+
+class Memory(OpenFiles):
+    """Let the targets have no more memory than they have now."""
+
+    what: ClassVar[Literal["memory", "files"]] = "memory"
+
+
+class StallOutput(Fault):
+    """Let nobody read what the targets write to their output and logs: they wait once a pipe is full."""
+
+    needs: ClassVar[str] = "output"
+
+    async def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
+        effect = Effect(description=f"nobody reads what {node_names(nodes)} writes")
+        async with AsyncExitStack() as stack:
+            for node in nodes:
+                await stack.enter_async_context(cluster.machines.stalled_output(node, effect.counted))
+            yield effect
+
+
+class ClockSkew(Fault):
+    """Set the targets' wall clocks off, and let their clocks run too fast or too slow."""
+
+    needs: ClassVar[str] = "clocks"
+    takes_out: ClassVar[bool] = False
+    offset_ms: Annotated[float, msgspec.Meta(ge=-CENTURY_MS, le=CENTURY_MS)] = 0
+    drift_ppm: Annotated[int, msgspec.Meta(gt=-1_000_000, le=1_000_000_000)] = 0
+
+    @classmethod
+    def draw(cls, rng: Rng) -> dict[str, Any]:
+        return {"offset_ms": rng.integer(-3_600_000, 3_600_000), "drift_ppm": rng.integer(-200, 200)}
+
+    async def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
+        off = f"off by {self.offset_ms:g} ms, and {self.drift_ppm} ppm fast"
+        effect = Effect(description=f"the clock of {node_names(nodes)} is {off}")
+        async with AsyncExitStack() as stack:
+            for node in nodes:
+                context = cluster.machines.skewed_clock(
+                    node, effect.counted, offset_ms=self.offset_ms, drift_ppm=self.drift_ppm
+                )
+                await stack.enter_async_context(context)
+            yield effect
+
+
+class ClockJump(Fault):
+    """Let the targets' wall clocks jump again and again, each time to another offset, ahead or behind."""
+
+    needs: ClassVar[str] = "clocks"
+    takes_out: ClassVar[bool] = False
+    offset_ms: Period = 60_000  # at most
+    every_ms: Period = 200
+
+    @classmethod
+    def draw(cls, rng: Rng) -> dict[str, Any]:
+        return {"offset_ms": rng.choice((100, 5_000, 3_600_000)), "every_ms": rng.integer(20, 500)}
+
+    async def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
+        text = f"the clock of {node_names(nodes)} jumps by up to {self.offset_ms:g} ms every {self.every_ms:g} ms"
+        effect = Effect(description=text)
+        over = asyncio.Event()
+
+        async def jump() -> None:
+            while not over.is_set():
+                off: Counter[str] = Counter()
+                async with AsyncExitStack() as stack:
+                    for node in nodes:
+                        offset_ms = rng.uniform(-self.offset_ms, self.offset_ms)
+                        context = cluster.machines.skewed_clock(node, off, offset_ms=offset_ms, drift_ppm=0)
+                        await stack.enter_async_context(context)
+                    with suppress(TimeoutError):
+                        await asyncio.wait_for(over.wait(), self.every_ms / 1000)
+                effect.counted["clock_jumps"] += any(off.values())
+
+        jumping = asyncio.ensure_future(jump())
+        try:
+            yield effect
+        finally:
+            over.set()
+            await jumping
+
+
+class PowerFailure(Fault):
+    """Cut the targets' power: what no sync had returned for is lost or torn; start them again when it ends."""
+
+    needs: ClassVar[str] = "power"
+    crash: ClassVar[bool] = True
+    written_back_s: Annotated[float, msgspec.Meta(ge=0)] = WRITTEN_BACK_S  # on real processes
+
+    async def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
+        before = {node: cluster.node_state(node).incarnation for node in nodes}
+        effect = Effect()
+        effect.counted["writes_lost"] = await cluster.machines.power_off(nodes, self.written_back_s)
+        yield effect
+        await start_again(cluster, nodes)
+        effect.counted["nodes_lost_power"] = sum(cluster.node_state(node).incarnation > before[node] for node in nodes)
+
+
+class Ext4PowerFailure(Fault):
+    """Cut the targets' power on a real ext4: also mapped memory and new names are lost where nobody synced them."""
+
+    name: ClassVar[str] = "ext4-power-failure"
+    needs: ClassVar[str] = "images"
+    crash: ClassVar[bool] = True
+    by_name: ClassVar[bool] = True  # so that `all` means the same to root as to anybody
+
+    async def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
+        effect = Effect()
+        effect.counted["files_changed"] = await cluster.machines.power_off_images(nodes)
+        effect.counted["file_systems_recovered"] = len(nodes)
+        yield effect
+        await start_again(cluster, nodes)
+
+
+class BitFlip(Fault):
+    """Kill the targets, flip a bit in one of their files that match, and start them again."""
+
+    targets: ClassVar[tuple[Target, ...]] = (Target.ONE,)
+    needs: ClassVar[str] = "files"
+    by_name: ClassVar[bool] = True
+    may_exit: ClassVar[bool] = True
+    cut: ClassVar[bool] = False
+    files: str = "*"
+
+    async def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
+        effect = Effect(description=f"{self.name} in the files of {node_names(nodes)}")
+        await asyncio.gather(*(cluster.kill(node) for node in nodes))
+        damages = {}
+        try:
+            for node in nodes:
+                damages[node] = cluster.machines.damage(node, self.files, rng, cut=self.cut)
+            effect.counted["files_damaged"] = len(damages)
+            effect.details["files"] = {str(node): damage.file.name for node, damage in damages.items()}
+            yield effect
+        finally:
+            await asyncio.gather(*(self._start(cluster, node, damages.get(node), effect) for node in nodes))
+
+    async def _start(self, cluster: Cluster, node: int, damage: Damage | None, effect: Effect) -> None:
+        """A node may refuse a damaged file; it is started again without the damage then."""
+        try:
+            await cluster.start(node)
+            await asyncio.sleep(GIVE_UP_S)
+        except ClusterError:
+            if damage is None:
+                raise
+        if cluster.node_state(node).state == "down" and damage is not None:
+            effect.counted["damages_refused"] += damage.repair()
+            await cluster.start(node)
+
+
+class Truncate(BitFlip):
+    """Kill the targets, cut off the end of one of their files that match, and start them again."""
+
+    cut: ClassVar[bool] = True

@@ -1,0 +1,264 @@
+"""Faults of the network between nodes: cut, slowed, dropped, reset.
+
+Rule: only links between nodes are touched, never those of clients; undoing delivers what a cut had kept.  The evidence
+is what the proxies counted: bytes held, delayed or dropped, connections closed or reset.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import AsyncGenerator, AsyncIterator, Sequence
+from contextlib import asynccontextmanager
+from itertools import permutations
+from typing import Annotated, Any, ClassVar, Literal
+
+import msgspec
+
+from seatrial.env import Rng
+from seatrial.harness.cluster.cluster import Cluster, CutMode, LinkContext
+from seatrial.harness.cluster.connectivity import Link
+from seatrial.harness.cluster.links import LinkFault
+from seatrial.harness.faults.base import CENTURY_MS, Effect, Fault, node_names
+from seatrial.harness.faults.targets import Target
+
+SIDES = (Target.LEADER, Target.HALF, Target.MINORITY)
+
+_WholeMs = Annotated[int, msgspec.Meta(ge=0, le=CENTURY_MS)]
+_Percent = Annotated[float, msgspec.Meta(ge=0, le=100)]
+
+
+class NetworkFault(Fault):
+    """What all faults of links share; a subclass says what it does to which links."""
+
+    nodes_min: ClassVar[int] = 2
+    needs: ClassVar[str] = "links"
+
+    def begin(self, cluster: Cluster, rng: Rng, targets: tuple[int, ...]) -> tuple[str, LinkContext]:
+        """What it is, in words, and the context in which it is so."""
+        raise NotImplementedError
+
+    async def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
+        description, context = self.begin(cluster, rng, nodes)
+        effect = Effect(description=description)
+        async with context as fault:
+            yield effect
+        effect.details = {**fault.evidence, "links": fault.by_link}
+        effect.bit = fault.bit
+
+
+class Cut(NetworkFault):
+    """What all cuts share: the bytes are kept and delivered at the end (`hold`), or connections are reset (`reset`)."""
+
+    mode: CutMode = "hold"
+
+    @classmethod
+    def draw(cls, rng: Rng) -> dict[str, Any]:
+        return {"mode": "reset" if rng.chance(0.2) else "hold"}
+
+
+class Partition(Cut):
+    """Split the cluster in two: the targets on one side, everyone else on the other."""
+
+    targets: ClassVar[tuple[Target, ...]] = SIDES
+
+    def begin(self, cluster: Cluster, rng: Rng, targets: tuple[int, ...]) -> tuple[str, LinkContext]:
+        rest = node_names(cluster.others(*targets))
+        return f"partition {node_names(targets)} from {rest} ({self.mode})", cluster.partition(targets, mode=self.mode)
+
+
+class Isolate(Cut):
+    """Cut each target off from every other node, both ways."""
+
+    def begin(self, cluster: Cluster, rng: Rng, targets: tuple[int, ...]) -> tuple[str, LinkContext]:
+        links = cluster.links_between(*([node] for node in targets))
+        return f"isolate {node_names(targets)} ({self.mode})", cluster.cut_links(links, mode=self.mode)
+
+
+class OneWayCut(Cut):
+    """Cut one direction: the targets are heard by nobody (`out`), or hear nobody (`in`)."""
+
+    name: ClassVar[str] = "cut"
+    direction: Literal["out", "in"] = "out"
+
+    @classmethod
+    def draw(cls, rng: Rng) -> dict[str, Any]:
+        return {"direction": rng.choice(("out", "in")), **super().draw(rng)}
+
+    def begin(self, cluster: Cluster, rng: Rng, targets: tuple[int, ...]) -> tuple[str, LinkContext]:
+        end = 0 if self.direction == "out" else 1
+        links = [link for link in cluster.links_between(*([node] for node in targets)) if link[end] in targets]
+        what = "what is sent by" if self.direction == "out" else "what is sent to"
+        return f"cut {what} {node_names(targets)} ({self.mode})", cluster.cut_links(links, mode=self.mode)
+
+
+class Latency(NetworkFault):
+    """Delay everything between the targets and the other nodes, with jitter."""
+
+    takes_out: ClassVar[bool] = False
+    targets: ClassVar[tuple[Target, ...]] = (Target.LEADER, Target.ONE, Target.ALL)
+    latency_ms: _WholeMs = 50
+    jitter_ms: _WholeMs = 20
+
+    @classmethod
+    def draw(cls, rng: Rng) -> dict[str, Any]:
+        latency_ms = rng.integer(10, 80)
+        return {"latency_ms": latency_ms, "jitter_ms": rng.integer(0, latency_ms // 2)}
+
+    def begin(self, cluster: Cluster, rng: Rng, targets: tuple[int, ...]) -> tuple[str, LinkContext]:
+        description = f"delay the links of {node_names(targets)} by {self.latency_ms} ± {self.jitter_ms} ms"
+        return description, cluster.latency(links_touching(cluster, targets), self.latency_ms, self.jitter_ms)
+
+
+class Bandwidth(NetworkFault):
+    """Let only so many kilobytes a second through each link of the targets."""
+
+    takes_out: ClassVar[bool] = False
+    kilobytes_per_second: Annotated[int, msgspec.Meta(ge=0)] = 64
+
+    @classmethod
+    def draw(cls, rng: Rng) -> dict[str, Any]:
+        return {"kilobytes_per_second": rng.integer(16, 256)}
+
+    def begin(self, cluster: Cluster, rng: Rng, targets: tuple[int, ...]) -> tuple[str, LinkContext]:
+        description = f"limit the links of {node_names(targets)} to {self.kilobytes_per_second} KB/s each"
+        return description, cluster.bandwidth(links_touching(cluster, targets), self.kilobytes_per_second)
+
+
+class PacketLoss(NetworkFault):
+    """Lose some of the packets between the targets and the other nodes, TCP's and all others."""
+
+    takes_out: ClassVar[bool] = False
+    needs: ClassVar[str] = "packets"
+    percent: _Percent = 5
+
+    @classmethod
+    def draw(cls, rng: Rng) -> dict[str, Any]:
+        return {"percent": rng.integer(1, 20)}
+
+    def begin(self, cluster: Cluster, rng: Rng, targets: tuple[int, ...]) -> tuple[str, LinkContext]:
+        description = f"lose {self.percent:g} % of the packets from and to {node_names(targets)}"
+        return description, cluster.packet_loss(links_touching(cluster, targets), self.percent)
+
+
+class PacketDuplication(NetworkFault):
+    """Deliver some of the packets between the targets and the other nodes twice."""
+
+    takes_out: ClassVar[bool] = False
+    needs: ClassVar[str] = "packets"
+    percent: _Percent = 10
+
+    @classmethod
+    def draw(cls, rng: Rng) -> dict[str, Any]:
+        return {"percent": rng.integer(5, 50)}
+
+    def begin(self, cluster: Cluster, rng: Rng, targets: tuple[int, ...]) -> tuple[str, LinkContext]:
+        description = f"deliver {self.percent:g} % of the packets from and to {node_names(targets)} twice"
+        return description, cluster.packet_duplication(links_touching(cluster, targets), self.percent)
+
+
+class BlackHole(NetworkFault):
+    """Let everything between the targets and the others vanish; the connections look alive, and close at the end."""
+
+    name: ClassVar[str] = "timeout"
+    targets: ClassVar[tuple[Target, ...]] = SIDES
+
+    def begin(self, cluster: Cluster, rng: Rng, targets: tuple[int, ...]) -> tuple[str, LinkContext]:
+        return f"drop everything from and to {node_names(targets)}", cluster.timeout(cluster.links_between(targets))
+
+
+class ResetConnections(NetworkFault):
+    """Break every connection between the targets and the other nodes with an RST, and each new one until it ends."""
+
+    name: ClassVar[str] = "reset"
+    on_us: ClassVar[tuple[int, int] | None] = (50_000, 200_000)
+
+    def begin(self, cluster: Cluster, rng: Rng, targets: tuple[int, ...]) -> tuple[str, LinkContext]:
+        return f"reset the connections of {node_names(targets)}", cluster.reset(links_touching(cluster, targets))
+
+
+class Flapping(NetworkFault):
+    """Cut the targets off and let them back, again and again: half of each period they are cut off."""
+
+    targets: ClassVar[tuple[Target, ...]] = SIDES
+    period_ms: Annotated[int, msgspec.Meta(gt=0, le=CENTURY_MS)] = 200
+
+    @classmethod
+    def draw(cls, rng: Rng) -> dict[str, Any]:
+        return {"period_ms": rng.integer(100, 400)}
+
+    def begin(self, cluster: Cluster, rng: Rng, targets: tuple[int, ...]) -> tuple[str, LinkContext]:
+        return f"flap the links of {node_names(targets)} every {self.period_ms} ms", self._flapping(cluster, targets)
+
+    @asynccontextmanager
+    async def _flapping(self, cluster: Cluster, targets: tuple[int, ...]) -> AsyncIterator[LinkFault]:
+        """Flap in the background; the evidence of all cuts together."""
+        total = LinkFault("hold", cluster.links_between(targets))
+        cuts: list[LinkFault] = []
+        # Cut for the whole time, as far as it matters who can be relied on to be connected.
+        cluster.links.cuts.add(total.links)
+        flapping = asyncio.ensure_future(self._flap(cluster, targets, cuts))
+        try:
+            yield total
+        finally:
+            flapping.cancel()
+            await asyncio.wait([flapping])
+            cluster.links.cuts.remove(total.links)
+            total.observed = all(cut.observed for cut in cuts)
+            total.evidence = dict(sum((Counter(cut.evidence) for cut in cuts), Counter({"cuts": len(cuts)})))
+        if not flapping.cancelled():
+            flapping.result()  # it ended by itself: raise why
+
+    async def _flap(self, cluster: Cluster, targets: Sequence[int], cuts: list[LinkFault]) -> None:
+        half_period_s = self.period_ms / 2000
+        while True:
+            async with cluster.partition(targets) as cut:
+                cuts.append(cut)
+                await asyncio.sleep(half_period_s)
+            await asyncio.sleep(half_period_s)
+
+
+class Bridge(Cut):
+    """Split the cluster in two sides that both still reach one node, the bridge."""
+
+    nodes_min: ClassVar[int] = 3
+    targets: ClassVar[tuple[Target, ...]] = (Target.HALF,)
+
+    def begin(self, cluster: Cluster, rng: Rng, targets: tuple[int, ...]) -> tuple[str, LinkContext]:
+        bridge = rng.choice(cluster.others(*targets))
+        far = node_names(cluster.others(bridge, *targets))
+        links = [link for link in cluster.links_between(targets) if bridge not in link]
+        description = f"split {node_names(targets)} from {far}; node {bridge} reaches both ({self.mode})"
+        return description, cluster.cut_links(links, mode=self.mode)
+
+
+class MajoritiesRing(Cut):
+    """Let every node reach a majority, and no two of them the same one: each talks to its neighbours in a ring."""
+
+    nodes_min: ClassVar[int] = 4
+    targets: ClassVar[tuple[Target, ...]] = (Target.ALL,)
+    over_budget: ClassVar[bool] = True
+
+    def begin(self, cluster: Cluster, rng: Rng, targets: tuple[int, ...]) -> tuple[str, LinkContext]:
+        ring = list(cluster.nodes)
+        rng.shuffle(ring)
+        description = f"ring of majorities {' - '.join(map(str, ring))} ({self.mode})"
+        return description, cluster.cut_links(links_across_ring(ring), mode=self.mode)
+
+
+def links_touching(cluster: Cluster, targets: Sequence[int]) -> tuple[Link, ...]:
+    """Every directed link that begins or ends at a target, those between targets included."""
+    return tuple(link for link in cluster.all_links() if link[0] in targets or link[1] in targets)
+
+
+def links_across_ring(ring: Sequence[int]) -> tuple[Link, ...]:
+    """The links to cut so that each node reaches only itself and its nearest, as few as make a majority."""
+    count = len(ring)
+    reach = (count // 2 + 1) // 2
+    at = {node: place for place, node in enumerate(ring)}
+
+    def apart(a: int, b: int) -> int:
+        distance = abs(at[a] - at[b])
+        return min(distance, count - distance)
+
+    return tuple((a, b) for a, b in permutations(sorted(ring), 2) if apart(a, b) > reach)

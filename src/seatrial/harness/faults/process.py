@@ -1,0 +1,195 @@
+"""Faults of processes: killed, ended politely, frozen, restarted.
+
+Rule: a fault leaves every node that it hit running again.  The evidence is what the operating system says: the exit
+status of the old process and the id of the new one, or the state of the frozen one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import signal
+from collections.abc import AsyncGenerator, Sequence
+from typing import Annotated, Any, ClassVar
+
+import msgspec
+
+from seatrial.env import Rng
+from seatrial.harness.cluster.cluster import Cluster
+from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded
+from seatrial.harness.cluster.node_group import ExitReport
+from seatrial.harness.cluster.status import majority_of
+from seatrial.harness.faults.base import Effect, Fault, Period, node_names
+from seatrial.harness.faults.targets import Target
+
+FIRST_LEADER_S = 10.0
+ALONE_MS = (1_000, 3_000)
+
+
+class Kill(Fault):
+    """Kill nodes without warning (SIGKILL), and start them again when it ends."""
+
+    crash: ClassVar[bool] = True
+
+    async def end(self, cluster: Cluster, node: int) -> ExitReport:
+        """End one node's process."""
+        return await cluster.kill(node)
+
+    def proves(self, report: ExitReport) -> bool:
+        """Whether this exit is what the fault wanted."""
+        return report.exit_status == -signal.SIGKILL
+
+    async def come_back(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> list[ExitReport]:
+        """What happens before those that are down are all started; gives the exits that it caused."""
+        return []
+
+    async def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
+        ended: list[ExitReport] = []
+        effect = Effect()
+        try:
+            ended += await asyncio.gather(*(self.end(cluster, node) for node in nodes))
+            yield effect
+        finally:
+            try:
+                ended += await self.come_back(cluster, nodes, rng)
+            finally:
+                await start_again(cluster, nodes)
+            effect.details["processes"] = [_replaced(cluster, report) for report in ended]
+            effect.bit = bool(ended) and all(self.proves(report) for report in ended)
+
+
+class KillAll(Kill):
+    """Kill every node at once, and start them again when it ends; what they wrote is kept, as no power failure does.
+
+    in_turns: a majority comes back first and goes on alone, until its leader is killed as the others come back: what
+    was acknowledged meanwhile has to be kept by nodes of which most were not there.
+    """
+
+    in_turns: bool = False
+    targets: ClassVar[tuple[Target, ...]] = (Target.ALL,)
+    over_budget: ClassVar[bool] = True
+
+    @classmethod
+    def draw(cls, rng: Rng) -> dict[str, Any]:
+        return {"in_turns": rng.choice((False, True))}
+
+    async def come_back(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> list[ExitReport]:
+        first = tuple(rng.sample(nodes, majority_of(len(nodes))))
+        if not self.in_turns or len(first) == len(nodes):
+            return []
+        await start_again(cluster, first)
+        await _leader(cluster, first)
+        await asyncio.sleep(rng.integer(*ALONE_MS) / 1000)
+        leader = await _leader(cluster, first) or rng.choice(first)
+        ended = await self.end(cluster, leader)
+        await start_again(cluster, [node for node in nodes if node != leader])
+        await asyncio.sleep(rng.integer(*ALONE_MS) / 1000)
+        return [ended]
+
+
+class Terminate(Kill):
+    """End nodes politely (SIGTERM), and start them again when it ends."""
+
+    crash: ClassVar[bool] = False
+
+    async def end(self, cluster: Cluster, node: int) -> ExitReport:
+        return await cluster.terminate(node)
+
+    def proves(self, report: ExitReport) -> bool:
+        return True
+
+
+class Restart(Terminate):
+    """End nodes politely and start them again at once, as a rolling upgrade does."""
+
+    on_us: ClassVar[tuple[int, int] | None] = (0, 0)
+
+
+class Pause(Fault):
+    """Freeze nodes (SIGSTOP) with their connections open and their clocks running on, and thaw them when it ends."""
+
+    async def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
+        effect = Effect()
+        started = asyncio.get_running_loop().time()
+        try:
+            await asyncio.gather(*(cluster.pause(node) for node in nodes))
+            yield effect
+        finally:
+            # Read at the last moment: it was frozen for all of the time, not only at first.
+            states = {str(node): cluster.process_state(node) for node in nodes}
+            paused = [node for node in nodes if cluster.node_state(node).state == "paused"]
+            await asyncio.gather(*(cluster.resume(node) for node in paused))
+            seconds = round(asyncio.get_running_loop().time() - started, 3)
+            effect.details |= {"process_states": states, "seconds": seconds}
+            effect.bit = all(state == "stopped" for state in states.values())
+
+
+class Cpu(Fault):
+    """Let the targets run for a share of the time only: in each period they are stopped, and continued."""
+
+    share: Annotated[float, msgspec.Meta(gt=0, lt=1)] = 0.2
+    period_ms: Period = 100
+
+    @classmethod
+    def draw(cls, rng: Rng) -> dict[str, Any]:
+        return {"share": rng.choice((0.05, 0.2, 0.5)), "period_ms": rng.choice((20, 100, 1000))}
+
+    async def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
+        if not 0 < self.share < 1 or self.period_ms <= 0:
+            raise ClusterError(f"cpu needs a share between 0 and 1 and a period, not {self.share} and {self.period_ms}")
+        effect = Effect(description=f"{node_names(nodes)} runs for {self.share:.0%} of each {self.period_ms:g} ms")
+        over = asyncio.Event()
+        turns = [asyncio.ensure_future(self._take_turns(cluster, node, over, effect)) for node in nodes]
+        yield effect
+        over.set()
+        await asyncio.gather(*turns)
+
+    async def _take_turns(self, cluster: Cluster, node: int, over: asyncio.Event, effect: Effect) -> None:
+        now = asyncio.get_running_loop().time
+        # It has to stop for so long: at once, or a short fault of a long period would do nothing.  What a busy harness
+        # did too late is made up for in the next turn.
+        owed_s = (1 - self.share) * self.period_ms / 1000
+        while not over.is_set():
+            if owed_s > 0 and cluster.node_state(node).state == "running":
+                stopped = now()
+                with contextlib.suppress(ClusterError):  # another fault has killed it at this moment
+                    await cluster.pause(node)
+                    await _wait(over, owed_s)
+                    if cluster.node_state(node).state == "paused":
+                        await cluster.resume(node)
+                owed_s -= now() - stopped
+                effect.counted["stopped_ms"] += round((now() - stopped) * 1000)
+            running = now()
+            await _wait(over, self.share * self.period_ms / 1000)
+            owed_s += (now() - running) * (1 - self.share) / self.share
+
+
+async def _leader(cluster: Cluster, among: Sequence[int]) -> int | None:
+    """None where nobody says who leads, or nobody does: that may take more nodes, or be a finding of its own."""
+    if not cluster.driver.tells_leader:
+        return None
+    try:
+        return await cluster.wait_for_leader(FIRST_LEADER_S, among=among)
+    except DeadlineExceeded:
+        return None
+
+
+async def _wait(over: asyncio.Event, seconds: float) -> None:
+    with contextlib.suppress(TimeoutError):
+        await asyncio.wait_for(over.wait(), seconds)
+
+
+def _replaced(cluster: Cluster, report: ExitReport) -> dict[str, Any]:
+    """Old and new process of a node that was ended."""
+    return {
+        "node": report.node,
+        "pid": report.pid,
+        "exit_status": report.exit_status,
+        "new_pid": cluster.node_state(report.node).pid,
+    }
+
+
+async def start_again(cluster: Cluster, targets: Sequence[int]) -> None:
+    """Start those of the nodes that are down, at once: some take requests only when a majority is there."""
+    down = [node for node in targets if cluster.node_state(node).state == "down"]
+    await asyncio.gather(*(cluster.start(node) for node in down))

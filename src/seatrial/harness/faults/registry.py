@@ -1,0 +1,92 @@
+"""The faults there are, by name: built in, or brought by a user as `file.py:Name`."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+from seatrial.harness.faults import clients, machine, messages, network, process
+from seatrial.harness.faults.base import Fault
+from seatrial.inputs import plugins
+from seatrial.inputs.suggestions import unknown
+
+FAULTS: Mapping[str, type[Fault]] = {
+    fault.name: fault
+    for fault in (
+        network.Partition,
+        network.Isolate,
+        network.OneWayCut,
+        network.Latency,
+        network.Bandwidth,
+        network.BlackHole,
+        network.ResetConnections,
+        network.Flapping,
+        network.Bridge,
+        network.MajoritiesRing,
+        network.PacketLoss,
+        network.PacketDuplication,
+        clients.CutClients,
+        clients.SlowClients,
+        process.Kill,
+        process.KillAll,
+        process.Terminate,
+        process.Pause,
+        process.Restart,
+        process.Cpu,
+        messages.Messages,
+        machine.DiskFull,
+        machine.SlowDisk,
+        machine.DiskError,
+        machine.DelayCall,
+        machine.FailCall,
+        machine.OpenFiles,
+        machine.Memory,
+        machine.StallOutput,
+        machine.ClockSkew,
+        machine.ClockJump,
+        machine.PowerFailure,
+        machine.Ext4PowerFailure,
+        machine.BitFlip,
+        machine.Truncate,
+    )
+}
+
+
+@dataclass(frozen=True, slots=True)
+class FaultEntry:
+    """One line of `seatrial list faults`."""
+
+    name: str
+    summary: str
+    settings: tuple[str, ...]
+    needs: str
+
+
+def names() -> tuple[str, ...]:
+    return tuple(FAULTS)
+
+
+def by_name(name: str) -> type[Fault]:
+    """The fault's class.  Raises ValueError that says what there is."""
+    if name in FAULTS:
+        return FAULTS[name]
+    if not isinstance(name, str) or not plugins.is_reference(name):
+        raise ValueError(unknown("fault", name, FAULTS, more=", or FILE.py:NAME for your own"))
+    found = plugins.find(name)
+    if not (isinstance(found, type) and issubclass(found, Fault)):
+        raise ValueError(f"{name} is no fault: extend seatrial.api.Fault")
+    return found
+
+
+def entries() -> tuple[FaultEntry, ...]:
+    """Every built-in fault, for people."""
+    return tuple(
+        FaultEntry(
+            name=name,
+            summary=(inspect.getdoc(fault) or "").splitlines()[0],
+            settings=fault.__struct_fields__,
+            needs=fault.needs,
+        )
+        for name, fault in FAULTS.items()
+    )

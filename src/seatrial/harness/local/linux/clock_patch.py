@@ -1,0 +1,179 @@
+"""Sets the wall clock of one running process off, and lets it run too fast or too slow.
+
+Programs ask the time of a few functions that the kernel maps into each process (the vDSO).  A process has a copy of its
+own as soon as it is written to: there the functions jump to `CODE`, which lies in the unused end of the last page.
+
+Rule: nothing is changed while a thread runs, or stands in the bytes that change; the process needs no privilege of
+ours, is not traced, and is not slowed down but for the system call that each question now takes.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import ctypes
+import os
+import platform
+import signal
+import struct
+import sys
+import time
+from collections import Counter
+from collections.abc import AsyncIterator, Callable
+from functools import cache
+from pathlib import Path
+from typing import Final
+
+from seatrial.harness.cluster.errors import ClusterError
+from seatrial.harness.cluster.shield import to_the_end
+from seatrial.harness.local.linux.vdso import image, mapped, unused
+from seatrial.harness.local.process_tree import family, kept_up
+
+# `clock_patch.S`, assembled; its last three numbers are the clock's settings.
+CODE: Final = bytes.fromhex(
+    "b8e40000000f0585c0751a85ff0f84ad00000083ff050f84a400000083ff0b0f849b000000c366662e0f1f84000000000066"
+    "662e0f1f8400000000000f1f40004885f6740748c706000000004989f9e84c0000004d85c974144989014889d031d2b9e803"
+    "000048f7f14989410831c0c366662e0f1f8400000000000f1f4400004989f9e8180000004d85c97403498901c366662e0f1f"
+    "8400000000000f1f40004883ec104889e631ffe852ffffff585ac366662e0f1f8400000000000f1f40004c690600ca9a3b4c"
+    "0346084c89c0482b053b00000048f72d2c000000480facd0204c01c0480305150000004899b900ca9a3b48f7f94889064889"
+    "560831c0c390000000000000000000000000000000000000000000000000"
+)
+ENTRIES: Final = {"__vdso_clock_gettime": 0x00, "__vdso_gettimeofday": 0x40, "__vdso_time": 0x80}  # where in CODE
+SETTINGS: Final = struct.Struct("<qqq")
+JUMP_BYTES = 5
+STOP_S = 5.0
+
+
+@cache
+def unavailable() -> str | None:
+    """Why this machine cannot do it."""
+    if sys.platform != "linux" or platform.machine() != "x86_64":
+        return f"built for Linux on x86-64, and this is {sys.platform} on {platform.machine()}"
+    try:
+        _functions()
+    except (OSError, AttributeError, StopIteration) as error:
+        return f"the kernel's clock functions are not where they are expected: {error!r}"
+    return None if _room() else "this kernel's clock functions leave no room behind them"
+
+
+class ClockPatch:
+    """That of one process.  Raises ClusterError where it cannot be stopped, OSError where it has ended."""
+
+    def __init__(self, pid: int) -> None:
+        self.pid = pid
+        self._start = mapped(pid)[0]
+
+    def is_in_force(self) -> bool:
+        """Whether the process asks our functions; after it has started another program, it does not."""
+        if self._start != mapped(self.pid)[0]:
+            return False
+        at = _functions()["__vdso_clock_gettime"]
+        with Path(f"/proc/{self.pid}/mem").open("rb", buffering=0) as memory:
+            memory.seek(self._start + at)
+            return memory.read(JUMP_BYTES) != image()[at : at + JUMP_BYTES]
+
+    def set(self, *, offset_ns: int, drift_ppm: float) -> None:
+        """From now on its clock is ahead by so much, and so much too fast."""
+        settings = SETTINGS.pack(offset_ns, round(drift_ppm * 2**32 / 1e6), time.time_ns())
+        jumps = {
+            at: b"\xe9" + struct.pack("<i", _room() + ENTRIES[name] - at - JUMP_BYTES)
+            for name, at in _functions().items()
+        }
+        self._write({_room(): CODE[: -SETTINGS.size] + settings, **jumps})
+
+    def undo(self) -> None:
+        """Its clock is right again.  The code stays, for a thread that may be in it."""
+        self._write({at: image()[at : at + JUMP_BYTES] for at in _functions().values()})
+
+    def _write(self, changes: dict[int, bytes]) -> None:
+        deadline = time.monotonic() + STOP_S
+        while not self._written(changes):
+            if time.monotonic() > deadline:
+                raise ClusterError(f"the clock of process {self.pid} cannot be changed: its threads do not stop")
+            time.sleep(0.001)
+
+    def _written(self, changes: dict[int, bytes]) -> bool:
+        """Stop the process, write, let it go on; whether it stood still, and nowhere in the way."""
+        stood_still = self._stands()
+        os.kill(self.pid, signal.SIGSTOP)
+        try:
+            for _ in range(1000):  # on a busy machine each thread has to come to its turn first
+                if self._stands():
+                    break
+                time.sleep(0.0002)
+            if not self._stands() or self._in_the_way():
+                return False
+            with Path(f"/proc/{self.pid}/mem").open("r+b", buffering=0) as memory:
+                for at, content in changes.items():
+                    memory.seek(self._start + at)
+                    memory.write(content)
+            return True
+        finally:
+            if not stood_still:  # by another fault
+                os.kill(self.pid, signal.SIGCONT)
+
+    def _threads(self, file: str) -> list[str]:
+        found = []
+        for thread in Path(f"/proc/{self.pid}/task").iterdir():
+            with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # it has just ended
+                found.append((thread / file).read_text())
+        return found
+
+    def _stands(self) -> bool:
+        return all(line.rpartition(")")[2].split()[0] == "T" for line in self._threads("stat"))
+
+    def _in_the_way(self) -> bool:
+        places = [int(line.split()[-1], 16) - self._start for line in self._threads("syscall") if line != "running\n"]
+        return any(at < place < at + JUMP_BYTES for at in _functions().values() for place in places)
+
+
+@cache
+def _functions() -> dict[str, int]:
+    """Where each begins, from the beginning of them all."""
+    library = ctypes.CDLL("linux-vdso.so.1")
+    start = mapped("self")[0]
+    return {name: (ctypes.cast(getattr(library, name), ctypes.c_void_p).value or 0) - start for name in ENTRIES}
+
+
+@cache
+def _room() -> int:
+    """Where there is room for CODE; 0: nowhere."""
+    free = unused()
+    return free if free + len(CODE) <= len(image()) else 0
+
+
+@contextlib.asynccontextmanager
+async def skewed(
+    pid: Callable[[], int], counted: Counter[str], *, offset_ms: float, drift_ppm: float
+) -> AsyncIterator[None]:
+    """Do it to a node's process, to what that has started, and to those that replace them meanwhile.
+
+    counted: `wall_clock_off_us`, by how much the clocks were off in the end.
+    """
+    patches: dict[int, ClockPatch] = {}
+    began = time.monotonic()
+
+    def off_us() -> int:
+        return round(offset_ms * 1000 + drift_ppm * (time.monotonic() - began))
+
+    def patch() -> None:
+        for process in family(pid()):
+            with contextlib.suppress(OSError, StopIteration):  # it has just ended
+                if process not in patches or not patches[process].is_in_force():
+                    made = ClockPatch(process)
+                    made.set(offset_ns=off_us() * 1000, drift_ppm=drift_ppm)
+                    patches[process] = made
+
+    def undo() -> None:
+        if patches:  # also where another fault has ended the process since
+            counted["wall_clock_off_us"] += off_us()
+        for made in patches.values():
+            with contextlib.suppress(OSError, StopIteration):
+                if made.is_in_force():
+                    made.undo()
+
+    try:
+        async with kept_up(patch):
+            yield
+    finally:
+        await to_the_end(asyncio.to_thread(undo))

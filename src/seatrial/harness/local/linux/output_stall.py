@@ -1,0 +1,116 @@
+"""Has nobody read what a process writes to its output and its log: once a pipe is full, it waits with each line.
+
+Rule: nothing is lost: what it wrote meanwhile is in its log afterwards.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import fcntl
+import os
+import sys
+import termios
+import time
+from collections import Counter
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+
+from seatrial.harness.cluster.errors import ClusterError
+from seatrial.harness.cluster.shield import to_the_end
+from seatrial.harness.local.linux.ptrace import Held, holding
+from seatrial.harness.local.process_tree import family
+
+OPENAT, CLOSE, DUP2, FCNTL = 257, 3, 33, 72
+FROM_HERE = -100  # AT_FDCWD: unused, for the path is whole
+OUTPUTS = (1, 2)
+PIPE_BYTES = 4096  # the least that there is
+FURTHER_ON = 64  # where a program hardly looks for free numbers
+REST_S = 2.0  # for lines that waited
+
+
+@dataclass(frozen=True, slots=True)
+class _Turned:
+    """A process whose output goes into the pipe, and where its own two are kept.  log: the second of them, opened."""
+
+    pid: int
+    kept: tuple[int, ...]
+    log: int
+
+
+@asynccontextmanager
+async def stalled(pid: int, counted: Counter[str], directory: Path) -> AsyncIterator[None]:
+    """Do it to the process and to what it has started.  counted: `outputs_unread`, of so many processes,
+    and `bytes_unread`.  directory: for a pipe's name, while it needs one.  Raises ClusterError."""
+    turned: list[_Turned] = []
+    # It has a name: who is in a user namespace of its own may not open a descriptor of ours.
+    pipe = directory.resolve() / f"output-{pid}-{id(turned)}.pipe"
+    os.mkfifo(pipe)
+    reads = os.open(pipe, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
+    try:
+        try:
+            fcntl.fcntl(reads, fcntl.F_SETPIPE_SZ, PIPE_BYTES)
+            await to_the_end(asyncio.to_thread(_turn, family(pid), str(pipe), turned))
+        finally:
+            pipe.unlink()
+        yield
+    finally:
+        counted["outputs_unread"] += len(turned)
+        counted["bytes_unread"] += int.from_bytes(fcntl.ioctl(reads, termios.FIONREAD, bytes(4)), sys.byteorder)
+        await to_the_end(asyncio.to_thread(_turn_back, turned, reads))
+
+
+def _turn(processes: list[int], pipe: str, turned: list[_Turned]) -> None:
+    def turn(held: Held) -> tuple[int, ...]:
+        path = held.put(lambda place: os.fsencode(pipe) + b"\0")
+        into = held.call(OPENAT, FROM_HERE, path, os.O_WRONLY | os.O_CLOEXEC)
+        kept = tuple(held.call(FCNTL, output, fcntl.F_DUPFD_CLOEXEC, FURTHER_ON) for output in OUTPUTS)
+        for output in OUTPUTS:
+            held.call(DUP2, into, output)
+        held.call(CLOSE, into)
+        return kept
+
+    for process in processes:
+        try:
+            log = os.open(f"/proc/{process}/fd/{OUTPUTS[-1]}", os.O_WRONLY | os.O_APPEND)
+            try:
+                turned.append(_Turned(process, holding(process, turn), log))
+            except OSError:
+                os.close(log)
+                raise
+        except (ProcessLookupError, FileNotFoundError):
+            continue
+        except OSError as error:
+            raise ClusterError(f"the output of process {process} cannot be held: {error.strerror}") from error
+
+
+def _turn_back(turned: list[_Turned], reads: int) -> None:
+    """What is in the pipe goes into the log, and what waits for room in it."""
+    for process in turned:
+        _copy(reads, process.log)
+        with suppress(ProcessLookupError):  # it has ended meanwhile
+            holding(process.pid, partial(_back, process))
+    deadline = time.monotonic() + REST_S
+    while turned and not _copy(reads, turned[0].log) and time.monotonic() < deadline:
+        time.sleep(0.001)
+    for process in turned:
+        os.close(process.log)
+    os.close(reads)
+
+
+def _back(process: _Turned, held: Held) -> None:
+    for output, kept in zip(OUTPUTS, process.kept, strict=True):
+        held.call(DUP2, kept, output)
+        held.call(CLOSE, kept)
+
+
+def _copy(reads: int, log: int) -> bool:
+    """What there is now; whether nobody writes there any more."""
+    try:
+        while data := os.read(reads, PIPE_BYTES):
+            os.write(log, data)
+    except BlockingIOError:
+        return False
+    return True

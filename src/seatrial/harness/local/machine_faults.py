@@ -1,0 +1,203 @@
+"""What the nodes of this machine can be made to suffer, each by itself, though they share it.
+
+Rule: nothing here but ext4 images takes root, and nothing touches what is not the node's.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+from collections import Counter
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from functools import partial
+from pathlib import Path
+from typing import Final, Literal
+
+from seatrial.env import Rng
+from seatrial.harness.cluster.file_corruption import Damage, damaged
+from seatrial.harness.cluster.machine_faults import NEEDS, WRITTEN_BACK_S, CallKind, Machines, simulation_lacks
+from seatrial.harness.cluster.shield import to_the_end
+from seatrial.harness.local.linux import clock_patch, disk_faults, ext4_images, output_stall, ptrace, rlimits
+from seatrial.harness.local.linux.disk_faults import DiskCalls
+from seatrial.harness.local.process import Processes
+from seatrial.harness.local.process_tree import family
+
+WATCHED: Final = {"disks", "calls", "power"}  # these take a look at a node's calls
+
+# Where processes can have it: for the documentation, which is of no particular machine.
+TAKES: Final = {
+    "disks": "Linux 5.19, x86-64",
+    "calls": "Linux 5.19, x86-64",
+    "files": "yes",
+    "limits": "Linux",
+    "output": "Linux, x86-64",
+    "clocks": "Linux, x86-64",
+    "power": "Linux 5.19, x86-64",
+    "images": "Linux, root",
+}
+_UNAVAILABLE: Final[Mapping[str, Callable[[], str | None]]] = {
+    "disks": disk_faults.unavailable,
+    "calls": disk_faults.unavailable,
+    "power": disk_faults.unavailable,
+    "images": ext4_images.unavailable,
+    "files": lambda: None,
+    "limits": rlimits.unavailable,
+    "output": ptrace.unavailable,
+    "clocks": clock_patch.unavailable,
+}
+
+
+def machine_lacks(need: str) -> str | None:
+    """Why no cluster of processes on this machine can have it; None where one can that is started for it."""
+    reason = _UNAVAILABLE[need]()
+    if reason is None:
+        return None
+    elsewhere = "" if simulation_lacks(need) else "; it can be simulated: --env sim, in pytest --cluster-env=sim"
+    return f"{NEEDS[need]} cannot be had on this machine: {reason}{elsewhere}"
+
+
+def needed_at_start(needs: Collection[str]) -> set[str]:
+    """What a cluster has to be started for, of what a trial's faults need: the rest can be had when a fault begins."""
+    found = set(needs) & NEEDS.keys()
+    return (
+        found - WATCHED if found & WATCHED and ptrace.unavailable() is None else found
+    )  # who asks for none tries none
+
+
+class LocalMachines(Machines):
+    """Those of one cluster.  data, pid: a node's files, and its process (0: none).
+
+    needs: what it is started for.  "power": what a node writes counts from its start on, and not only from
+    `written_back_s` before the power fails.
+    """
+
+    def __init__(
+        self,
+        needs: Collection[str],
+        processes: Processes,
+        logs: Path,
+        *,
+        data: Callable[[int], Path],
+        pid: Callable[[int], int],
+        kill: Callable[[int], Awaitable[object]],
+    ) -> None:
+        self._data = data
+        self._pid = pid
+        self._kill = kill
+        self._needs = WATCHED & set(needs) if machine_lacks("disks") is None else set()
+        self._open_disks = partial(DiskCalls, processes, logs)
+        self._disks: DiskCalls | None = None
+        self._directory = logs.parent
+        self.images = ext4_images.DiskImages() if "images" in needs and machine_lacks("images") is None else None
+
+    def close(self) -> None:
+        """When the nodes have ended."""
+        if self._disks:
+            self._disks.close()
+
+    def wrap(self, node: int, argv: Sequence[str]) -> tuple[Sequence[str], Sequence[int]]:
+        """The command that starts a node, with what has to be there before its first instruction; the descriptors that
+        it inherits."""
+        if not (needed_at_start(self._needs) or "power" in self._needs or (self._disks and self._disks.is_hit(node))):
+            return argv, ()
+        disks = self._calls()
+        return disks.wrap(node, self._data(node), argv, lasting="power" in self._needs), disks.inherited
+
+    def _calls(self) -> DiskCalls:
+        if self._disks is None:
+            self._disks = self._open_disks()
+        return self._disks
+
+    async def _watch(self, node: int, *, lasting: bool = False) -> None:
+        """Its calls can be hit from now on, if it runs."""
+        if not needed_at_start(WATCHED):
+            await self._calls().watch(node, self._data(node), family(self._pid(node)), lasting=lasting)
+
+    def lacks(self, need: str) -> str | None:
+        unwatched = need in needed_at_start(WATCHED) - self._needs and (need == "power" or not self._needs)
+        if unwatched or (need == "images" and self.images is None):
+            return machine_lacks(need) or (
+                f"{NEEDS[need]} takes nodes that were started for it: "
+                f'ClusterSpec(needs=["{need}"]), in pytest @pytest.mark.cluster(needs=["{need}"])'
+            )
+        return machine_lacks(need)
+
+    @asynccontextmanager
+    async def full_disk(self, node: int, counted: Counter[str]) -> AsyncIterator[None]:
+        async with self._hit(node, counted, "writes_refused", "write", error=errno.ENOSPC):
+            yield
+
+    @asynccontextmanager
+    async def slow_disk(self, node: int, delay_ms: float, counted: Counter[str]) -> AsyncIterator[None]:
+        async with self._hit(node, counted, "syncs_slowed", "sync", delay_s=delay_ms / 1000):
+            yield
+
+    @asynccontextmanager
+    async def failing_disk(self, node: int, on: Literal["write", "sync"], counted: Counter[str]) -> AsyncIterator[None]:
+        async with self._hit(node, counted, "calls_failed", on, error=errno.EIO, times=1):
+            yield
+
+    def damage(self, node: int, files: str, rng: Rng, *, cut: bool) -> Damage:
+        return damaged(self._data(node), files, rng, cut=cut)
+
+    @asynccontextmanager
+    async def hit_calls(
+        self,
+        node: int,
+        on: CallKind,
+        counted: Counter[str],
+        *,
+        files: str = "*",
+        nth: int = 1,
+        times: int = 0,
+        delay_ms: float = 0,
+        error: str = "",
+    ) -> AsyncIterator[None]:
+        how: dict[str, float | str] = {"files": files, "nth": nth, "times": times}
+        how |= {"error": getattr(errno, error)} if error else {"delay_s": delay_ms / 1000}
+        async with self._hit(node, counted, "calls_failed" if error else "calls_delayed", on, **how):
+            yield
+
+    async def power_off(self, nodes: Sequence[int], written_back_s: float = WRITTEN_BACK_S) -> int:
+        self.check("power")
+        disks = self._calls()
+        if "power" not in self._needs:
+            for node in nodes:
+                await self._watch(node, lasting=True)
+            await asyncio.sleep(written_back_s)
+        await asyncio.gather(*(self._kill(node) for node in nodes))
+        return sum([await disks.power_off(node, written_back_s) for node in nodes])
+
+    async def power_off_images(self, nodes: Sequence[int]) -> int:
+        self.check("images")
+        assert self.images is not None
+        await asyncio.gather(*(self._kill(node) for node in nodes))
+        if self._disks:
+            for node in nodes:
+                await self._disks.power_off(node, 0)  # takes nothing back, and lets go of the node's files
+        return sum(await asyncio.gather(*(to_the_end(self.images.power_off(self._data(node))) for node in nodes)))
+
+    def skewed_clock(
+        self, node: int, counted: Counter[str], *, offset_ms: float, drift_ppm: int
+    ) -> AbstractAsyncContextManager[None]:
+        self.check("clocks")
+        return clock_patch.skewed(lambda: self._pid(node), counted, offset_ms=offset_ms, drift_ppm=drift_ppm)
+
+    def limited(self, node: int, what: rlimits.Limited, counted: Counter[str]) -> AbstractAsyncContextManager[None]:
+        self.check("limits")
+        return rlimits.limited(self._pid(node), what, counted)
+
+    def stalled_output(self, node: int, counted: Counter[str]) -> AbstractAsyncContextManager[None]:
+        self.check("output")
+        return output_stall.stalled(self._pid(node), counted, self._directory)
+
+    @asynccontextmanager
+    async def _hit(
+        self, node: int, counted: Counter[str], count: str, on: CallKind, **how: float | str
+    ) -> AsyncIterator[None]:
+        self.check("disks")
+        async with self._calls().hit(node, on, **how) as found:
+            await self._watch(node)
+            yield
+        counted[count] += sum(found)

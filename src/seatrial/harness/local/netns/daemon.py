@@ -1,0 +1,150 @@
+"""The network of one cluster, as a process of its own: makes a namespace for each node, and obeys.
+
+Requests come over a socket, as JSON, some with descriptors; each gets an answer.  A child of it serves the doors, so
+that clients and broken links do not wait for each other.
+
+Rule: nothing has a name outside: whatever ends this process and the nodes ends all of it.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import json
+import os
+import resource
+import select
+import signal
+import socket
+import sys
+from collections.abc import Sequence
+from typing import Any
+
+from seatrial.harness.local.netns.netlink import Listeners, Netlink
+from seatrial.harness.local.netns.packet_relay import Carrier
+from seatrial.harness.local.netns.port_forwarder import Doors
+from seatrial.harness.local.netns.unshare import enter_network, explained, new_network, own_network
+
+MESSAGE_BYTES = 1 << 18
+DESCRIPTORS_MAX = 60
+_PR_SET_PDEATHSIG = 1
+
+
+def main(arguments: Sequence[str]) -> int:
+    """arguments: the parent's process id, the socket's descriptor and the seed.
+
+    None: print why there can be no such network here, if so.
+    """
+    if not arguments:
+        return _tried()
+    parent, control, seed = map(int, arguments)
+    with socket.socket(fileno=control) as asked:
+        try:
+            _Network(parent, seed).serve(asked)
+        except OSError as error:
+            print(explained(error), file=sys.stderr)
+            return 1
+    return 0
+
+
+def _tried() -> int:
+    try:
+        own_network()
+        here = os.open("/proc/self/ns/net", os.O_RDONLY)
+        carrier = Carrier(0)
+        namespace = new_network()
+        netlink, listeners = Netlink(), Listeners()
+        enter_network(here)
+        carrier.add_node(1, "127.64.0.1", namespace, netlink)
+        listeners.ports()
+    except OSError as error:
+        print(explained(error))
+    return 0
+
+
+def _die_with(parent: int) -> None:
+    ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
+    if os.getppid() != parent:
+        os._exit(1)
+
+
+class _Network:
+    """All namespaces of one cluster.  Raises OSError."""
+
+    def __init__(self, parent: int, seed: int) -> None:
+        self._user = own_network()
+        _die_with(parent)  # once more: new rights may have undone it
+        self._here = os.open("/proc/self/ns/net", os.O_RDONLY | os.O_CLOEXEC)
+        self._to_doors, orders = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        mine = os.getpid()
+        if not os.fork():
+            self._to_doors.close()
+            _die_with(mine)
+            _serve_doors(orders)
+        orders.close()
+        self._carrier = Carrier(seed)
+
+    def serve(self, control: socket.socket) -> None:
+        """Until nobody is there to ask."""
+        epoll = select.epoll()
+        epoll.register(control, select.EPOLLIN)
+        epoll.register(self._carrier.socket, select.EPOLLIN)
+        while True:
+            left_s = self._carrier.send_due()
+            for number, _ in epoll.poll(left_s):
+                if number != control.fileno():
+                    self._carrier.receive()
+                elif not self._answer(control):
+                    return
+
+    def _answer(self, control: socket.socket) -> bool:
+        request, descriptors, _, _ = socket.recv_fds(control, MESSAGE_BYTES, DESCRIPTORS_MAX)
+        if not request:
+            return False
+        given: list[int] = []
+        try:
+            answer = self._obey(json.loads(request), descriptors, given)
+        except (OSError, ValueError) as error:
+            answer = {"error": str(error)}
+        finally:
+            for descriptor in descriptors:
+                os.close(descriptor)
+        socket.send_fds(control, [json.dumps(answer).encode()], given)
+        return True
+
+    def _obey(self, request: dict[str, Any], doors: Sequence[int], given: list[int]) -> dict[str, Any]:
+        """given: takes the descriptors that go with the answer."""
+        match request:
+            case {"add": node, "address": address}:
+                namespace = new_network()
+                netlink, listeners = Netlink(), Listeners()
+                enter_network(self._here)
+                self._carrier.add_node(node, address, namespace, netlink)
+                socket.send_fds(self._to_doors, [b"room"], [namespace, listeners.fileno(), *doors])
+                given += [namespace] if self._user < 0 else [namespace, self._user]
+            case {"apply": fault, "kind": kind, "attributes": attributes, "links": links}:
+                self._carrier.apply(fault, kind, attributes, [(source, target) for source, target in links])
+            case {"undo": fault}:
+                return {"counted": self._carrier.undo(fault)}
+            case {"clean": True}:
+                self._carrier.clean()
+            case _:
+                raise ValueError(f"there is no such request: {request}")
+        return {}
+
+
+def _serve_doors(orders: socket.socket) -> None:
+    """Never returns."""
+    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
+    doors = Doors()
+
+    def take(_: int) -> None:
+        message, descriptors, _, _ = socket.recv_fds(orders, MESSAGE_BYTES, DESCRIPTORS_MAX)
+        if not message:
+            os._exit(0)
+        namespace, listeners, *outside = descriptors
+        doors.add(namespace, Listeners(listeners), [socket.socket(fileno=door) for door in outside])
+
+    doors.follow(orders, select.EPOLLIN, take)
+    while True:
+        doors.step()

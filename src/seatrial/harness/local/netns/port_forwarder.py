@@ -1,0 +1,192 @@
+"""Lets clients outside reach the nodes in their namespaces, at the very addresses where the nodes listen.
+
+A socket stays in the namespace where it was made: those that clients connect to were made outside, and what they send
+is handed on to others that are made in the node's.  An address takes connections exactly while the node listens there.
+"""
+
+from __future__ import annotations
+
+import errno
+import select
+import socket
+import struct
+from collections.abc import Callable, Sequence
+from time import monotonic
+from typing import Final
+
+from seatrial.harness.local.netns.netlink import Listeners
+from seatrial.harness.local.netns.unshare import enter_network
+
+PIECE_BYTES = 1 << 16
+BACKLOG = 1024
+# How often a node is looked at: at once after a change, then less and less.
+LOOK_S, LOOK_S_MAX, LOOK_GROWTH = 0.01, 0.1, 1.1
+_RESET_AT_CLOSE: Final = struct.pack("ii", 1, 0)
+
+Ready = Callable[[int], None]  # told the events of epoll
+
+
+class _Room:
+    """A node's namespace, and the doors to it: by port, the socket outside."""
+
+    def __init__(self, namespace: int, listeners: Listeners, doors: dict[int, socket.socket]) -> None:
+        self.namespace = namespace
+        self.listeners = listeners
+        self.doors = doors
+        self.open: set[int] = set()
+        self.look_at = 0.0
+        self.pause = LOOK_S
+
+
+class Doors:
+    """Those of all nodes of a cluster."""
+
+    def __init__(self) -> None:
+        self._epoll = select.epoll()
+        self._ready: dict[int, Ready] = {}
+        self._rooms: list[_Room] = []
+
+    def add(self, namespace: int, listeners: Listeners, doors: Sequence[socket.socket]) -> None:
+        """Bound sockets, each at the address where the node in this namespace will listen."""
+        self._rooms.append(_Room(namespace, listeners, {door.getsockname()[1]: door for door in doors}))
+
+    def follow(self, file: socket.socket | int, mask: int, ready: Ready) -> None:
+        """Call `ready` with what happens to the file; 0: no longer."""
+        number = file if isinstance(file, int) else file.fileno()
+        if not mask:
+            if self._ready.pop(number, None):
+                self._epoll.unregister(number)
+        elif number in self._ready:
+            self._epoll.modify(number, mask)
+        else:
+            self._ready[number] = ready
+            self._epoll.register(number, mask)
+
+    def step(self) -> None:
+        """Wait for something to do, and do it."""
+        next_look = min((room.look_at for room in self._rooms), default=monotonic() + LOOK_S_MAX)
+        for number, events in self._epoll.poll(max(0.0, next_look - monotonic())):
+            if ready := self._ready.get(number):
+                ready(events)
+        now = monotonic()
+        for room in self._rooms:
+            if room.look_at <= now:
+                self._look(room)
+                room.look_at = now + room.pause
+
+    def _look(self, room: _Room) -> None:
+        """Open the doors behind which the node listens, and no others."""
+        wanted = room.listeners.ports() & room.doors.keys()
+        room.pause = LOOK_S if wanted != room.open else min(room.pause * LOOK_GROWTH, LOOK_S_MAX)
+        for port in wanted - room.open:
+            door = room.doors[port]
+            door.listen(BACKLOG)
+            door.setblocking(False)
+            self.follow(door, select.EPOLLIN, lambda events, port=port: self._accept(room, port))  # type: ignore[misc]
+        for port in room.open - wanted:
+            self.follow(room.doors[port], 0, lambda events: None)
+            room.doors[port].shutdown(socket.SHUT_RDWR)  # it stays bound, and refuses
+        room.open = wanted
+
+    def _accept(self, room: _Room, port: int) -> None:
+        try:
+            outside, _ = room.doors[port].accept()
+        except OSError:  # who came has gone, or there are too many files open
+            return
+        address = outside.getsockname()
+        enter_network(room.namespace)
+        inside = socket.socket(socket.AF_INET, socket.SOCK_STREAM)
+        inside.setblocking(False)
+        if inside.connect_ex(address) not in (0, errno.EINPROGRESS):
+            _reset(outside)
+            inside.close()
+            return
+        for end in (outside, inside):
+            end.setblocking(False)
+            end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+
+        def gone() -> None:
+            room.look_at = 0.0  # the node may have ended
+
+        _Relay(self, outside, inside, gone)
+
+
+class _End:
+    """One side of a relay."""
+
+    def __init__(self, file: socket.socket) -> None:
+        self.file = file
+        self.waiting = b""  # to be sent here
+        self.ended = False  # nothing more comes from here
+        self.told = False  # that nothing more comes
+
+
+class _Relay:
+    """One connection, of two halves: what comes from one goes to the other, its end and its break as well."""
+
+    def __init__(self, doors: Doors, outside: socket.socket, inside: socket.socket, gone: Callable[[], None]) -> None:
+        self._doors = doors
+        self._outside, self._inside = _End(outside), _End(inside)
+        self._gone = gone
+        doors.follow(inside, select.EPOLLOUT, self._connected)
+
+    def _connected(self, events: int) -> None:
+        self._doors.follow(self._inside.file, 0, self._connected)
+        if self._inside.file.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
+            self._break()
+        else:
+            self._follow()
+
+    def _follow(self) -> None:
+        for here, there in ((self._outside, self._inside), (self._inside, self._outside)):
+            mask = select.EPOLLIN if not here.ended and not there.waiting else 0
+            if here.waiting:
+                mask |= select.EPOLLOUT
+            self._doors.follow(here.file, mask, lambda events, here=here, there=there: self._step(here, there, events))  # type: ignore[misc]
+
+    def _step(self, here: _End, there: _End, events: int) -> None:
+        try:
+            if here.waiting:
+                self._send(here, here.waiting)
+                if not here.waiting:
+                    self._follow()
+            elif not here.ended and not there.waiting:
+                data = here.file.recv(PIECE_BYTES)
+                here.ended = not data
+                self._send(there, data)
+                if here.ended or there.waiting:
+                    self._follow()
+            for end, other in ((here, there), (there, here)):
+                if other.ended and not end.waiting and not end.told:
+                    end.told = True
+                    end.file.shutdown(socket.SHUT_WR)
+            if here.told and there.told:
+                self._close()
+        except BlockingIOError:
+            pass
+        except OSError:
+            self._break()
+
+    @staticmethod
+    def _send(end: _End, data: bytes) -> None:
+        try:
+            sent = end.file.send(data) if data else 0
+        except BlockingIOError:
+            sent = 0
+        end.waiting = data[sent:]
+
+    def _break(self) -> None:
+        for end in (self._outside, self._inside):
+            end.file.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_AT_CLOSE)
+        self._close()
+
+    def _close(self) -> None:
+        for end in (self._outside, self._inside):
+            self._doors.follow(end.file, 0, lambda events: None)
+            end.file.close()
+        self._gone()
+
+
+def _reset(file: socket.socket) -> None:
+    file.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_AT_CLOSE)
+    file.close()

@@ -1,0 +1,79 @@
+"""Makes and enters namespaces (unshare(2), setns(2)), as root or as a user who may have a user namespace."""
+
+from __future__ import annotations
+
+import ctypes
+import errno
+import os
+import sys
+from pathlib import Path
+from typing import Final
+
+from seatrial.harness.local.netns.netlink import Netlink
+
+_NEW_USER, _NEW_NETWORK, _NEW_MOUNTS = 0x10000000, 0x40000000, 0x20000
+_ONE_WAY = 0x84000  # MS_REC | MS_SLAVE
+_libc = ctypes.CDLL(None, use_errno=True) if sys.platform == "linux" else None
+
+ALLOW: Final = (
+    "ask for root, or allow user namespaces: `sysctl user.max_user_namespaces=10000`, on Ubuntu `sysctl "
+    "kernel.apparmor_restrict_unprivileged_userns=0`, on older Debians `sysctl kernel.unprivileged_userns_clone=1`, in "
+    "a container `docker run --privileged`"
+)
+
+
+def _checked(result: int) -> None:
+    if result:
+        number = ctypes.get_errno()
+        raise OSError(number, os.strerror(number))
+
+
+def own_network() -> int:
+    """Leave for a new network namespace, and for a user namespace where that takes one; a descriptor of the latter, or
+    -1.  The process must have one thread.  Raises OSError."""
+    assert _libc is not None
+    try:
+        new_network()
+        Netlink().switch_on("lo")  # a container's root may make a network, and not change it
+        return -1
+    except PermissionError:
+        user, group = os.getuid(), os.getgid()
+        _checked(_libc.unshare(_NEW_USER | _NEW_NETWORK))
+    # Everybody stays who they are: some programs refuse to run as root.
+    for file, line in (("setgroups", "deny"), ("uid_map", f"{user} {user} 1"), ("gid_map", f"{group} {group} 1")):
+        Path(f"/proc/self/{file}").write_text(line)
+    return os.open("/proc/self/ns/user", os.O_RDONLY | os.O_CLOEXEC)
+
+
+def new_network() -> int:
+    """Leave for a new network namespace; a descriptor of it.  Raises OSError."""
+    assert _libc is not None
+    _checked(_libc.unshare(_NEW_NETWORK))
+    return os.open("/proc/self/ns/net", os.O_RDONLY | os.O_CLOEXEC)
+
+
+def own_mounts() -> None:
+    """What this thread mounts from now on is seen by it alone, and by what it starts.  Raises OSError."""
+    assert _libc is not None
+    _checked(_libc.unshare(_NEW_MOUNTS))
+    _checked(_libc.mount(b"none", b"/", None, ctypes.c_ulong(_ONE_WAY), None))
+
+
+def enter_network(namespace: int) -> None:
+    """Raises OSError."""
+    assert _libc is not None
+    _checked(_libc.setns(namespace, _NEW_NETWORK))
+
+
+def enter_user(namespace: int) -> None:
+    """Raises OSError."""
+    assert _libc is not None
+    _checked(_libc.setns(namespace, _NEW_USER))
+
+
+def explained(error: OSError) -> str:
+    """Why there is no network of its own for a node, and what to do."""
+    reason = error.strerror or str(error)
+    if error.errno in (errno.EPERM, errno.EACCES, errno.ENOSPC):
+        return f"network namespaces are refused here ({reason}): {ALLOW}"
+    return f"the kernel has no network namespaces with a bridge and veth interfaces ({reason})"

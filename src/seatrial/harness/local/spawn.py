@@ -1,0 +1,291 @@
+"""Starting a cluster and ending it: addresses, directories, proxies, nodes, and all of it away again.
+
+Rule: leaving the context, by whatever way, leaves no process, no address and no temporary directory behind; how that
+holds even when this process is killed is told in node_process.py.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import sys
+from collections.abc import AsyncIterator, Mapping
+from contextlib import AsyncExitStack, asynccontextmanager
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+
+from seatrial.harness.cluster.driver import Driver, LinkStyle, NoAnswer, NodePlace, client_ports
+from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded, Unavailable
+from seatrial.harness.cluster.links import Links, client_proxy, proxy_names, suffix_of
+from seatrial.harness.cluster.ports import AddressLease, claim_for_clients, lease_addresses
+from seatrial.harness.cluster.shield import to_the_end
+from seatrial.harness.cluster.spec import ClusterSpec
+from seatrial.harness.local.cluster import ProcessCluster
+from seatrial.harness.local.netns.client import Network
+from seatrial.harness.local.netns.client import unavailable as without_namespaces
+from seatrial.harness.local.nodes import clean_environment, one_try
+from seatrial.harness.local.process import NodeProcess
+from seatrial.harness.local.temp_dirs import TemporaryWorkspace, sweep
+from seatrial.harness.proxy.client import ProxyClient, ProxyError
+from seatrial.harness.rundir import RunDirectory
+from seatrial.harness.systems import registry
+from seatrial.harness.systems.user_driver import UserDriver
+
+# Slots of the leased network: node i has slot i, the proxies on its behalf 100 + i, those that clients reach it by
+# 150 + i, and the proxies' own API 250.
+PROXY_SLOT = 100
+CLIENT_SLOT = 150
+FURTHER_PORTS = 20_000
+API_SLOT = 250
+API_PORT = 8474
+PROXY_START_TIMEOUT_S = 30.0  # of a process that starts within a second; a busy machine takes its time
+
+
+@asynccontextmanager
+async def spawn_cluster(what: int | ClusterSpec = 3, *, boot: bool = True) -> AsyncIterator[ProcessCluster]:
+    """A cluster of so many nodes of our own server, or as the spec says; every node accepts connections.
+
+    boot: start the nodes; without it all of them are down.
+
+    Raises ValueError for a spec that makes no sense, Unavailable when this machine cannot run it, NodeExited or
+    DeadlineExceeded when a node does not come up.
+    """
+    spec = ClusterSpec(nodes=what) if isinstance(what, int) else what
+    driver = registry.by_name(spec.system, spec.version, spec.options)
+    reason = driver.unavailable()
+    if reason is None and spec.environment == "netns":
+        reason = await asyncio.to_thread(without_namespaces)
+    if reason is not None:
+        raise Unavailable(reason)
+    await to_the_end(asyncio.to_thread(driver.prepare))
+    async with AsyncExitStack() as stack:
+        lease = lease_addresses()
+        stack.callback(lease.close)
+        temporary = TemporaryWorkspace() if spec.directory is None else None
+        if temporary is not None:
+            stack.callback(temporary.close)
+            sweep()
+        run = RunDirectory(temporary.root if temporary is not None else Path(spec.directory or "").resolve())
+        places = node_places(spec, driver, run, lease)
+        if spec.clients:
+            places = _with_client_addresses(spec, places, driver, run, lease, stack)
+        cluster = ProcessCluster(spec, driver, run, places)
+        stack.push_async_callback(lambda: to_the_end(cluster.close()))
+        if temporary is not None:
+            cluster.processes.remove_at_end(temporary.root)
+        if spec.environment == "netns":
+            await _network(cluster, lease)
+        elif spec.clients or (spec.links and spec.nodes > 1):
+            links = await _links(cluster, lease)
+            cluster.attach(links)
+            if spec.toxiproxy is not None:  # it lives on without us
+                stack.push_async_callback(lambda: to_the_end(links.delete()))
+        if spec.environment == "netns":
+            cluster.make_place = partial(_newcomer_in_network, cluster, lease)
+        elif spec.links:
+            cluster.make_place = partial(_newcomer, cluster, lease)
+        if boot:
+            await cluster.start_all()
+            if isinstance(driver, UserDriver):
+                await _formed(cluster, driver)
+        yield cluster
+
+
+async def _formed(cluster: ProcessCluster, driver: UserDriver) -> None:
+    """Join the nodes, trying again until it ends well.  Raises DeadlineExceeded."""
+    loop = asyncio.get_running_loop()
+    timeout = max(cluster.spec.start_timeout, driver.start_timeout or 0)
+    deadline = loop.time() + timeout
+    while True:
+        try:
+            return await one_try(driver.form(cluster.places), "form", timeout)
+        except NoAnswer as error:
+            if loop.time() >= deadline:
+                raise DeadlineExceeded("joined cluster", timeout, {0: str(error)}) from error
+        await asyncio.sleep(0.1)
+
+
+def node_places(spec: ClusterSpec, driver: Driver, run: RunDirectory, lease: AddressLease) -> dict[int, NodePlace]:
+    """Every node's directory and addresses; `peers` lead through the proxies, where there are any."""
+    nodes = range(1, spec.nodes + 1)
+    return {
+        node: NodePlace(
+            node=node,
+            directory=run.node(node) / "data",
+            listen={service: lease.address(node, port) for service, port in driver.ports.items()},
+            peers={peer: _peer_address(spec, driver, lease, node, peer) for peer in nodes},
+            others={
+                port: {peer: _peer_address(spec, driver, lease, node, peer, port) for peer in nodes}
+                for port in driver.linked_ports
+                if port != "peer"
+            },
+        )
+        for node in nodes
+    }
+
+
+def _with_client_addresses(
+    spec: ClusterSpec,
+    places: Mapping[int, NodePlace],
+    driver: Driver,
+    run: RunDirectory,
+    lease: AddressLease,
+    stack: AsyncExitStack,
+) -> dict[int, NodePlace]:
+    ports = {name: driver.ports[name] for name in client_ports(driver)}
+    if not spec.well_known:
+        return {
+            node: replace(
+                place, clients={name: lease.address(CLIENT_SLOT + node, port) for name, port in ports.items()}
+            )
+            for node, place in places.items()
+        }
+    before = int(run.client_ports.read_text()) if run.client_ports.exists() else None
+    found = claim_for_clients(ports, len(places), before=before)
+    stack.callback(found.close)
+    run.root.mkdir(parents=True, exist_ok=True)
+    run.client_ports.write_text(f"{found.added}\n")
+    return {node: replace(place, clients=found.by_node[node]) for node, place in places.items()}
+
+
+def _peer_address(
+    spec: ClusterSpec, driver: Driver, lease: AddressLease, node: int, peer: int, name: str = "peer"
+) -> str:
+    """Where a node reaches another by this port."""
+    port = driver.ports[name]
+    if not spec.links or spec.nodes == 1 or spec.environment == "netns":
+        return lease.address(peer, port)
+    if driver.link_style is LinkStyle.PER_DESTINATION:
+        return lease.address(PROXY_SLOT + peer, port)
+    if node == peer:
+        return lease.address(node, port)
+    # Ports that a system has side by side must not meet here.
+    first = port if name == "peer" else FURTHER_PORTS + 100 * driver.linked_ports.index(name)
+    return lease.address(PROXY_SLOT + node, first + peer)
+
+
+async def _network(cluster: ProcessCluster, lease: AddressLease) -> None:
+    """A namespace for each node, at the addresses where it would listen on loopback."""
+    network = Network(cluster.processes, cluster.run.root / "network", cluster.spec.seed)
+    cluster.attach_network(network)
+    for place in cluster.places:
+        await network.add_node(place.node, place.listen)
+    if cluster.spec.clients:
+        network.clients = await _links(cluster, lease)
+
+
+async def _newcomer_in_network(cluster: ProcessCluster, lease: AddressLease, node: int) -> NodePlace:
+    """The place of a node that joins, with a namespace of its own."""
+    network = cluster.network
+    assert network is not None
+    ports = cluster.driver.ports
+    listen = {service: lease.address(node, port) for service, port in ports.items()}
+    await network.add_node(node, listen)
+    return NodePlace(
+        node=node,
+        directory=cluster.run.node(node) / "data",
+        listen=listen,
+        peers={other: lease.address(other, ports["peer"]) for other in (*cluster.nodes, node)},
+        advertised=listen["peer"],
+    )
+
+
+async def _newcomer(cluster: ProcessCluster, lease: AddressLease, node: int) -> NodePlace:
+    """The place of a node that joins, its links to and from all others led through proxies."""
+    links = cluster.proxies
+    if links is None:  # the first link that there is
+        links = await _links(cluster, lease)
+        for other in cluster.nodes:
+            await links.set_caller(other, [cluster.node_state(other).pid])
+        cluster.attach(links)
+    ports, slot = cluster.driver.ports, PROXY_SLOT + node
+    upstream = {other: lease.address(other, ports["peer"]) for other in (*cluster.nodes, node)}
+    advertised = lease.address(slot, ports["peer"])
+    peers = {other: lease.address(slot, ports["peer"] + other) for other in cluster.nodes}
+    proxies = {f"to-{node}": (advertised, node)} | {f"{node}-{to}": (peers[to], to) for to in cluster.nodes}
+    await links.add_node(
+        node,
+        [
+            {"name": name, "listen": listen, "upstream": upstream[to], "enabled": True}
+            for name, (listen, to) in proxies.items()
+        ],
+    )
+    return NodePlace(
+        node=node,
+        directory=cluster.run.node(node) / "data",
+        listen={service: lease.address(node, port) for service, port in ports.items()},
+        peers=peers,
+        advertised=advertised,
+    )
+
+
+async def _proxy_url(cluster: ProcessCluster, lease: AddressLease) -> str:
+    """The given Toxiproxy's URL, or that of one of our own, started now."""
+    if cluster.spec.toxiproxy is not None:
+        return cluster.spec.toxiproxy
+    address = lease.address(API_SLOT, API_PORT)
+    logs = cluster.run.root / "proxy"
+    logs.mkdir(parents=True, exist_ok=True)
+    argv = [sys.executable, "-m", "seatrial.harness.proxy", "--listen", address]
+    argv += ["--seed", str(cluster.spec.seed), "--parent-pid", str(os.getpid())]
+    process = cluster.processes.spawn("the proxy", argv, environment=clean_environment({}), cwd=logs, logs=logs)
+    url = f"http://{address}"
+    await _until_proxy_answers(url, process)
+    return url
+
+
+async def _until_proxy_answers(url: str, process: NodeProcess) -> None:
+    loop = asyncio.get_running_loop()
+    deadline = loop.time() + PROXY_START_TIMEOUT_S
+    client = ProxyClient(url)
+    while True:
+        process.check_alive()
+        try:
+            await client.version()
+            return
+        except ProxyError as error:
+            if loop.time() >= deadline:
+                raise DeadlineExceeded("answer of the proxy", PROXY_START_TIMEOUT_S, {0: str(error)}) from error
+        await asyncio.sleep(0.01)
+
+
+async def _links(cluster: ProcessCluster, lease: AddressLease) -> Links:
+    """Create every proxy.  Raises Unavailable for a Toxiproxy that cannot do what this system needs."""
+    client = ProxyClient(await _proxy_url(cluster, lease))
+    style = cluster.driver.link_style
+    ours = (await client.version()).ours
+    if style is LinkStyle.PER_DESTINATION and not ours:
+        raise Unavailable(
+            f"each node of {cluster.driver.name} has one address for all, and a real Toxiproxy cannot tell callers "
+            "apart: leave toxiproxy out, to use the built-in one"
+        )
+    ports = cluster.driver.linked_ports if cluster.network is None else ()
+    proxies = [
+        {
+            "name": name + suffix_of(port),
+            "listen": _peer_address(cluster.spec, cluster.driver, lease, source or target, target, port),
+            "upstream": lease.address(target, cluster.driver.ports[port]),
+            "enabled": True,
+        }
+        for name, (source, target) in proxy_names(style, cluster.nodes).items()
+        for port in ports
+    ]
+    for_clients = client_ports(cluster.driver) if cluster.spec.clients else []
+    proxies += [
+        {
+            "name": client_proxy(place.node, port),
+            "listen": place.clients[port],
+            "upstream": place.listen[port],
+            "enabled": True,
+        }
+        for place in cluster.places
+        for port in for_clients
+    ]
+    try:
+        await client.populate(proxies)
+    except ProxyError as error:
+        raise ClusterError(f"the proxies cannot be created: {error}") from error
+    links = Links(client, style, cluster.nodes, ports=ports, ours=ours, client_ports=for_clients)
+    await links.follow()
+    return links

@@ -1,0 +1,234 @@
+"""All proxies of one server, and the operations of the API on them.
+
+Rule: the semantics of Toxiproxy's proxy_collection.go.  Everything is checked before anything is changed, as
+far as that can be known without asking the operating system for a port.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from typing import Any, TypeVar
+
+from seatrial.env import Rng
+from seatrial.harness.proxy.addresses import parse_upstream, resolve_listen
+from seatrial.harness.proxy.caller_lookup import Callers
+from seatrial.harness.proxy.errors import (
+    ApiError,
+    bad_request_body,
+    missing_field,
+    proxy_already_exists,
+    proxy_not_found,
+    toxic_already_exists,
+)
+from seatrial.harness.proxy.events import EventLog
+from seatrial.harness.proxy.json_bodies import describe, fields_of, json_object, read_boolean, read_string
+from seatrial.harness.proxy.proxy import Proxy
+from seatrial.harness.proxy.toxic import Toxic, toxic_from_json
+from seatrial.harness.proxy.traffic_log import Segments
+
+T = TypeVar("T")
+# `counters` is in our answers only: whoever sends one back means nothing by it.
+FIELDS = ("name", "listen", "upstream", "enabled", "toxics", "counters")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Wanted:
+    """A proxy that is asked for; `enabled`: None where it was not said."""
+
+    name: str
+    listen: str
+    upstream: str
+    enabled: bool | None
+    toxics: list[Toxic]
+
+
+class Registry:
+    """Proxies by name, in the order they were created."""
+
+    def __init__(self, *, rng: Rng, events: EventLog) -> None:
+        self.rng = rng
+        self.events = events
+        self.segments = Segments(events.clock)
+        self.callers = Callers()
+        self.proxies: dict[str, Proxy] = {}
+
+    def get(self, name: str) -> Proxy:
+        if (proxy := self.proxies.get(name)) is None:
+            raise proxy_not_found()
+        return proxy
+
+    async def create(self, body: object) -> Proxy:
+        wanted = read_proxy(body)
+        if wanted.name in self.proxies:
+            raise proxy_already_exists()
+        proxy = await self._made(wanted)
+        if wanted.name in self.proxies:  # created by another request while the name was being looked up
+            proxy.stop()
+            raise proxy_already_exists()
+        self._add(proxy, wanted.toxics)
+        return proxy
+
+    async def update(self, name: str, body: object) -> Proxy:
+        """Change `listen`, `upstream`, `enabled`.
+
+        Clients send back the whole proxy as they last saw it, so toxics that it has or had stay as they are now, and
+        only those that are new to it are added.
+        """
+        proxy = self.get(name)
+        fields = fields_of(body, FIELDS)
+        new = [toxic for toxic in read_toxics(fields) if toxic.name not in proxy.counters.toxics]
+        listen_text = read_string(fields, "listen", proxy.listen)
+        upstream = read_string(fields, "upstream", proxy.upstream)
+        enabled = read_boolean(fields, "enabled", proxy.enabled)
+        parse_upstream(upstream)
+        if await self._differs(proxy, listen_text, upstream):
+            proxy.stop()
+            proxy.listen = listen_text
+            proxy.set_upstream(upstream)
+        if enabled and not proxy.enabled:
+            await self._start(proxy)
+        elif not enabled:
+            proxy.stop()
+        for toxic in new:
+            proxy.put_toxic(toxic)
+        return proxy
+
+    async def populate(self, body: object) -> tuple[list[Proxy], ApiError | None]:
+        """Create or replace a list of proxies; the first failure ends it and is returned with what was
+        done.
+
+        One that is there already, with this address and upstream, stays with its connections and toxics; the
+        toxics that are listed for it are added to those, or get these settings.
+        """
+        if not isinstance(body, list):
+            return [], bad_request_body(f"a JSON list of proxies is needed here, not {describe(body)}")
+        done: list[Proxy] = []
+        try:
+            for wanted in each_of(body, read_proxy, "{} at proxy {}"):
+                existing = self.proxies.get(wanted.name)
+                if existing is not None and not await self._differs(existing, wanted.listen, wanted.upstream):
+                    await self._adjust(existing, wanted)
+                    done.append(existing)
+                    continue
+                if existing is not None:
+                    existing.stop()
+                proxy = await self._made(wanted)
+                self._add(proxy, wanted.toxics)
+                done.append(proxy)
+        except ApiError as error:
+            return done, error
+        return done, None
+
+    def delete(self, name: str) -> None:
+        proxy = self.get(name)
+        proxy.stop()
+        del self.proxies[name]
+        self.events.add("proxy_deleted", proxy=name, counters=proxy.counters.as_json())
+
+    async def reset(self) -> None:
+        """Enable every proxy, remove every toxic."""
+        for proxy in list(self.proxies.values()):
+            if not proxy.enabled:
+                await self._start(proxy)
+            proxy.remove_all_toxics()
+
+    def set_callers(self, body: object) -> int:
+        """Replace the map of callers; returns how many live connections have another caller by it."""
+        pids: dict[str, list[int]] = {}
+        for name, given in json_object(body).items():
+            those = given if isinstance(given, list) else [given]
+            if not all(isinstance(pid, int) and not isinstance(pid, bool) and pid > 0 for pid in those):
+                raise bad_request_body(f"caller {name}: a process id or a list of them is needed")
+            pids[name] = those
+        self.callers.replace(pids)
+        self.events.add("callers_set", callers=self.callers.as_json())
+        if not self.callers:
+            return 0
+        holders = self.callers.holders()
+        return sum(proxy.identify_again(holders) for proxy in self.proxies.values())
+
+    def close(self) -> None:
+        for proxy in self.proxies.values():
+            proxy.stop()
+        self.callers.close()
+
+    async def _made(self, wanted: Wanted) -> Proxy:
+        """The proxy, listening unless it is to be disabled; nobody finds it by its name yet."""
+        proxy = Proxy(
+            name=wanted.name,
+            listen_text=wanted.listen,
+            upstream=wanted.upstream,
+            rng=self.rng.child(f"proxy/{wanted.name}"),
+            events=self.events,
+            segments=self.segments,
+            callers=self.callers,
+        )
+        if wanted.enabled is not False:
+            await self._start(proxy)
+        return proxy
+
+    def _add(self, proxy: Proxy, toxics: list[Toxic]) -> None:
+        """Without a turn of the event loop since it listens: its first connection meets the toxics."""
+        self.proxies[proxy.name] = proxy
+        self.events.add("proxy_created", proxy=proxy.name, listen=proxy.listen, upstream=proxy.upstream)
+        for toxic in toxics:
+            proxy.add_toxic(toxic)
+
+    async def _adjust(self, proxy: Proxy, wanted: Wanted) -> None:
+        if wanted.enabled is False:
+            proxy.stop()
+        elif wanted.enabled and not proxy.enabled:
+            await self._start(proxy)
+        for toxic in wanted.toxics:
+            proxy.put_toxic(toxic)
+
+    async def _start(self, proxy: Proxy) -> None:
+        address = await resolve_listen(proxy.listen)
+        if not proxy.enabled:
+            proxy.start(address)
+
+    async def _differs(self, proxy: Proxy, listen_text: str, upstream: str) -> bool:
+        if upstream != proxy.upstream:
+            return True
+        return listen_text != proxy.listen and str(await resolve_listen(listen_text)) != proxy.listen
+
+
+def each_of(bodies: list[object], read: Callable[[object], T], placed: str) -> list[T]:
+    """Every element read.  Raises ApiError; `placed` puts the number of the wrong one to the message."""
+    done: list[T] = []
+    for number, body in enumerate(bodies, 1):
+        try:
+            done.append(read(body))
+        except ApiError as error:
+            raise ApiError(placed.format(error.message, number), error.status) from None
+    return done
+
+
+def read_proxy(body: object) -> Wanted:
+    """A proxy as the API takes it, with its toxics.  Raises ApiError."""
+    fields = fields_of(body, FIELDS)
+    name, upstream = read_string(fields, "name"), read_string(fields, "upstream")
+    if not name:
+        raise missing_field("name")
+    if not upstream:
+        raise missing_field("upstream")
+    parse_upstream(upstream)
+    return Wanted(
+        name=name,
+        upstream=upstream,
+        listen=read_string(fields, "listen"),
+        enabled=read_boolean(fields, "enabled", True) if "enabled" in fields else None,
+        toxics=read_toxics(fields),
+    )
+
+
+def read_toxics(fields: Mapping[str, Any]) -> list[Toxic]:
+    """What stands in a proxy's `toxics`.  Raises ApiError."""
+    given = fields.get("toxics", [])
+    if not isinstance(given, list):
+        raise bad_request_body(f"toxics must be a list of objects, not {describe(given)}")
+    toxics = each_of(given, toxic_from_json, "{} (in toxic {})")
+    if len({toxic.name for toxic in toxics}) < len(toxics):
+        raise toxic_already_exists()
+    return toxics

@@ -1,0 +1,48 @@
+"""What holds of groups of the consumer protocol after each entry that a replica applies, whatever members did.
+
+partition-of-two-members    a partition is assigned to one member, or has to be given up by it, and by nobody else
+group-epoch-went-back       neither a member nor its group comes to an epoch, or a generation, before the last one
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from seatrial.server.state.groups import GroupsMachine, StoredGroup
+
+
+class ConsumerPromises:
+    """Of one replica, for as long as its machine lives."""
+
+    def __init__(self) -> None:
+        self._epochs: dict[tuple[str, str], int] = {}  # by group and member; "": of the group
+
+    def broken(self, machine: GroupsMachine) -> Iterator[tuple[str, str]]:
+        """The name of each promise that does not hold, and what shows it."""
+        for group_id, group in machine.groups.items():
+            yield from self._shared(group_id, group)
+            yield from self._back(group_id, group)
+        for key in [key for key in self._epochs if key[0] not in machine.groups]:
+            del self._epochs[key]  # a group that was deleted begins anew
+
+    def _shared(self, group_id: str, group: StoredGroup) -> Iterator[tuple[str, str]]:
+        owners: dict[tuple[bytes, int], str] = {}
+        for member in group.consumers.members.values() if group.consumers else ():
+            assigned = ((topic_id, partition) for topic_id, partition, _ in member.assigned)
+            for one in (*assigned, *member.revoking):
+                other = owners.setdefault(one, member.member_id)
+                if other != member.member_id:
+                    text = f"partition {one[1]} belongs to {other} and to {member.member_id} in group {group_id}"
+                    yield "partition-of-two-members", text
+
+    def _back(self, group_id: str, group: StoredGroup) -> Iterator[tuple[str, str]]:
+        epochs = {"": group.record.generation}
+        if group.consumers is not None:
+            epochs = {member.member_id: member.epoch for member in group.consumers.members.values()}
+            epochs[""] = group.consumers.head.target_epoch
+        for member_id, epoch in epochs.items():
+            before = self._epochs.get((group_id, member_id), 0)
+            if 0 < epoch < before:
+                who = f"member {member_id} of group {group_id}" if member_id else f"group {group_id}"
+                yield "group-epoch-went-back", f"{who} is at epoch {epoch}, and was at {before}"
+            self._epochs[group_id, member_id] = max(epoch, before)

@@ -1,0 +1,104 @@
+"""What our own server demands of its Kafka clients, by its options, and how they come in.
+
+Rule: passwords stay in the file that their user wrote; it is read when a cluster starts, for our own clients.
+"""
+
+from __future__ import annotations
+
+from functools import cached_property
+from pathlib import Path
+from typing import Any, Final
+
+from seatrial.harness.cluster.driver import NodePlace
+from seatrial.harness.cluster.ports import split_address
+from seatrial.harness.node import KafkaLogin
+from seatrial.harness.systems import certificates
+from seatrial.inputs.files import toml_of
+
+MECHANISMS: Final = "SCRAM-SHA-512,SCRAM-SHA-256,PLAIN"
+CLIENT: Final = "client"  # whom the certificate for clients names
+MUTUAL: Final = "mutual"
+
+
+def is_on(value: object) -> bool:
+    """Of an option that may be text."""
+    return str(value).lower() in ("true", "yes", "on", "1")
+
+
+class OwnClients:
+    """Of one cluster.  makes_certificates: for its nodes; is_mutual: clients are given one, which they must show."""
+
+    def __init__(self, options: dict[str, Any]) -> None:
+        """Takes the option `tls` out, and adds what follows from `users_file`.  Raises ValueError."""
+        tls = options.pop("tls", False)
+        self.is_mutual = tls == MUTUAL
+        self.makes_certificates = self.is_mutual or is_on(tls)
+        self._options = options
+        if options.get("users_file"):
+            options["users_file"] = str(Path(options["users_file"]).absolute())
+            options.setdefault("kafka_sasl", MECHANISMS)
+        elif options.get("kafka_sasl"):
+            raise ValueError("option kafka_sasl needs users_file, a TOML file with a line for each user")
+        elif is_on(options.get("acls")) and not (self.is_mutual or options.get("super_users")):
+            raise ValueError("option acls needs users_file, or tls=mutual: else there is nobody who could have a right")
+
+    def flags(self, place: NodePlace) -> list[str]:
+        """What a node is told beside the options; its certificate is made for where clients reach it."""
+        flags = []
+        if self.makes_certificates:
+            directory = _tls_directory(place)
+            hosts = {split_address(place.clients.get("kafka", place.listen["kafka"]))[0], "127.0.0.1", "localhost"}
+            made, key = certificates.certificate_for(directory, f"node-{place.node}", sorted(hosts))
+            flags += ["--kafka-tls-cert", str(made), "--kafka-tls-key", str(key)]
+            if self.is_mutual:
+                if not (directory / f"{CLIENT}.crt").exists():  # it stays while nodes are started again
+                    certificates.certificate_for(directory, CLIENT, ())
+                flags += ["--kafka-tls-ca", str(certificates.authority_file(directory))]
+        if is_on(self._options.get("acls")) and not self._options.get("super_users"):
+            flags += ["--super-users", self._user[0] or f"CN={CLIENT}"]
+        return flags
+
+    def login(self, place: NodePlace) -> KafkaLogin:
+        """As whom our own clients come in.  Raises ValueError."""
+        authority, certificate, key = "", "", ""
+        if self.makes_certificates:
+            directory = _tls_directory(place)
+            authority = str(certificates.authority_file(directory))
+            if self.is_mutual:
+                certificate, key = (str(directory / f"{CLIENT}.{kind}") for kind in ("crt", "key"))
+        mechanisms = self._options.get("kafka_sasl") or ()
+        first = (mechanisms.split(",") if isinstance(mechanisms, str) else [*mechanisms, ""])[0]
+        user, password = self._user
+        return KafkaLogin(
+            authority=authority, certificate=certificate, key=key, mechanism=first.strip(), user=user, password=password
+        )
+
+    def read_users(self) -> None:
+        """Raises ValueError for a file that cannot be used."""
+        assert self._user is not None
+
+    @cached_property
+    def _user(self) -> tuple[str, str]:
+        """The file's first, and of its super users, where some are named: our clients need every right."""
+        path = self._options.get("users_file")
+        if not (path and self._options.get("kafka_sasl")):
+            return "", ""
+        try:
+            users = toml_of(Path(path).read_bytes())
+        except OSError as error:
+            raise ValueError(f"users_file {path}: {error.strerror}") from None
+        except ValueError:  # whose message may show a line of the file
+            users = {}
+        if not all(isinstance(password, str) for password in users.values()) or not users:
+            raise ValueError(f'users_file {path} is no TOML file with a line for each user, such as alice = "password"')
+        named = str(self._options.get("super_users") or "").split(";")
+        supers = {name.strip().removeprefix("User:") for name in named if name.strip()}
+        for user, password in users.items():
+            if user in supers or not (supers and is_on(self._options.get("acls"))):
+                return user, password
+        raise ValueError(f"none of super_users is in {path}: Seatrial's own clients need a user who may do everything")
+
+
+def _tls_directory(place: NodePlace) -> Path:
+    """Beside `nodes`, where the node's data is in nodes/N/data."""
+    return place.directory.absolute().parents[2] / "tls"

@@ -1,0 +1,316 @@
+"""Driver of any system that a TOML file describes: a command line, its ports and how to ask it.
+
+Everything between braces is filled in: {node}, {data_dir}, {peers}; {here}, this file's directory; for each port of
+the file, such as `peer`: {peer_address} ("host:port"), {peer_host} and {peer_port}; {advertised_address}: where the
+others reach this node.  Nodes that talk by a second port too, say `gossip`, are told {gossip_peers} and
+{gossip_advertised_address}, and faults of the network act on it as well.  `./program` and the script in
+`python node.py` are looked for beside this file.  A node runs in a directory of its own.
+
+    name = "mystore"
+    command = ["mystore", "--id", "{node}", "--data", "{data_dir}", "--listen", "{peer_address}",
+               "--http", "{http_address}", "--cluster", "{peers}"]
+    links = "per_link"            # each node gets its own list of peers; "per_destination": all get the same
+    first_command = ["mystore", "--create", "--data", "{data_dir}"]   # optional: in place of it at a node's first start
+    install = "apt-get install mystore"         # said when the program is not there
+    start_timeout = "60s"         # optional: for a node to take requests after its start (20s)
+
+    [ports]                       # `peer` is what the nodes talk to each other by
+    peer = 7000
+    http = 8000
+
+    [environment]                 # optional
+    MYSTORE_LOG = "debug"
+
+    [peers]                       # optional: how {peers} is written
+    format = "{node}={address}"
+    separator = ","
+    include_self = true
+
+    [files]                       # optional: written below {data_dir} before a node's first start
+    "mystore.conf" = "port = {peer_port}"
+    "more.conf" = { template = "more.conf.in" }    # a file beside this one, filled in likewise
+
+    [health]                      # optional: status 200 when the node takes requests; else accepting at `peer` will do
+    url = "http://{http_address}/health"
+
+    [status]                      # optional: who leads, as this node sees it; only faults at leaders need it
+    url = "http://{http_address}/status"
+    leader = "raft.leader"        # path in the JSON answer; keys and list indexes, joined by dots
+    leader_format = "{node}"      # how the system writes a node: "node-{node}", "{peer_address}", ...
+    term = "raft.term"            # optional, and likewise commit_index, last_applied
+    # or command = ["mystore", "leader"]   its output is JSON; without `leader`, the leader's name
+
+    [endpoints]                   # optional: where clients go; your own client finds any name in `node.endpoints`
+    http = "http://{http_address}"
+    kafka = "{kafka_address}"
+    nats = "nats://{client_address}"
+    sessions = true               # only if a write that comes twice under one Seatrial-Client-Id is done once
+
+Rule: what the file says wrongly is reported with the file, the key and what was expected.
+Knows nothing of any particular system.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import shutil
+import subprocess
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+import httpx
+
+from seatrial.harness.cluster.driver import (
+    Command,
+    LinkStyle,
+    NoAnswer,
+    NodeAddresses,
+    NodePlace,
+    NotReady,
+    accepts,
+    get_json,
+)
+from seatrial.harness.cluster.errors import Unavailable
+from seatrial.harness.cluster.status import UP, NodeStatus
+from seatrial.harness.systems.toml_schema import load
+from seatrial.inputs.durations import seconds
+from seatrial.inputs.files import text_of
+from seatrial.inputs.suggestions import unknown
+
+
+class TemplateDriver:
+    """Any other system, described by a TOML file: command template, ports, health and status URLs."""
+
+    status_is_atomic = False  # nobody knows
+    gives_digests = False
+    test_hooks = False
+    clients: Mapping[str, type] = {}
+
+    def __init__(self, file: Path, options: Mapping[str, Any] | None = None) -> None:
+        if options:
+            raise ValueError(f"a system from a file has no options; write them into the command of {file}")
+        self._file = file
+        self._description = load(file)
+        self.name: str = self._description["name"]
+        self.version: str | None = None
+        self.link_style = LinkStyle(self._description.get("links", LinkStyle.PER_LINK))
+        self.ports: Mapping[str, int] = self._description["ports"]
+        self.group = self.name
+        self.tells_leader = "status" in self._description
+        self.linked_ports = self._linked_ports()
+        self.start_timeout = seconds(self._description.get("start_timeout", "0s")) or None
+
+    def _linked_ports(self) -> tuple[str, ...]:
+        """Those that the nodes reach each other by: all of them where one address is advertised for all."""
+        others = [port for port in self.ports if port != "peer"]
+        if self.link_style is LinkStyle.PER_LINK:
+            written = repr(self._description) + "".join(map(self._content, self._description.get("files", {}).values()))
+            others = [port for port in others if f"{{{port}_peers}}" in written]
+        return ("peer", *others)
+
+    def _content(self, file: str | Mapping[str, str]) -> str:
+        """The text of a file of `[files]`, not filled in yet."""
+        if isinstance(file, str):
+            return file
+        try:
+            return text_of((self._here() / file["template"]).read_bytes())
+        except (OSError, ValueError) as error:
+            raise ValueError(f"{self._file}: cannot read the template {file['template']}: {error}") from error
+
+    def unavailable(self) -> str | None:
+        program = self._program(self._description["command"][0], {"here": str(self._here())})
+        if shutil.which(program) is not None:
+            return None
+        if Path(program).is_file():
+            return f"{program} may not be executed: chmod +x {program}"
+        install = self._description.get("install")
+        return f"there is no program {program!r} here" + (f": {install}" if install else f"; {self._file} names it")
+
+    def prepare(self) -> None:
+        reason = self.unavailable()
+        if reason is not None:
+            raise Unavailable(reason)
+
+    def command(self, place: NodePlace) -> Command:
+        words = self._words(place)
+        is_first = not place.directory.exists() or not any(place.directory.iterdir())
+        if is_first:
+            for name, file in self._description.get("files", {}).items():
+                path = place.directory / name
+                path.parent.mkdir(parents=True, exist_ok=True)
+                path.write_text(self._fill(self._content(file), words))
+        named = "first_command" if is_first and "first_command" in self._description else "command"
+        return Command(
+            argv=tuple(self._command(self._description[named], words)),
+            environment={
+                name: self._fill(str(value), words) for name, value in self._description.get("environment", {}).items()
+            },
+        )
+
+    def _command(self, template: Sequence[str], words: Mapping[str, str]) -> Iterator[str]:
+        yield self._program(template[0], words)
+        yield from self._arguments(template[1:], words)
+
+    def _program(self, template: str, words: Mapping[str, str]) -> str:
+        """Its full path where it is beside this file: a node runs in another directory."""
+        program = str(Path(self._fill(template, words)).expanduser())
+        beside = self._here() / program
+        is_ours = "/" in program or shutil.which(program) is None
+        return str(beside) if is_ours and beside.is_file() else program
+
+    def _arguments(self, template: Sequence[str], words: Mapping[str, str]) -> Iterator[str]:
+        """Likewise `./settings.conf`, and the script that an interpreter is given."""
+        filled = [self._fill(word, words) for word in template]
+        script = next((word for word in filled if not word.startswith("-")), "")
+        for word in filled:
+            is_ours = word.startswith(("./", "../")) or (word is script and "." in word)
+            yield str(self._here() / word) if is_ours and (self._here() / word).is_file() else word
+
+    def _here(self) -> Path:
+        return self._file.resolve().parent
+
+    def addresses(self, place: NodePlace) -> NodeAddresses:
+        words = self._words(place)
+        endpoints = self._description.get("endpoints", {})
+        http, kafka = endpoints.get("http"), endpoints.get("kafka")
+        health = self._description.get("health")
+        return NodeAddresses(
+            node=place.node,
+            kafka=self._fill(kafka, words) if kafka else None,
+            http=self._fill(http, words) if http else None,
+            ready=self._fill(health["url"], words) if health else None,
+            sessions=endpoints.get("sessions", False),
+            peer=place.listen["peer"],
+            endpoints={name: self._fill(text, words) for name, text in endpoints.items() if name != "sessions"},
+        )
+
+    async def check_ready(self, place: NodePlace, http: httpx.AsyncClient) -> None:
+        health = self._description.get("health")
+        if health is None:
+            await accepts(place.listen["peer"])
+            return
+        url = self._fill(health["url"], self._words(place))
+        try:
+            answer = await http.get(url)
+        except httpx.HTTPError as error:
+            raise NoAnswer(f"no answer from {url}: {error or type(error).__name__}") from error
+        if answer.status_code != 200:
+            raise NotReady(f"HTTP status {answer.status_code} from {url}")
+
+    async def status(self, place: NodePlace, http: httpx.AsyncClient, *, digest: bool) -> tuple[NodeStatus, ...]:
+        how = self._description.get("status")
+        if how is None:
+            await self.check_ready(place, http)
+            return (NodeStatus(node=place.node, group=self.group, role=UP),)
+        words = self._words(place)
+        if "command" in how:
+            answer = await output_of(tuple(self._command(how["command"], words)))
+        else:
+            answer = await get_json(http, self._fill(how["url"], words))
+        leader = self._node_named(find(answer, how["leader"]) if "leader" in how else answer, place)
+
+        def figure(name: str) -> int | None:
+            return _integer(find(answer, how[name])) if name in how else None
+
+        return (
+            NodeStatus(
+                node=place.node,
+                group=self.group,
+                role="leader" if leader == place.node else "follower",
+                leader=leader,
+                term=figure("term"),
+                commit_index=figure("commit_index"),
+                last_applied=figure("last_applied"),
+            ),
+        )
+
+    def _node_named(self, name: object, place: NodePlace) -> int | None:
+        """The node that the system calls so; None for "nobody" in whatever form it says that."""
+        written = self._description["status"].get("leader_format", "{node}")
+        for peer in sorted(place.peers):
+            if self._fill(written, {"node": str(peer), "peer_address": place.peers[peer]}) == str(name):
+                return peer
+        return None
+
+    def _peers(self, place: NodePlace, port: str, reached: Mapping[int, str]) -> str:
+        """The nodes' addresses for this port, as `[peers]` wants them written."""
+        style = self._description.get("peers", {})
+        peers = {**reached}
+        if self.link_style is LinkStyle.PER_LINK:
+            peers[place.node] = place.listen[port]
+        if not style.get("include_self", True):
+            del peers[place.node]
+        form = style.get("format", "{node}@{address}")
+        return str(style.get("separator", ",")).join(
+            self._fill(form, {"node": str(peer), "address": address}) for peer, address in sorted(peers.items())
+        )
+
+    def _words(self, place: NodePlace) -> dict[str, str]:
+        words = {
+            "node": str(place.node),
+            "data_dir": str(place.directory),
+            "here": str(self._here()),
+            "advertised_address": place.peers[place.node],
+            "peers": self._peers(place, "peer", place.peers),
+        }
+        for port, reached in place.others.items():
+            words[f"{port}_advertised_address"] = reached[place.node]
+            words[f"{port}_peers"] = self._peers(place, port, reached)
+        for service, address in place.listen.items():
+            host, _, port = address.rpartition(":")
+            words |= {f"{service}_address": address, f"{service}_host": host, f"{service}_port": port}
+        return words
+
+    def _fill(self, template: str, words: Mapping[str, str]) -> str:
+        try:
+            return template.format_map(words)
+        except KeyError as error:
+            said = unknown("placeholder", f"{{{error.args[0]}}}", [f"{{{word}}}" for word in sorted(words)])
+            raise ValueError(f"{self._file}: cannot fill in {template!r}: {said}") from error
+        except (ValueError, IndexError, AttributeError) as error:
+            said = "a brace that is meant as one is written twice, {{ or }}"
+            raise ValueError(f"{self._file}: cannot fill in {template!r} ({error}); {said}") from error
+
+
+def find(answer: object, path: str) -> object:
+    """What stands at "a.b.0" in a JSON value.  Raises NoAnswer when it is not there."""
+    here = answer
+    for step in path.split("."):
+        if isinstance(here, Mapping) and step in here:
+            here = here[step]
+        elif isinstance(here, Sequence) and not isinstance(here, str) and step.isdigit() and int(step) < len(here):
+            here = here[int(step)]
+        else:
+            raise NoAnswer(f"there is no {path!r} in the answer: {answer!r:.200}")
+    return here
+
+
+async def output_of(command: Sequence[str]) -> object:
+    """What a command prints: JSON, or else its text.  Raises NoAnswer where it fails."""
+    process = await asyncio.create_subprocess_exec(
+        *command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE
+    )
+    try:
+        output, errors = await process.communicate()
+    finally:
+        if process.returncode is None:  # nobody waits for its answer any more
+            process.kill()
+            await process.wait()
+    if process.returncode != 0:
+        raise NoAnswer(
+            f"{command[0]} exited with {process.returncode}: {errors.decode(errors='replace').strip()[:200]}"
+        )
+    text = output.decode(errors="replace").strip()
+    try:
+        return json.loads(text)
+    except ValueError:
+        return text
+
+
+def _integer(value: object) -> int:
+    try:
+        return int(str(value))
+    except ValueError as error:
+        raise NoAnswer(f"{value!r} is not a whole number") from error

@@ -1,0 +1,109 @@
+"""What a system's TOML file may say, and what is said of one that is wrong."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+from seatrial.harness.cluster.driver import LinkStyle
+from seatrial.inputs.durations import seconds
+from seatrial.inputs.files import toml_of
+from seatrial.inputs.suggestions import nearest, none_of, unknown
+
+KEYS: Mapping[str, type] = {
+    "name": str,
+    "command": list,
+    "links": str,
+    "install": str,
+    "ports": dict,
+    "environment": dict,
+    "peers": dict,
+    "health": dict,
+    "status": dict,
+    "endpoints": dict,
+    "first_command": list,
+    "start_timeout": str,
+    "files": dict,
+}
+TABLES: Mapping[str, Mapping[str, type]] = {  # the tables whose keys are ours to name
+    "peers": {"format": str, "separator": str, "include_self": bool},
+    "health": {"url": str},
+    "status": {
+        **dict.fromkeys(("url", "leader", "leader_format", "term", "commit_index", "last_applied"), str),
+        "command": list,
+    },
+}
+KINDS: Mapping[type, str] = {str: "text in quotes", list: "a list", dict: "a table", bool: "true or false"}
+
+
+def load(file: Path) -> dict[str, Any]:
+    """Read and check a description.  Raises ValueError that names the file, the key and what was expected."""
+    try:
+        description = toml_of(file.read_bytes())
+    except OSError as error:
+        meant = nearest(file.name, [other.name for other in file.parent.glob("*.toml")])
+        hint = f"; did you mean {file.with_name(meant)}?" if meant else ""
+        raise ValueError(f"cannot read the system's description {file}: {error.strerror}{hint}") from error
+    except ValueError as error:
+        raise ValueError(f"{file}: {error}") from error
+    # A number may stand in quotes or without them.
+    if isinstance(ports := description.get("ports"), dict):
+        description["ports"] = {name: int(port) if str(port).isdecimal() else port for name, port in ports.items()}
+    if isinstance(timeout := description.get("start_timeout"), int | float):
+        description["start_timeout"] = str(timeout)
+    problem = _problem(description)
+    if problem is not None:
+        raise ValueError(f"{file}: {problem}")
+    return description
+
+
+def _problem(description: Mapping[str, Any]) -> str | None:
+    for key, value in description.items():
+        if key not in KEYS:
+            return unknown("key", key, KEYS)
+        if not isinstance(value, KEYS[key]):
+            return f"{key} has to be {KINDS[KEYS[key]]}, not {value!r}"
+    for table, known in TABLES.items():
+        for key, value in description.get(table, {}).items():
+            if key not in known:
+                return f"[{table}]: {unknown('key', key, known)}"
+            if not isinstance(value, known[key]):
+                return f"[{table}] {key} has to be {KINDS[known[key]]}, not {value!r}"
+    for key in ("name", "command", "ports"):
+        if not description.get(key):
+            return f"{key} is missing"
+    commands = {key: description[key] for key in ("command", "first_command") if key in description}
+    commands |= (
+        {"[status] command": description["status"]["command"]} if "command" in description.get("status", {}) else {}
+    )
+    for name, words in commands.items():
+        if not words or not all(isinstance(word, str) for word in words):
+            return f"{name} has to be a list of strings, program first"
+    for key, value in description.get("endpoints", {}).items():
+        kind = bool if key == "sessions" else str
+        if not isinstance(value, kind):
+            return f"[endpoints] {key} has to be {KINDS[kind]}, not {value!r}"
+    for name, content in description.get("files", {}).items():
+        if not isinstance(content, str) and not (isinstance(content, dict) and list(content) == ["template"]):
+            return f'[files] {name!r} has to be text in quotes, or {{ template = "FILE" }}'
+    if "start_timeout" in description:
+        try:
+            seconds(description["start_timeout"])
+        except ValueError as error:
+            return f"start_timeout: {error}"
+    if "peer" not in description["ports"]:
+        return "[ports] needs `peer`, the port that the nodes talk to each other by"
+    if not all(isinstance(port, int) and 1024 <= port <= 65535 for port in description["ports"].values()):
+        return "[ports] has to give numbers between 1024 and 65535"
+    styles = [style.value for style in LinkStyle]
+    if description.get("links", styles[0]) not in styles:
+        return f"links: {none_of(description['links'], styles)}"
+    if "health" in description and "url" not in description["health"]:
+        return "[health] needs url"
+    status = description.get("status")
+    if status is not None and ("url" in status) == ("command" in status):
+        return "[status] needs either url or command"
+    if status is not None and "url" in status and "leader" not in status:
+        return "[status] needs leader"
+    return None

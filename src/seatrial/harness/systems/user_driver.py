@@ -1,0 +1,178 @@
+"""Drivers that users bring: a class that says how a node is started, made into a driver of the harness.
+
+class Store(Driver):
+    ports = {"peer": 7000, "client": 8000}
+
+    def start(self, node):
+        return ["store", "--id", node.id, "--data", node.directory, "--listen", node.address("peer")]
+"""
+
+from __future__ import annotations
+
+import inspect
+import sys
+from collections.abc import Mapping, Sequence
+from typing import Any, ClassVar, Literal
+
+import httpx
+
+from seatrial.harness.cluster.driver import Command, LinkStyle, NoAnswer, NodeAddresses, NodePlace, accepts
+from seatrial.harness.cluster.errors import Unavailable
+from seatrial.harness.cluster.status import UP, NodeStatus
+from seatrial.harness.node import Node
+from seatrial.harness.systems import installer
+from seatrial.harness.systems.installer import Packages
+from seatrial.inputs import cancellation, plugins
+from seatrial.inputs.structs import struct_of
+
+
+class Driver:
+    """How one system is started and asked; extend it.  Only `start` is needed.
+
+    A node is whatever `start` has begun: all processes of its process group are killed, paused and ended together.
+    """
+
+    ports: ClassVar[Mapping[str, int]] = {
+        "peer": 7000
+    }  # name -> number; `peer` is what the nodes talk to each other by
+    # per_link: each node is told its own list of peers' addresses; per_destination: all are told one address of a node
+    links: ClassVar[Literal["per_link", "per_destination"]] = "per_link"
+
+    client_ports: ClassVar[Sequence[str]] = ()  # of `ports`, those that clients alone use
+    start_timeout: ClassVar[float | None] = None  # seconds for a node to be ready after its start; None: 20
+    clients: ClassVar[Mapping[str, type]] = {}  # workload -> its client; the first is tried where none is named
+
+    def __init__(self, version: str | None = None, options: Mapping[str, Any] | None = None) -> None:
+        self.version = version
+        self.options = dict(options or {})
+
+    def unavailable(self) -> str | None:
+        """Why this machine cannot run it, and what to install; None when it can."""
+        return None
+
+    def packages(self) -> Mapping[str, Any]:
+        """What it is made of, by the names of package managers, as in `[packages]` of a known bug.
+
+        What is missing is installed into the cache before the first start, and found on the nodes' PATH and CLASSPATH.
+        """
+        return {}
+
+    def configure(self, node: Node) -> None:
+        """Write what the node needs below `node.directory`: once, before its first start and after a wipe."""
+
+    def start(self, node: Node) -> Sequence[object]:
+        """The command: the program and its arguments."""
+        raise TypeError(f"{type(self).__name__} has no method start")
+
+    def environment(self, node: Node) -> Mapping[str, str]:
+        """Environment variables beside the harness's own."""
+        return {}
+
+    def http(self, node: Node) -> str | None:
+        """ "http://host:port" where clients speak HTTP to it; the port `http`, where there is one."""
+        return f"http://{node.address('http')}" if "http" in self.ports else None
+
+    def kafka(self, node: Node) -> str | None:
+        """ "host:port" where clients speak Kafka's protocol to it; the port `kafka`, where there is one."""
+        return str(node.address("kafka")) if "kafka" in self.ports else None
+
+    async def ready(self, node: Node) -> None:
+        """Return when the node takes clients; raise anything while it does not."""
+        for port in self.ports:
+            await accepts(str(node.address(port)))
+
+    async def form(self, nodes: Sequence[Node]) -> None:
+        """Join the nodes, where a command does that: called once, when all of them are ready."""
+
+    async def leader(self, node: Node) -> int | None:
+        """The id of the node that leads, as this one sees it; raise anything where it cannot say."""
+        raise NoAnswer("this driver does not say who leads")
+
+
+class UserDriver:
+    """A user's driver as the harness asks it."""
+
+    status_is_atomic = False
+    gives_digests = False
+    test_hooks = False
+
+    def __init__(self, brought: Driver, name: str = "") -> None:
+        self._brought = brought
+        self.name = name or plugins.kebab(type(brought).__name__)
+        self.group = self.name
+        self.version = brought.version
+        self.ports = brought.ports
+        if "peer" not in self.ports:
+            raise ValueError(
+                f"{type(brought).__name__}.ports needs `peer`, the port that the nodes talk to each other by"
+            )
+        self.link_style = LinkStyle(brought.links)
+        self.linked_ports = tuple(port for port in self.ports if port not in brought.client_ports)
+        self.start_timeout = brought.start_timeout
+        self.clients = brought.clients
+        self._packages = struct_of(dict(brought.packages()), Packages)
+        self._found: Mapping[str, str] = {}
+        self._configured: set[int] = set()
+
+    @property
+    def tells_leader(self) -> bool:
+        return type(self._brought).leader is not Driver.leader
+
+    def unavailable(self) -> str | None:
+        return self._brought.unavailable() or installer.unavailable(self._packages)
+
+    def prepare(self) -> None:
+        reason = self.unavailable()
+        if reason is not None:
+            raise Unavailable(reason)
+        try:
+            self._found = installer.environment(self._packages, lambda line: print(line, file=sys.stderr, flush=True))
+        except installer.CannotInstall as error:
+            raise Unavailable(f"{self.name} cannot be installed: {error}") from error
+
+    def command(self, place: NodePlace) -> Command:
+        node = place.as_node()
+        try:
+            if node.id not in self._configured or not node.directory.exists():
+                node.directory.mkdir(parents=True, exist_ok=True)
+                self._brought.configure(node)
+                self._configured.add(node.id)
+            words = self._brought.start(node)
+            if isinstance(words, str) or not words:
+                raise TypeError("start has to return a list, program first")
+            environment = {**self._found, **{n: str(value) for n, value in self._brought.environment(node).items()}}
+        except Exception as error:
+            raise Unavailable(f"node {node.id} cannot be started: {plugins.where(error)}") from error
+        return Command(argv=tuple(map(str, words)), environment=environment)
+
+    def addresses(self, place: NodePlace) -> NodeAddresses:
+        node = place.as_node()
+        return NodeAddresses(
+            node=node.id, http=self._brought.http(node), kafka=self._brought.kafka(node), peer=place.listen["peer"]
+        )
+
+    async def check_ready(self, place: NodePlace, http: httpx.AsyncClient) -> None:
+        await self._ask(self._brought.ready, place.as_node())
+
+    async def form(self, places: Sequence[NodePlace]) -> None:
+        await self._ask(self._brought.form, [place.as_node() for place in places])
+
+    async def status(self, place: NodePlace, http: httpx.AsyncClient, *, digest: bool) -> tuple[NodeStatus, ...]:
+        if not self.tells_leader:
+            await self.check_ready(place, http)
+            return (NodeStatus(node=place.node, group=self.group, role=UP),)
+        leader = await self._ask(self._brought.leader, place.as_node())
+        if leader is not None and leader not in place.peers:
+            raise NoAnswer(f"{type(self._brought).__name__}.leader gave {leader!r}, which is no node's id")
+        role = "leader" if leader == place.node else "follower"
+        return (NodeStatus(node=place.node, group=self.group, role=role, leader=leader),)
+
+    async def _ask(self, method: Any, *arguments: Any) -> Any:
+        """Whatever a user's method raises means: no answer yet."""
+        try:
+            answer = method(*arguments)
+            return await cancellation.awaited(answer) if inspect.isawaitable(answer) else answer
+        except NoAnswer:
+            raise
+        except Exception as error:
+            raise NoAnswer(plugins.where(error)) from error

@@ -1,0 +1,119 @@
+"""Judges what a run recorded: at its end, or from the files of one that was cut short.
+
+Rule: what the machine did to the nodes (a full disk, a signal from outside) is no finding about them.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import shutil
+import signal
+from collections.abc import Sequence
+
+from seatrial.checkers.availability import Availability
+from seatrial.checkers.base import Anomaly, Checker, Evidence, Validity, Verdict, merge, run_checkers
+from seatrial.checkers.raft_invariants import RaftInvariants
+from seatrial.checkers.registry import by_model
+from seatrial.checkers.replica_equality import ReplicaEquality
+from seatrial.harness.cluster.driver import Driver
+from seatrial.harness.cluster.errors import NodeExited
+from seatrial.harness.report.loading import read_records
+from seatrial.harness.rundir import RunDirectory
+from seatrial.harness.systems import registry as systems
+from seatrial.harness.trial.model import Trial
+from seatrial.harness.trial.verdict import check_assumptions, document
+from seatrial.harness.workloads.base import Workload
+from seatrial.harness.workloads.registry import by_names
+from seatrial.history import FaultEvent, History, Json, Op, Standstill, StatusSample
+
+FULL = tuple(os.strerror(number).lower() for number in (errno.ENOSPC, errno.EDQUOT, errno.EFBIG))
+ROOM_MIN = 64 << 20  # with less, our own server takes no records
+FROM_OUTSIDE = (signal.SIGKILL, signal.SIGTERM, signal.SIGINT, signal.SIGHUP)  # a process does not end itself by these
+
+
+def judge(
+    trial: Trial,
+    run: RunDirectory,
+    workloads: Sequence[Workload],
+    evidence: Evidence,
+    driver: Driver,
+    started: str,
+    more: Sequence[Verdict],
+    unfinished: Sequence[str],
+) -> dict[str, Json]:
+    """The JSON object of verdict.json.  more: verdicts that are known; unfinished: why the run proves less."""
+    checkers: list[Checker] = [checker for workload in workloads for checker in workload.checkers()]
+    checkers += [by_model(name) for name in trial.checkers]
+    checkers += [
+        *((RaftInvariants(atomic=driver.status_is_atomic),) if driver.tells_leader else ()),
+        *((ReplicaEquality(),) if driver.gives_digests else ()),
+        Availability(gap_max_s=trial.unavailability_max_s),
+    ]
+    found = [*run_checkers(checkers, evidence), *more]
+    if merge(found) is Validity.UNKNOWN and (full := nearly_full(run)):
+        unfinished = [*unfinished, full]
+    verdicts = [*found, check_assumptions(trial, evidence, unfinished)]
+    return document(trial=trial, run=run, verdicts=verdicts, evidence=evidence, started=started)
+
+
+def nearly_full(run: RunDirectory) -> str | None:
+    """That the disk of the run's files is, or None."""
+    free = shutil.disk_usage(run.root).free
+    return (
+        f"the disk of {run.root} has {free >> 20} MB left: nodes may refuse writes for that"
+        if free < ROOM_MIN
+        else None
+    )
+
+
+def workloads_of(trial: Trial, driver: Driver) -> tuple[Workload, ...]:
+    """Fresh ones, on real processes.  Raises ValueError."""
+    names = ",".join(trial.workloads)
+    return by_names(names, read_from=trial.read_from, client=trial.client, clients=driver.clients)
+
+
+def judge_stored(run: RunDirectory) -> dict[str, Json]:
+    """The same of a run without a verdict.  Raises BadTrial, MalformedRecord."""
+    trial = Trial.load(run.trial)
+    history = read_records(run.history, Op)
+    unfinished = ["the run was cut short, or is still going on"]
+    gap = next((place for place, op in enumerate(history) if op.index != place), None)
+    if gap is not None:
+        del history[gap:]
+        unfinished.append(f"event {gap} of its history is missing, and what follows is not judged")
+    faults = read_records(run.faults, FaultEvent)
+    last_ns = max((records[-1].time_ns for records in (history, faults) if records), default=0)
+    evidence = Evidence(
+        history=History(history),
+        faults=faults,
+        statuses=read_records(run.status, StatusSample),
+        standstills=read_records(run.standstills, Standstill),
+        nodes=tuple(range(1, trial.nodes + 1)),
+        duration_ns=min(last_ns, int(trial.duration_s * 1e9)),
+    )
+    driver = systems.by_name(trial.system, trial.version, trial.options)
+    workloads = workloads_of(trial, driver)
+    return judge(trial, run, workloads, evidence, driver, "", (), unfinished)
+
+
+def verdict_of_exits(exits: Sequence[NodeExited]) -> Verdict:
+    """A process that ended without being told to is a finding by itself, unless the machine ended it."""
+    causes = [_cause_outside(exit) for exit in exits]
+    anomalies = tuple(
+        Anomaly(name="process-crashed", message=exit.summary, detail={"log_tail": exit.log_tail})
+        for exit, cause in zip(exits, causes, strict=True)
+        if cause is None
+    )
+    reason = "; ".join(cause for cause in causes if cause is not None)
+    validity = Validity.INVALID if anomalies else Validity.UNKNOWN if reason else Validity.VALID
+    return Verdict(checker="processes", validity=validity, anomalies=anomalies, reason=reason)
+
+
+def _cause_outside(exit: NodeExited) -> str | None:
+    if -exit.exit_status in FROM_OUTSIDE:
+        name = signal.Signals(-exit.exit_status).name
+        return f"{exit.who} was ended by {name}, which was sent neither by this run nor by itself (out of memory?)"
+    if any(word in exit.log_tail.lower() for word in FULL):
+        return f"{exit.who} ended because there was no room left for its files"
+    return None

@@ -1,0 +1,96 @@
+"""A search on other machines, by a Dask cluster: `--on tcp://scheduler:8786` of `seatrial sim` and `seatrial run`.
+
+A worker draws and runs each batch of cases in a process of its own, as one machine does, so the outcomes are the same.
+
+Rule: a batch whose worker is lost is done again by another; workers whose sources differ from ours are refused.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import math
+import pickle
+import queue
+import time
+from collections.abc import Callable, Iterable, Iterator
+from concurrent.futures import CancelledError
+from importlib import import_module
+from itertools import islice
+from typing import Any, Final
+
+from seatrial.harness.trial.process_pool import Item, Result
+from seatrial.inputs.files import PACKAGE
+
+AHEAD: Final = 2  # batches on their way for each thread of a worker
+CONNECT_S: Final = 10
+COUNT_EVERY_S: Final = 2
+WITHOUT_WORKERS_S: Final = 300
+
+
+class NoWorkers(OSError):
+    """The scheduler cannot be reached, has no workers, or such as cannot be used."""
+
+
+def on_workers(
+    scheduler: str, function: Callable[[Item], Result], items: Iterable[Item], *, ahead: int = AHEAD
+) -> Iterator[tuple[Item, Result]]:
+    """Each item with its result, as they end.  Workers that come later get their share.  Raises NoWorkers."""
+    try:
+        dask: Any = import_module("distributed")
+    except ImportError as error:
+        raise NoWorkers(f"--on takes Dask: pip install 'seatrial[dask]' ({error})") from error
+    try:
+        dask.comm.resolve_address(scheduler)
+    except (ValueError, OSError) as error:
+        raise NoWorkers(f"--on {scheduler}: {error}; write for example tcp://scheduler:8786") from error
+    waiting, ours = iter(items), sources()
+    running: dict[Any, Item] = {}
+    ended: queue.SimpleQueue[Any] = queue.SimpleQueue()
+    try:
+        with dask.Client(scheduler, timeout=CONNECT_S) as client:
+            for threads in _threads(client, scheduler):
+                for item in islice(waiting, max(0, ahead * threads - len(running))):
+                    future = client.submit(_call, pickle.dumps((function, item)), ours, pure=False)
+                    running[future] = item
+                    future.add_done_callback(ended.put)
+                if not running:
+                    return
+                try:
+                    future = ended.get(timeout=COUNT_EVERY_S)
+                except queue.Empty:
+                    continue
+                yield running.pop(future), future.result(timeout=WITHOUT_WORKERS_S)
+    except (OSError, CancelledError, dask.KilledWorker) as error:
+        raise error if isinstance(error, NoWorkers) else NoWorkers(f"{scheduler}: {error}") from error
+
+
+def _threads(client: Any, scheduler: str) -> Iterator[int]:
+    """Again and again, how many threads its workers have, or had last.  Raises NoWorkers."""
+    threads, counted, seen = 0, -math.inf, -math.inf
+    while True:
+        if (now := time.monotonic()) - counted >= COUNT_EVERY_S:
+            if client.status != "running":
+                raise NoWorkers(f"{scheduler} has gone")
+            counted = now
+            if there := sum(client.nthreads().values()):
+                threads, seen = there, now
+            elif now - seen > WITHOUT_WORKERS_S:
+                since = f" any more, since {WITHOUT_WORKERS_S} s" if threads else ""
+                raise NoWorkers(f"{scheduler} has no workers{since}")
+        yield threads
+
+
+def _call(asked: bytes, theirs: str) -> Any:
+    """On a worker.  Raises NoWorkers where it has other sources."""
+    if sources() != theirs:
+        raise NoWorkers("a worker has another version of seatrial: install the same on all machines")
+    function, item = pickle.loads(asked)
+    return function(item)
+
+
+def sources() -> str:
+    """Of what this package consists."""
+    seen = hashlib.blake2b(digest_size=16)
+    for path in sorted(PACKAGE.rglob("*.py")):
+        seen.update(f"{path.relative_to(PACKAGE)}\n".encode() + path.read_bytes())
+    return seen.hexdigest()

@@ -1,0 +1,86 @@
+"""A call that blocks the harness's event loop: no deadline passes meanwhile, and no fault is healed that it waits for.
+
+Rule: a thread watches, says where the call stands, and in the end interrupts it.  It counts its own looks and reads no
+clock, so that a process that was suspended is not taken for blocked.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+import sys
+import threading
+import traceback
+from collections.abc import Coroutine
+from pathlib import Path
+from typing import Any, Final, TypeVar
+
+from seatrial.exit_status import INTERRUPTED, complain
+from seatrial.inputs import plugins
+
+T = TypeVar("T")
+LOOK_S: Final = 1.0
+LOOKS_UNTIL_TOLD: Final = 10
+LOOKS_UNTIL_GIVEN_UP: Final = 300  # as long as a fault may take to begin
+LOOKS_WHEN_INTERRUPTED: Final = 3
+ADVICE: Final = "give what blocks to asyncio.to_thread, or write a client's method as a plain `def`"
+_SIGNAL: Final = signal.SIGURG  # without a handler it does nothing
+
+
+class Blocked(KeyboardInterrupt):
+    """Raised in the call; as an interrupt, it is caught by no library and leaves the event loop."""
+
+
+async def watched(work: Coroutine[Any, Any, T]) -> T:
+    """For the loop's main task, whose `run` then may raise Blocked.  Watches in the main thread only."""
+    if threading.current_thread() is not threading.main_thread():
+        return await work
+    watch = _Watch()
+    before = signal.signal(_SIGNAL, watch.interrupt)
+    watch.start()
+    try:
+        return await asyncio.create_task(work)  # so that no timeout in it looks like an interrupt of this task
+    finally:
+        watch.over.set()
+        watch.join(LOOK_S)
+        signal.signal(_SIGNAL, before)
+
+
+class _Watch(threading.Thread):
+    def __init__(self) -> None:
+        super().__init__(name="blocking calls", daemon=True)
+        task = asyncio.current_task()
+        assert task is not None
+        self.over = threading.Event()
+        self._task = task
+        self._main = threading.get_ident()
+        self._looks = 0  # since the loop last had a turn
+        self._reason = ""  # the first one stays: what is closed afterwards may block too
+
+    def run(self) -> None:
+        while not self.over.wait(LOOK_S):
+            looks, self._looks = self._looks, self._looks + 1
+            try:
+                self._task.get_loop().call_soon_threadsafe(setattr, self, "_looks", 0)
+            except RuntimeError:  # it is closed
+                return
+            if looks:
+                self._look(looks)
+
+    def _look(self, looks: int) -> None:
+        stack = traceback.extract_stack(sys._current_frames()[self._main])
+        if any(Path(frame.filename).name == "bdb.py" for frame in stack):  # somebody is at a breakpoint
+            return
+        place = plugins.users_line(stack) or f"{stack[-1].filename}:{stack[-1].lineno}"
+        found = f"{place} has blocked the harness for {looks * LOOK_S:g} s: {ADVICE}"
+        is_interrupted = self._task.cancelling() > 0
+        if looks >= (LOOKS_WHEN_INTERRUPTED if is_interrupted else LOOKS_UNTIL_GIVEN_UP):
+            self._reason = self._reason or (f"{INTERRUPTED}; {found}" if is_interrupted else found)
+            signal.pthread_kill(self._main, _SIGNAL)
+        elif looks == LOOKS_UNTIL_TOLD:
+            complain(found)
+
+    def interrupt(self, *_: object) -> None:
+        if self._reason:
+            self._looks = 0
+            raise Blocked(self._reason)

@@ -1,0 +1,189 @@
+"""A trial as data: what to start, how to load it, how to break it, for how long, from which seed.
+
+Rule: a trial file is complete: the same file, environment and versions give the same plan.
+Knows nothing of how any of it is carried out.
+"""
+
+from __future__ import annotations
+
+import shlex
+import shutil
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any, Literal, Self
+
+import msgspec
+
+from seatrial.inputs.durations import seconds
+from seatrial.inputs.files import toml_of
+from seatrial.inputs.plugins import file_of
+from seatrial.inputs.structs import struct_of
+from seatrial.inputs.suggestions import none_of
+
+ENVIRONMENTS = {
+    "local": "processes on loopback, one proxy per directed link",
+    "sim": "one process, virtual time, exact replay: a minute takes seconds",
+    "netns": "processes, each in a network namespace of its own, where packets fail (Linux; root, or user namespaces)",
+}
+
+
+class BadTrial(ValueError):
+    """What was asked for makes no sense; the message says what to write instead."""
+
+
+def parse_duration(text: str) -> float:
+    """Seconds from "30s", "500ms", "1m30s" or a bare number of seconds.  Raises BadTrial."""
+    try:
+        return seconds(text)
+    except ValueError as error:
+        raise BadTrial(str(error)) from error
+
+
+def words(text: str) -> tuple[str, ...]:
+    """ "log, kv" as its words."""
+    return tuple(word.strip() for word in text.split(",") if word.strip())
+
+
+def _as_typed(table: dict[str, Any]) -> dict[str, Any]:
+    """A trial file's content, in which values may also be written as on the command line."""
+    for key in ("duration_s", "unavailability_max_s"):
+        if isinstance(table.get(key), str):
+            table[key] = seconds(table[key])
+    for key in ("workloads", "faults", "checkers"):
+        if isinstance(table.get(key), str):
+            table[key] = words(table[key])
+    if isinstance(options := table.get("options"), dict):
+        table["options"] = {name: _option(value) for name, value in options.items()}
+    return table
+
+
+def _option(value: object) -> object:
+    if isinstance(value, bool):
+        return str(value).lower()
+    return str(value) if isinstance(value, int | float) else value
+
+
+class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """Everything that decides a run.
+
+    `faults` and `workloads` are names from `seatrial list`; `options` are the driver's own (for the system "own":
+    `unsafe`, `durability` and other settings of `seatrial serve`).  `read_from` is about the workload `log`, `client`
+    (a user's, as `file.py:Name`) about `kv` and users' workloads.  `checkers` judge the run beside the workloads' own.
+    `plan`: faults at times of one's own choice, beside those that are drawn for `faults`.
+    """
+
+    system: str = "own"
+    version: str | None = None
+    nodes: int = 3
+    environment: str = "local"
+    workloads: tuple[str, ...] = ("log", "kv")
+    faults: tuple[str, ...] = ()
+    duration_s: float = 30.0
+    seed: int = 0
+    unavailability_max_s: float | None = None
+    read_from: Literal["leader", "followers"] = "leader"
+    client: str | None = None
+    checkers: tuple[str, ...] = ()
+    options: dict[str, str] = {}
+    plan: tuple[dict[str, Any], ...] = ()
+
+    def __post_init__(self) -> None:
+        if not 1 <= self.nodes <= 9:
+            raise BadTrial(f"nodes = {self.nodes}: a cluster has 1 to 9 nodes")
+        if not 0 < self.duration_s <= 24 * 3600:
+            raise BadTrial(f"duration = {self.duration_s:g} s: between 0 and 24 h")
+        if self.environment not in ENVIRONMENTS:
+            raise BadTrial(f"environment: {none_of(self.environment, ENVIRONMENTS)}")
+        if not self.workloads:
+            raise BadTrial("no workload: name at least one of `seatrial list workloads`")
+        if self.read_from not in ("leader", "followers"):
+            raise BadTrial(f"read_from: {none_of(self.read_from, ('leader', 'followers'))}")
+        if self.seed < 0:
+            raise BadTrial(f"seed {self.seed}: 0 or more")
+
+    @classmethod
+    def load(cls, path: Path) -> Self:
+        """Read a trial file.  Raises BadTrial that names the file and the field."""
+        try:
+            return cls.of_table(toml_of(path.read_bytes()), path.resolve().parent)
+        except OSError as error:
+            raise BadTrial(f"cannot read {path}: {error.strerror}") from error
+        except ValueError as error:
+            raise BadTrial(f"{path}: {error}") from error
+
+    @classmethod
+    def of_table(cls, table: dict[str, Any], directory: Path) -> Self:
+        """A trial file's content.  Users' files that it names are looked for in this directory first.
+
+        Raises ValueError that names the field.
+        """
+        trial = struct_of(_as_typed(dict(table)), cls)
+
+        def found(name: str) -> str:
+            file = file_of(name)
+            return name.replace(str(file), str(directory / file), 1) if file and (directory / file).is_file() else name
+
+        return trial.renamed(found)
+
+    def renamed(self, name: Callable[[str], str]) -> Self:
+        """With every name that may be a user's file put through `name`."""
+        return msgspec.structs.replace(
+            self,
+            system=name(self.system),
+            workloads=tuple(map(name, self.workloads)),
+            client=None if self.client is None else name(self.client),
+            faults=tuple(map(name, self.faults)),
+            checkers=tuple(map(name, self.checkers)),
+            plan=tuple({**fault, "kind": name(fault["kind"])} if "kind" in fault else fault for fault in self.plan),
+        )
+
+    def keep(self, directory: Path) -> None:
+        """Write it to `directory` as trial.toml, with the Python files that it names: so it can be run again anywhere.
+
+        A system's TOML stays where it is, beside the programs that it names.
+        """
+
+        def kept(name: str) -> str:
+            file = file_of(name)
+            if file is None or not file.is_file():
+                return name
+            if file.suffix == ".toml":
+                return str(file.resolve())
+            copy = directory / file.name
+            if not copy.exists():
+                shutil.copy(file, copy)
+            same = copy.read_bytes() == file.read_bytes()
+            return name.replace(str(file), file.name if same else str(file.resolve()), 1)
+
+        self.renamed(kept).save(directory / "trial.toml")
+
+    def save(self, path: Path) -> None:
+        fields = {k: v for k, v in msgspec.to_builtins(self).items() if v is not None}
+        path.write_bytes(msgspec.toml.encode(fields))
+
+    def command(self, stored: Path) -> str:
+        """The shell command that runs this trial again.  stored: its file, for a plan that no option can hold."""
+        if self.plan:
+            return shlex.join(["seatrial", "run", str(stored)])
+        command = ["seatrial", "run", "--system", self.system]
+        if self.version is not None:
+            command += [f"--{self.system}-version" if self.system == "etcd" else "--system-version", self.version]
+        if self.nodes != 3:
+            command += ["--nodes", str(self.nodes)]
+        if self.environment != "local":
+            command += ["--env", self.environment]
+        command += ["--workload", ",".join(self.workloads)]
+        if self.read_from != "leader":
+            command += ["--read-from", self.read_from]
+        if self.client is not None:
+            command += ["--client", self.client]
+        if self.faults:
+            command += ["--faults", ",".join(self.faults)]
+        if self.checkers:
+            command += ["--checker", ",".join(self.checkers)]
+        command += ["--duration", f"{self.duration_s:g}s", "--seed", str(self.seed)]
+        if self.unavailability_max_s is not None:
+            command += ["--unavailability-max", f"{self.unavailability_max_s:g}s"]
+        for key, value in sorted(self.options.items()):
+            command += ["--option", f"{key}={value}"]
+        return shlex.join(command)

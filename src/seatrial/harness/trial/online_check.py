@@ -1,0 +1,112 @@
+"""Looks for a violation while a run goes on, so that the run ends with it.
+
+A process of its own reads the run's records as they come, and judges the latest of them (`checkers.recent`), so that a
+violation is told within a second however long the run is.
+Rule: only what stays a violation whatever comes later has a say here, and the verdict is made of the whole run all the
+same.  Clients and nodes hardly feel it: it rests between its looks, and gives way to them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import sys
+import time
+from collections.abc import AsyncIterator, Callable, Sequence
+from pathlib import Path
+from typing import Final
+
+from seatrial.checkers.base import Evidence, Validity, run_checkers
+from seatrial.checkers.budget import OutOfBudget, budget
+from seatrial.checkers.online import KEPT, recent_of
+from seatrial.checkers.raft_invariants import RaftInvariants
+from seatrial.harness.local.process import die_with_parent
+from seatrial.harness.report.loading import RecordReader
+from seatrial.harness.rundir import RunDirectory
+from seatrial.harness.systems import registry as systems
+from seatrial.harness.trial.checking import workloads_of
+from seatrial.harness.trial.model import Trial
+from seatrial.harness.workloads.key_scope import ScopedChecker
+from seatrial.history import History, Op, StatusSample
+
+PAUSE_S: Final = 0.3
+PAUSE_S_MAX: Final = 0.6
+PAUSE_PER_CHECK: Final = 4
+CHECK_S_MAX: Final = 20.0
+STATUSES_KEPT: Final = 3_000
+NICENESS: Final = 10
+
+
+@contextlib.asynccontextmanager
+async def looked_for(run: RunDirectory) -> AsyncIterator[asyncio.Future[str]]:
+    """Gives what will tell the first violation of the run, or nothing if the search for one breaks off."""
+    with run.client_log.open("ab") as log:
+        process = await asyncio.create_subprocess_exec(
+            *(sys.executable, "-m", __name__, str(run.root.absolute()), str(os.getpid())),
+            stdin=asyncio.subprocess.DEVNULL,
+            stdout=asyncio.subprocess.PIPE,
+            stderr=log,
+            start_new_session=True,  # Ctrl-C is ours to handle
+        )
+    assert process.stdout is not None
+    told = asyncio.ensure_future(_told(process.stdout))
+    try:
+        yield told
+    finally:
+        told.cancel()
+        with contextlib.suppress(ProcessLookupError):
+            process.kill()
+        await process.wait()
+
+
+async def _told(output: asyncio.StreamReader) -> str:
+    return (await output.read()).decode().strip()
+
+
+class Watch:
+    """Judges the latest records of a run that goes on."""
+
+    def __init__(self, trial: Trial, kept: int = KEPT) -> None:
+        """kept: events, for each checker.  Raises ValueError for what the trial names and nobody knows."""
+        driver = systems.by_name(trial.system, trial.version, trial.options)
+        self.watched = [
+            (one, recent)
+            for workload in workloads_of(trial, driver)
+            for one in workload.checkers()
+            if isinstance(one, ScopedChecker) and (recent := recent_of(one.checker, kept)) is not None
+        ]
+        self._of_statuses = [RaftInvariants(atomic=driver.status_is_atomic)] if driver.tells_leader else []
+        self._nodes = tuple(range(1, trial.nodes + 1))
+        self._said: list[StatusSample] = []
+
+    def look(self, ops: Sequence[Op], statuses: Sequence[StatusSample]) -> str:
+        """The first violation that these next records show; empty where there is none."""
+        for checker, recent in self.watched:
+            for op in ops:
+                if (op.key or "").startswith(checker.prefix):
+                    recent.add(op)
+            with contextlib.suppress(OutOfBudget), budget(seconds=CHECK_S_MAX):
+                if found := recent.violation():
+                    return f"{checker.name}: {found}"
+        self._said = [*self._said[-STATUSES_KEPT:], *statuses]
+        verdicts = run_checkers(self._of_statuses, Evidence(history=History(), statuses=self._said, nodes=self._nodes))
+        broken = (one for one in verdicts if one.validity is Validity.INVALID)
+        return next((f"{one.checker}: {one.anomalies[0].message}" for one in broken), "")
+
+
+def first_violation(run: RunDirectory, sleep: Callable[[float], None] = time.sleep) -> str:
+    """Waits for one, in the records of a run that goes on."""
+    watch = Watch(Trial.load(run.trial))
+    ops, statuses = RecordReader(run.history, Op), RecordReader(run.status, StatusSample)
+    while True:
+        began = time.process_time()
+        if found := watch.look(ops.more(), statuses.more()):
+            return found
+        sleep(max(PAUSE_S, min(PAUSE_PER_CHECK * (time.process_time() - began), PAUSE_S_MAX)))
+
+
+if __name__ == "__main__":
+    die_with_parent(int(sys.argv[2]))()
+    os.nice(NICENESS)
+    print(first_violation(RunDirectory(Path(sys.argv[1]))), flush=True)

@@ -1,0 +1,395 @@
+"""What happens to a running cluster in a trial: load, faults, healing, final reads; the same in every environment.
+
+Rule: it waits on the running event loop alone and reads no clock but the one it is given, so that it runs in virtual
+time as it does in real time; what could not be finished is told, never left out.
+Knows nothing of any particular system, environment, fault or workload.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import traceback
+from collections.abc import Awaitable, Callable, Coroutine, Iterator, Sequence
+from contextlib import AsyncExitStack, ExitStack, contextmanager, suppress
+from dataclasses import dataclass, field, replace
+from typing import TYPE_CHECKING, Any, Protocol
+
+from seatrial.env import Clock, Rng
+from seatrial.harness.cluster.cluster import Cluster
+from seatrial.harness.cluster.driver import NodeAddresses
+from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded, NodeExited
+from seatrial.harness.cluster.status import disagreement
+from seatrial.harness.faults.nemesis import run_plan
+from seatrial.harness.faults.plan import FaultPlan
+from seatrial.harness.faults.registry import by_name
+from seatrial.harness.node import Address
+from seatrial.harness.rundir import CannotRecord, RecordWriter, RunDirectory
+from seatrial.harness.trial.model import Trial
+from seatrial.harness.trial.status_poller import StatusPoll
+from seatrial.harness.workloads.base import Endpoint, Workload
+from seatrial.harness.workloads.cancel import ended
+from seatrial.harness.workloads.recorder import Recorder
+from seatrial.harness.workloads.runner import run_final, run_workload
+from seatrial.history import FaultEvent, MessageSeen, Op, OpType, Standstill, StatusSample
+from seatrial.inputs.plugins import BadExtension
+
+if TYPE_CHECKING:
+    from seatrial.harness.report.console import Progress
+
+LEADER_TIMEOUT_S = 20.0
+SETUP_TIMEOUT_S = 30.0
+SETTLE_S = 1.0  # load goes on for so long after the last heal, so that recovery can be seen
+CONSENSUS_TIMEOUT_S = 30.0
+LAST_LOOKS_MAX = 10
+FINAL_TIMEOUT_S = 60.0
+# For final reads and the last look, where the verdict is known: a cluster that broke a promise may never answer them.
+AFTER_VIOLATION_S = 10.0
+PROGRESS_INTERVAL_S = 0.5
+MESSAGES_INTERVAL_S = 0.5
+PULSE_S = 0.05
+STANDSTILL_NS_MIN = 250_000_000
+# On a slow machine a plan is late: a trial lasts up to so much longer, until every kind of fault has bitten.
+LATE_S_MAX = 60.0
+
+
+class CouldNotRun(Exception):
+    """The trial did not come as far as its first fault; the message says why and what to do."""
+
+
+class Audience(Protocol):
+    """Who is told how far a run has come; `report.console.Console` is one."""
+
+    def phase(self, name: str) -> None:
+        """What is being done from now on."""
+
+    def progress(self, progress: Progress) -> None:
+        """A moment of the run."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Sinks:
+    """Where records go as they come."""
+
+    history: Callable[[Op], None]
+    faults: Callable[[FaultEvent], None]
+    status: Callable[[StatusSample], None]
+    messages: Callable[[MessageSeen], None]
+    standstills: Callable[[Standstill], None] | None = None  # there are none in virtual time
+
+
+@contextmanager
+def files_of(run: RunDirectory) -> Iterator[Sinks]:
+    """The run directory's files; closed at the end."""
+    with ExitStack() as stack:
+        writers = [RecordWriter(path) for path in (run.history, run.faults, run.status, run.messages)]
+        for writer in writers:
+            stack.callback(writer.close)
+        history, faults, status, messages = (writer.write for writer in writers)
+        yield Sinks(history=history, faults=faults, status=status, messages=messages)
+
+
+@dataclass(slots=True, kw_only=True)
+class Collected:
+    """What is collected while the cluster lives."""
+
+    recorder: Recorder
+    statuses: list[StatusSample] = field(default_factory=list)
+    faults: list[FaultEvent] = field(default_factory=list)
+    standstills: list[Standstill] = field(default_factory=list)
+    unfinished: list[str] = field(default_factory=list)
+    crashes: list[NodeExited] = field(default_factory=list)
+    violated: bool = False  # which ended the run
+    faults_ns: int = 0  # when the phase with faults ended
+    active: dict[int, str] = field(default_factory=dict)  # faults that are on now
+
+
+async def prepare(cluster: Cluster, workloads: Sequence[Workload], audience: Audience) -> list[Endpoint]:
+    """Wait for a leader, if any; prepare every workload; where clients reach each node.  Raises CouldNotRun."""
+    try:
+        if cluster.driver.tells_leader:
+            await cluster.wait_for_leader(LEADER_TIMEOUT_S)
+        endpoints = endpoints_of(cluster)
+        audience.phase("preparing the workloads")
+        for workload in workloads:
+            await workload.setup(endpoints, timeout=SETUP_TIMEOUT_S)
+    except (ClusterError, ValueError, TimeoutError, OSError) as error:
+        crashes = cluster.crashes()  # then what we waited for in vain says less
+        raise CouldNotRun(crashes[0].summary if crashes else str(error)) from error
+    return endpoints
+
+
+def endpoints_of(cluster: Cluster) -> list[Endpoint]:
+    """Where clients reach each node."""
+    places = {node: _for_clients(cluster.addresses(node)) for node in cluster.nodes}
+    return [
+        Endpoint(
+            node=node,
+            kafka=at.kafka,
+            kafka_login=at.kafka_login,
+            http=at.http,
+            ready=at.ready,
+            sessions=at.sessions,
+            rack=at.rack,
+            at=at.at,
+        )
+        for node, at in places.items()
+    ]
+
+
+def _for_clients(found: NodeAddresses) -> NodeAddresses:
+    """Through the proxies for clients, where there are any."""
+    if not found.clients or found.at is None:
+        return found
+    listen = {name: str(address) for name, address in found.at.ports.items()}
+
+    def reached(url: str | None) -> str | None:
+        for port, address in found.clients.items():
+            url = url and url.replace(listen[port], address)
+        return url
+
+    endpoints = {name: reached(url) or "" for name, url in found.endpoints.items()}
+    ports = {**found.at.ports, **{port: Address.of(address) for port, address in found.clients.items()}}
+    http, kafka = reached(found.http), reached(found.kafka)
+    at = replace(found.at, ports=ports, http=http, kafka=kafka, endpoints=endpoints)
+    return replace(found, http=http, kafka=kafka, endpoints=endpoints, at=at)
+
+
+async def carry_out(
+    trial: Trial,
+    cluster: Cluster,
+    workloads: Sequence[Workload],
+    endpoints: Sequence[Endpoint],
+    plan: FaultPlan,
+    *,
+    clock: Clock,
+    sinks: Sinks,
+    audience: Audience,
+    begun: Callable[[Collected], None] = lambda collected: None,
+    violation: Awaitable[str] | None = None,
+) -> Collected:
+    """Everything between the first operation and the last final read.
+
+    begun: told at once of what is returned in the end, for the case that there is no end.  violation: ends the faults
+    and the load when it comes.  Raises CannotRecord.
+    """
+    async with AsyncExitStack() as stack:
+        recorder = Recorder(clock, sinks.history)
+        poll = StatusPoll(cluster, sinks.status, recorder.now_ns)
+        collected = Collected(recorder=recorder, statuses=poll.samples)
+        begun(collected)
+        background = [asyncio.ensure_future(poll.run())]
+        background.append(asyncio.ensure_future(_show_progress(trial, audience, collected, poll)))
+        background.append(asyncio.ensure_future(_write_messages(cluster, recorder, sinks.messages)))
+        if sinks.standstills is not None:
+            background.append(asyncio.ensure_future(_note_standstills(collected, sinks.standstills)))
+        stack.push_async_callback(ended, background)
+
+        def emit(event: FaultEvent) -> None:
+            collected.faults.append(event)
+            sinks.faults(event)
+            if event.type == "inject":
+                collected.active[event.id] = event.description
+            else:
+                collected.active.pop(event.id, None)
+
+        audience.phase("under faults" if plan.faults else "under load")
+        rng = Rng(trial.seed)
+        stop = asyncio.Event()
+        load = [
+            asyncio.ensure_future(
+                run_workload(w, endpoints, record=recorder, rng=rng.child(f"workload {w.name}"), stop=stop)
+            )
+            for w in workloads
+        ]
+        stack.push_async_callback(ended, load)
+        enough = asyncio.Event()
+        nemesis = run_plan(
+            plan,
+            cluster,
+            emit,
+            now_ns=recorder.now_ns,
+            rng=rng.child("faults"),
+            stop=enough,
+            patience=trial.duration_s + LATE_S_MAX,
+        )
+        if violation is not None:
+            background.append(asyncio.ensure_future(_end_early(violation, enough, collected)))
+        await _until(trial, nemesis, enough, load, collected)
+        collected.faults_ns = recorder.now_ns()
+        await asyncio.sleep(SETTLE_S)
+        stop.set()
+        await asyncio.gather(*load, return_exceptions=True)
+        collected.unfinished.extend(_broken(load))
+        await _finish(cluster, workloads, endpoints, collected, poll, rng, audience)
+        collected.unfinished.extend(_broken(background))
+        return collected
+
+
+async def _until(
+    trial: Trial,
+    nemesis: Coroutine[Any, Any, None],
+    enough: asyncio.Event,
+    load: Sequence[asyncio.Future[None]],
+    collected: Collected,
+) -> None:
+    """Faults and load for as long as the trial says, then heal; on a slow machine the plan's last faults are left out.
+
+    A client that raises is a defect of ours; it ends this phase early.
+    """
+    faults = asyncio.ensure_future(nemesis)
+    calm = asyncio.ensure_future(enough.wait())
+    clock = asyncio.ensure_future(_time_is_up(trial, faults, enough, collected))
+    pending: set[asyncio.Future[Any]] = {faults, calm}
+    loaded = set(load)
+    try:
+        while pending:
+            done, _ = await asyncio.wait(pending | loaded, return_when=asyncio.FIRST_COMPLETED)
+            if loaded & done:
+                enough.set()
+                loaded = set()
+            if faults in done:
+                await _heal_result(faults, collected)
+            pending -= done
+    finally:
+        await ended([faults, calm, clock])
+
+
+async def _time_is_up(trial: Trial, faults: asyncio.Future[None], enough: asyncio.Event, collected: Collected) -> None:
+    """Set `enough` after the trial's duration, or somewhat later if by then a kind of fault has not bitten, or one of a
+    written plan has not begun."""
+    await asyncio.sleep(trial.duration_s)
+    kinds = {word.partition(":")[0] for word in trial.faults}
+    written = {by_name(fault["kind"]).name for fault in trial.plan if fault["at_us"] < trial.duration_s * 1e6}
+    late_s = 0.0
+    while not faults.done() and late_s < LATE_S_MAX:
+        bitten = {event.fault for event in collected.faults if event.bit}
+        if kinds <= bitten and written <= {event.fault for event in collected.faults}:
+            break
+        await asyncio.sleep(PROGRESS_INTERVAL_S)
+        late_s += PROGRESS_INTERVAL_S
+    enough.set()
+
+
+async def _end_early(violation: Awaitable[str], enough: asyncio.Event, collected: Collected) -> None:
+    found = await violation
+    if found and not enough.is_set():
+        seconds = collected.recorder.now_ns() / 1e9
+        collected.unfinished.append(f"ended after {seconds:.1f} s with a violation (--keep-going goes on): {found}")
+        collected.violated = True
+        enough.set()
+
+
+def _broken(tasks: Sequence[asyncio.Future[None]]) -> list[str]:
+    """What went wrong in the harness itself, one text each: the run proves less.  Raises CannotRecord."""
+    errors = [task.exception() for task in tasks if task.done() and not task.cancelled()]
+    for error in errors:
+        if isinstance(error, CannotRecord):
+            raise error
+    return [
+        str(error)
+        if isinstance(error, BadExtension)  # a mistake in a file of the user's
+        else "a part of the harness failed:\n" + "".join(traceback.format_exception(error))
+        for error in errors
+        if error
+    ]
+
+
+async def _heal_result(faults: asyncio.Future[None], collected: Collected) -> None:
+    try:
+        await faults
+    except (ClusterError, TimeoutError) as error:
+        collected.unfinished.append(f"the faults could not be carried out or healed: {error}")
+
+
+async def _finish(
+    cluster: Cluster,
+    workloads: Sequence[Workload],
+    endpoints: Sequence[Endpoint],
+    collected: Collected,
+    poll: StatusPoll,
+    rng: Rng,
+    audience: Audience,
+) -> None:
+    """After the last heal: all nodes agree, everything is read, every replica tells its digest."""
+    audience.phase("waiting for consensus")
+    try:  # also after a violation: a replica that is read too early would be accused of more than it did
+        await cluster.wait_for_consensus(CONSENSUS_TIMEOUT_S)
+    except DeadlineExceeded as error:
+        collected.unfinished.append(str(error))
+    audience.phase("final reads")
+    for workload in workloads:
+        try:
+            outcome = await run_final(
+                workload,
+                endpoints,
+                record=collected.recorder,
+                rng=rng.child(f"final {workload.name}"),
+                timeout=AFTER_VIOLATION_S if collected.violated else FINAL_TIMEOUT_S,
+            )
+        except BadExtension as error:
+            if str(error) not in collected.unfinished:
+                collected.unfinished.append(str(error))
+            continue
+        if outcome.missing:
+            request, why = outcome.missing[0]
+            collected.unfinished.append(
+                f"{len(outcome.missing)} final reads of {workload.name} got no answer, e.g. {request.f} of "
+                f"{request.key} on node {request.node}: {why}"
+            )
+    await _look_last(cluster, poll, AFTER_VIOLATION_S if collected.violated else CONSENSUS_TIMEOUT_S)
+    collected.crashes.extend(cluster.crashes())
+
+
+async def _look_last(cluster: Cluster, poll: StatusPoll, timeout: float) -> None:
+    """Have every replica tell its digest at the same index; once more where a node writes by itself just then, as when
+    it compacts a partition."""
+    for _ in range(LAST_LOOKS_MAX):
+        try:
+            await cluster.wait_for_consensus(timeout)
+            agreed = True
+        except DeadlineExceeded:  # seen by the checkers: the last samples differ
+            agreed = False
+        told = await asyncio.gather(*(poll.ask(node, last=True) for node in cluster.nodes))
+        if not agreed or disagreement(dict(zip(cluster.nodes, told, strict=True)), cluster.nodes) is None:
+            return
+
+
+async def _show_progress(trial: Trial, audience: Audience, collected: Collected, poll: StatusPoll) -> None:
+    from seatrial.harness.report.console import Progress  # which has been imported where there is an audience
+
+    recorder = collected.recorder
+    while True:
+        audience.progress(
+            Progress(
+                elapsed_s=recorder.now_ns() / 1e9,
+                duration_s=trial.duration_s,
+                ok=recorder.total(OpType.OK),
+                fail=recorder.total(OpType.FAIL),
+                info=recorder.total(OpType.INFO),
+                faults=tuple(collected.active.values()),
+                leaders=poll.leaders(),
+            )
+        )
+        await asyncio.sleep(PROGRESS_INTERVAL_S)
+
+
+async def _note_standstills(collected: Collected, sink: Callable[[Standstill], None]) -> None:
+    now_ns = 0
+    while True:
+        await asyncio.sleep(PULSE_S)
+        before_ns, now_ns = now_ns, collected.recorder.now_ns()
+        if now_ns - before_ns >= STANDSTILL_NS_MIN:
+            collected.standstills.append(Standstill(time_ns=before_ns, end_ns=now_ns))
+            sink(collected.standstills[-1])
+
+
+async def _write_messages(cluster: Cluster, recorder: Recorder, sink: Callable[[MessageSeen], None]) -> None:
+    """For the diagram alone: no checker needs them, so a proxy that does not answer now is asked again."""
+    while True:
+        with suppress(ClusterError):
+            for source, target, sent_us, arrived_us, size in await cluster.sent_messages():
+                arrived_ns = None if arrived_us is None else recorder.since_begin_ns(arrived_us)
+                sent_ns = recorder.since_begin_ns(sent_us)
+                if sent_ns >= 0:
+                    sink(MessageSeen(time_ns=sent_ns, source=source, target=target, arrived_ns=arrived_ns, bytes=size))
+        await asyncio.sleep(MESSAGES_INTERVAL_S)

@@ -1,0 +1,223 @@
+"""`seatrial run --repeat 500`, or `--budget 30m`: one trial with seed after seed, here or on a Dask cluster.
+
+Each run is a `seatrial run` in a process of its own.  Its directory is `seed-N`, and is kept unless it was VALID.
+Rule: the verdict is the worst of them; a run that ended without one is UNKNOWN.
+"""
+
+from __future__ import annotations
+
+import json as json_library
+import os
+import shlex
+import shutil
+import subprocess
+import sys
+import tempfile
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass
+from functools import partial
+from itertools import count, islice, takewhile
+from pathlib import Path
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from seatrial.env import RealClock
+from seatrial.exit_status import EXIT_STATUS, INTERRUPTED, complain
+from seatrial.harness.report.html import render
+from seatrial.harness.report.junit import junit
+from seatrial.harness.rundir import RunDirectory
+from seatrial.harness.trial.dask_runner import NoWorkers, on_workers
+from seatrial.harness.trial.model import BadTrial, Trial
+from seatrial.harness.trial.process_pool import begin_below, in_batches
+from seatrial.harness.trial.run import plan_of
+from seatrial.harness.trial.run_command import fresh_directory, require_place_for_junit
+from seatrial.harness.trial.verdict import write
+
+OVERTIME_S: Final = 3600.0  # beyond its duration, a run has so long to fetch its system, start, read and judge
+TRIES: Final = 3  # where so many runs have ended and none came as far as to be judged, the others would not either
+
+Verdict = dict[str, Any]
+Files = dict[str, bytes]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Repeats:
+    """How many runs at most, after how long none is begun, and where: so many at a time here, or `on` a scheduler."""
+
+    runs: int | None = None
+    budget_s: float | None = None
+    jobs: int = 1
+    on: str | None = None
+    keep_going: bool = False
+
+    def __post_init__(self) -> None:
+        if self.runs is None and self.budget_s is None:
+            raise BadTrial("--jobs and --on are for many runs: give --repeat 20 or --budget 30m")
+        if any(number is not None and number <= 0 for number in (self.runs, self.budget_s, self.jobs)):
+            raise BadTrial("--repeat, --budget and --jobs have to be more than 0")
+
+    def seeds(self, first: int) -> Iterator[int]:
+        clock = RealClock()
+        end_us = clock.now_us() + (self.budget_s or float("inf")) * 1e6
+        return takewhile(lambda seed: seed == first or clock.now_us() < end_us, islice(count(first), self.runs))
+
+
+def repeat_command(
+    trial: Trial,
+    repeats: Repeats,
+    *,
+    out: Path | None,
+    json: bool,
+    junit_file: Path | None,
+    then: Callable[[RunDirectory, Mapping[str, Any]], None] | None,
+) -> int:
+    """Run them all, and print what failed.  then: called with the first INVALID run.  Returns the exit status.
+
+    Raises BadTrial.
+    """
+    plan_of(trial)
+    require_place_for_junit(junit_file)
+    root = out or fresh_directory(trial)
+    if RunDirectory(root).trial.exists():
+        raise BadTrial(f"{root} already holds a run; give another --out")
+    root.mkdir(parents=True, exist_ok=True)
+    trial.save(RunDirectory(root).trial)
+    print(f"seeds from {trial.seed} on, in {root}", file=sys.stderr, flush=True)
+    runs, problem = [], ""
+    try:
+        for verdict in _verdicts(trial, repeats, root):
+            runs.append(_in_short(verdict))
+            print(f"{len(runs):>4}  {_described(runs[-1])}", file=sys.stderr, flush=True)
+            if len(runs) == TRIES and all(run["stats"] is None for run in runs):
+                complain(problem := f"none of the first {TRIES} runs could be carried out, so no more are tried")
+                break
+    except (KeyboardInterrupt, NoWorkers) as error:
+        complain(problem := str(error) or INTERRUPTED)
+    runs.sort(key=lambda run: run["seed"])
+    counts = Counter(run["validity"] for run in runs)
+    validity = next(word for word in EXIT_STATUS if counts[word] or (problem and word == "UNKNOWN"))
+    if json:
+        print(json_library.dumps({"validity": validity, "reason": problem, "runs": runs}))
+    else:
+        print(_summary(validity, counts, runs))
+    if junit_file is not None:
+        cases = [{**run, "checker": f"seed {run['seed']}"} for run in runs]
+        cases += [{"checker": "all seeds", "validity": "UNKNOWN", "reason": problem}] if problem else []
+        junit_file.write_bytes(junit({"checkers": cases}))
+    if then is not None and validity == "INVALID" and not problem:
+        first = _directory(root, next(run["seed"] for run in runs if run["validity"] == validity))
+        then(first, json_library.loads(first.verdict.read_bytes()))
+    return EXIT_STATUS[validity]
+
+
+def _verdicts(trial: Trial, repeats: Repeats, root: Path) -> Iterator[Verdict]:
+    """As the runs end.  Raises NoWorkers."""
+    seeds = repeats.seeds(trial.seed)
+    options = ["--keep-going"] if repeats.keep_going else []
+    if repeats.on is None:
+        for seed, verdict in in_batches(seeds, partial(_run, root, options), repeats.jobs, batch=1, ahead=1):
+            yield _at_home(trial, seed, root, _unknown(verdict) if isinstance(verdict, str) else verdict, {})
+        return
+    with tempfile.TemporaryDirectory() as directory:
+        trial.keep(Path(directory))
+        sent = _packed(Path(directory))
+    for seed, (verdict, files) in on_workers(repeats.on, partial(_run_elsewhere, sent, options), seeds, ahead=1):
+        yield _at_home(trial, seed, root, verdict, files)
+
+
+def _directory(root: Path, seed: int) -> RunDirectory:
+    return RunDirectory(root / f"seed-{seed}")
+
+
+def _unknown(reason: str) -> Verdict:
+    return {"validity": "UNKNOWN", "reason": reason}
+
+
+def _run(root: Path, options: list[str], seed: int) -> Verdict:
+    """One run of the trial in `root`."""
+    stored, run = RunDirectory(root).trial, _directory(root, seed)
+    seconds = Trial.load(stored).duration_s + OVERTIME_S
+    argv = [sys.executable, "-m", "seatrial", "run", "--json", *options, f"--seed={seed}", f"--out={run.root}"]
+    try:
+        done = subprocess.run(
+            [*argv, "--", stored],
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            timeout=seconds,
+            preexec_fn=partial(begin_below, os.getpid()),
+        )
+        verdict: Verdict = json_library.loads(done.stdout.splitlines()[-1])  # a user's client may have printed before
+    except subprocess.TimeoutExpired:
+        return _unknown(f"it did not end within {seconds:g} s")
+    except (IndexError, ValueError):
+        return _unknown(f"it ended with status {done.returncode}: {done.stderr.decode(errors='replace')[-2000:]}")
+    if verdict["validity"] == "VALID":
+        shutil.rmtree(run.root)
+    return verdict
+
+
+def _run_elsewhere(sent: Files, options: list[str], seed: int) -> tuple[Verdict, Files]:
+    """On a worker: the verdict, and the run's files but for the nodes' data."""
+    with tempfile.TemporaryDirectory(prefix="seatrial-repeat-") as directory:
+        root = Path(directory)
+        _unpack(sent, root)
+        verdict, run = _run(root, options, seed), _directory(root, seed)
+        for data in run.root.glob("nodes/*/data"):
+            shutil.rmtree(data)
+        return verdict, _packed(run.root)
+
+
+def _packed(root: Path) -> Files:
+    return {str(path.relative_to(root)): path.read_bytes() for path in root.rglob("*") if path.is_file()}
+
+
+def _unpack(files: Files, root: Path) -> None:
+    for name, content in files.items():
+        (root / name).parent.mkdir(parents=True, exist_ok=True)
+        (root / name).write_bytes(content)
+
+
+def _at_home(trial: Trial, seed: int, root: Path, verdict: Verdict, files: Files) -> Verdict:
+    """The verdict, and the files that a worker sent, with the paths of this machine."""
+    run, stored = _directory(root, seed), RunDirectory(root).trial
+    replay = replace(trial, seed=seed).command(stored) + (f" --seed {seed}" if trial.plan else "")
+    verdict = verdict | {"seed": seed, "replay": replay, "run_directory": str(run.root), "report": str(run.report)}
+    _unpack(files, run.root)
+    if run.verdict.name in files:
+        write(run, verdict)
+        render(run)
+    return verdict
+
+
+def _in_short(verdict: Verdict) -> Verdict:
+    """What `--json` tells of one run."""
+    checkers = verdict.get("checkers", ())
+    reasons = [checker["reason"] for checker in checkers if checker["validity"] == "UNKNOWN"]
+    anomalies = [anomaly for checker in checkers for anomaly in checker["anomalies"][:1]]
+    return {
+        **{name: verdict.get(name) for name in ("seed", "validity", "replay", "stats", "faults")},
+        "reason": verdict.get("reason", "; ".join(reasons)),
+        "anomalies": [{"name": anomaly["name"], "message": anomaly["message"]} for anomaly in anomalies],
+        **{name: verdict[name] if Path(verdict[name]).exists() else None for name in ("run_directory", "report")},
+    }
+
+
+def _described(run: Verdict) -> str:
+    why = "{name}: {message}".format(**run["anomalies"][0]) if run["anomalies"] else run["reason"]
+    return f"{run['validity']:<7}  seed {run['seed']}  {' '.join(why.split())}".rstrip()
+
+
+def _summary(validity: str, counts: Counter[str], runs: Iterable[Verdict]) -> str:
+    each = ", ".join(f"{counts[word]:,} {word}" for word in EXIT_STATUS if counts[word])
+    lines = [f"{validity}  {counts.total():,} runs: {each or 'none ended'}"]
+    bit: Counter[str] = Counter()
+    for run in runs:
+        bit.update(run["faults"]["bit"] if run["faults"] else {})
+        if run["validity"] != "VALID":
+            lines += ["", _described(run), f"  replay  {run['replay']}"]
+            lines += [f"  report  {shlex.quote(run['report'])}"] if run["report"] else []
+    if bit:
+        lines += ["", "faults that bit: " + ", ".join(f"{kind} {times:,}" for kind, times in sorted(bit.items()))]
+    return "\n".join(lines)

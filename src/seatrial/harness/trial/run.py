@@ -1,0 +1,188 @@
+"""Carries out a trial on real processes, and concludes one in any environment: verdict and report.
+
+Rule: whatever happens, what was recorded so far is in the run directory and nothing that was started is left; what
+could not be finished makes the verdict UNKNOWN, never VALID.
+Knows nothing of any particular system, fault or workload.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import AsyncExitStack, closing
+from dataclasses import replace
+from datetime import UTC, datetime
+
+from seatrial.checkers.base import Evidence, Verdict
+from seatrial.checkers.registry import by_model
+from seatrial.env import RealClock
+from seatrial.harness.cluster.cluster import NO_PACKETS, Cluster
+from seatrial.harness.cluster.driver import client_ports
+from seatrial.harness.cluster.errors import ClusterError
+from seatrial.harness.cluster.machine_faults import NEEDS, simulation_lacks
+from seatrial.harness.cluster.spec import ClusterSpec
+from seatrial.harness.faults.plan import FaultPlan, generate, parse_kinds
+from seatrial.harness.faults.registry import by_name
+from seatrial.harness.local.machine_faults import machine_lacks, needed_at_start
+from seatrial.harness.local.spawn import spawn_cluster
+from seatrial.harness.report.console import Console
+from seatrial.harness.report.html import render
+from seatrial.harness.rundir import RecordWriter, RunDirectory, client_log_of, writing
+from seatrial.harness.systems import registry as systems
+from seatrial.harness.trial import loop_watchdog
+from seatrial.harness.trial.checking import judge, verdict_of_exits, workloads_of
+from seatrial.harness.trial.model import BadTrial, Trial
+from seatrial.harness.trial.online_check import looked_for
+from seatrial.harness.trial.phases import Collected, CouldNotRun, carry_out, files_of, prepare
+from seatrial.harness.trial.verdict import write
+from seatrial.harness.workloads.base import Workload
+from seatrial.history import Json
+from seatrial.inputs import cancellation, plugins
+
+
+def run_trial(trial: Trial, run: RunDirectory, *, console: Console, keep_going: bool = False) -> dict[str, Json]:
+    """Carry the trial out on real processes.  keep_going: also after a violation was seen.
+
+    Returns the JSON object of verdict.json; raises CouldNotRun, CannotRecord or BadTrial.
+    """
+    workloads, plan = plan_of(trial)
+    started = begin(trial, run)
+    with client_log_of(run):
+        collected, cluster = cancellation.run(_on_processes(trial, run, workloads, plan, console, keep_going))
+    # On no event loop: an interrupt would wait there until the last checker is done.
+    console.phase("checking")
+    return conclude(trial, run, workloads, collected, cluster, started)
+
+
+async def _on_processes(
+    trial: Trial,
+    run: RunDirectory,
+    workloads: Sequence[Workload],
+    plan: FaultPlan,
+    console: Console,
+    keep_going: bool,
+) -> tuple[Collected, Cluster]:
+    """From the start of the first process to the end of the last."""
+    async with AsyncExitStack() as stack:
+        console.phase("starting the cluster")
+        try:
+            cluster = await stack.enter_async_context(spawn_cluster(_spec(trial, run, plan)))
+        except (ClusterError, ValueError, TimeoutError, OSError) as error:
+            raise CouldNotRun(str(error)) from error
+        # The start is not watched: a driver may take its time to build what it starts.
+        endpoints = await loop_watchdog.watched(prepare(cluster, workloads, console))
+        standstills = stack.enter_context(closing(RecordWriter(run.standstills)))
+        sinks = replace(stack.enter_context(files_of(run)), standstills=standstills.write)
+        violation = None if keep_going else await stack.enter_async_context(looked_for(run))
+        under_way = carry_out(
+            trial,
+            cluster,
+            workloads,
+            endpoints,
+            plan,
+            clock=RealClock(),
+            sinks=sinks,
+            audience=console,
+            violation=violation,
+        )
+        collected = await loop_watchdog.watched(under_way)
+    return collected, cluster
+
+
+def begin(trial: Trial, run: RunDirectory) -> str:
+    """Make the run directory, with the trial in it; the time, for the verdict.  Raises CannotRecord."""
+    with writing(run.trial):
+        run.root.mkdir(parents=True, exist_ok=True)
+        trial.keep(run.root)
+    return datetime.now(UTC).isoformat(timespec="seconds")
+
+
+def plan_of(
+    trial: Trial, workloads_named: Callable[[str], tuple[Workload, ...]] | None = None
+) -> tuple[tuple[Workload, ...], FaultPlan]:
+    """What the trial's names mean.  Raises BadTrial."""
+    try:
+        driver = systems.by_name(trial.system, trial.version, trial.options)
+        for name in trial.checkers:
+            by_model(name)
+        names = ",".join(trial.workloads)
+        workloads = workloads_named(names) if workloads_named else workloads_of(trial, driver)
+        choices = parse_kinds(",".join(trial.faults))
+        duration_us = int(trial.duration_s * 1_000_000)
+        drawn = generate(
+            choices,
+            nodes=trial.nodes,
+            duration_us=duration_us,
+            seed=trial.seed,
+            tells_leader=driver.tells_leader,
+        )
+        plan = FaultPlan.from_data([*drawn.to_data(), *trial.plan]) if trial.plan else drawn
+        for fault in plan.faults:
+            reason = lacks(trial, by_name(fault.kind).needs)
+            if reason is not None:
+                raise BadTrial(f"{fault.kind}: {reason}")
+        if not any(plugins.is_reference(fault.kind) for fault in plan.faults):  # which may add nodes
+            plan.require_nodes(trial.nodes)
+        return workloads, plan
+    except ValueError as error:
+        raise BadTrial(str(error)) from error
+
+
+def lacks(trial: Trial, need: str) -> str | None:
+    """Why a fault that needs this cannot be had in the trial; None where it can."""
+    if need == "clients" and trial.environment == "sim":
+        return "clients reach simulated nodes directly: run it on processes (--env local)"
+    if need == "clients" and not client_ports(systems.by_name(trial.system, trial.version, trial.options)):
+        return f"{trial.system} has no port that clients alone use"
+    if need == "packets":
+        return None if trial.environment == "netns" else NO_PACKETS
+    if need not in NEEDS:
+        return None
+    return simulation_lacks(need) if trial.environment == "sim" else machine_lacks(need)
+
+
+def options_of(trial: Trial, plan: FaultPlan) -> dict[str, str]:
+    """The system's options: as the trial says, and with test hooks where our own server needs them for the plan."""
+    needed = trial.system == "own" and any(by_name(fault.kind).needs == "messages" for fault in plan.faults)
+    return {"test_hooks": "true", **trial.options} if needed else dict(trial.options)
+
+
+def _spec(trial: Trial, run: RunDirectory, plan: FaultPlan) -> ClusterSpec:
+    needs = {by_name(fault.kind).needs for fault in plan.faults}
+    return ClusterSpec(
+        system=trial.system,
+        nodes=trial.nodes,
+        version=trial.version,
+        environment=trial.environment,
+        options=options_of(trial, plan),
+        clients="clients" in needs,
+        needs=needed_at_start(needs),
+        seed=trial.seed,
+        directory=run.root,
+    )
+
+
+def conclude(
+    trial: Trial,
+    run: RunDirectory,
+    workloads: Sequence[Workload],
+    collected: Collected,
+    cluster: Cluster,
+    started: str,
+    *,
+    more: Sequence[Verdict] = (),
+) -> dict[str, Json]:
+    """Judge what was recorded, write verdict.json and the report.  more: verdicts of the environment itself."""
+    evidence = Evidence(
+        history=collected.recorder.history,
+        faults=collected.faults,
+        statuses=collected.statuses,
+        standstills=collected.standstills,
+        nodes=cluster.nodes,
+        duration_ns=collected.faults_ns,
+    )
+    more = [verdict_of_exits(collected.crashes), *more]
+    document = judge(trial, run, workloads, evidence, cluster.driver, started, more, collected.unfinished)
+    with writing(run.root):
+        write(run, document)
+        render(run)
+    return document

@@ -1,0 +1,186 @@
+"""`seatrial run`: from options to an exit status.
+
+Rule: the seed and the replay command are printed before anything is started; stdout carries the JSON object alone
+when that was asked for.
+"""
+
+from __future__ import annotations
+
+import json as json_library
+import re
+import shlex
+import sys
+from collections.abc import Callable, Mapping
+from contextlib import AbstractContextManager, nullcontext
+from datetime import datetime
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from seatrial.env import fresh_seed
+from seatrial.exit_status import EXIT_STATUS, INTERRUPTED, complain, explain
+from seatrial.harness.cluster.machine_faults import NEEDS
+from seatrial.harness.faults.plan import ALL_KINDS, NO_KINDS, FaultPlan, every_kind
+from seatrial.harness.report.console import Console
+from seatrial.harness.report.junit import junit
+from seatrial.harness.rundir import RunDirectory
+from seatrial.harness.systems import registry as systems
+from seatrial.harness.trial.checking import nearly_full
+from seatrial.harness.trial.model import BadTrial, Trial
+from seatrial.harness.trial.phases import CouldNotRun
+from seatrial.harness.trial.run import lacks, run_trial
+from seatrial.history import Json
+from seatrial.inputs.files import text_of, toml_of
+
+
+def run_command(
+    trial: Trial,
+    *,
+    out: Path | None,
+    json: bool,
+    keep_going: bool = False,
+    junit_file: Path | None = None,
+    then: Callable[[RunDirectory, Mapping[str, Json]], None] | None = None,
+    page: Callable[[RunDirectory], AbstractContextManager[str]] | None = None,
+) -> int:
+    """Run the trial, and print the verdict.
+
+    page: shows the run while it lasts, at the address that it gives.  then: called after INVALID.
+    Raises BadTrial for what makes no sense.  Returns the exit status.
+    """
+    run = RunDirectory(out if out is not None else fresh_directory(trial))
+    if run.history.exists():
+        raise BadTrial(f"{run.root} already holds a run; give another --out")
+    require_place_for_junit(junit_file)
+    console = Console(sys.stderr, quiet=json)
+    console.begin(trial.command(run.trial))
+    try:
+        with page(run) if page else nullcontext("") as url:
+            if url:
+                print(f"view    {url}", file=sys.stderr, flush=True)
+            verdict, problem = carried_out(trial, run, console, quiet=json, keep_going=keep_going), ""
+    except CouldNotRun as error:
+        full = nearly_full(run) if run.root.exists() else None
+        verdict, problem = {}, f"could not run: {error}" + (f"; {full}" if full else "")
+    except BadTrial:
+        raise
+    except KeyboardInterrupt as interrupt:  # `blocking.Blocked` says why
+        verdict, problem = {}, str(interrupt) or INTERRUPTED
+    except Exception as error:  # says nothing of the cluster: never INVALID
+        verdict, problem = {}, explain(error)
+    finally:
+        console.close()
+    if junit_file is not None:
+        try:
+            junit_file.write_bytes(junit(verdict or {"validity": "UNKNOWN", "reason": problem}))
+        except OSError as error:
+            print(f"seatrial: cannot write {junit_file}: {error.strerror}", file=sys.stderr)
+    if problem:
+        return _without_verdict(trial, run, problem, json=json)
+    if json:
+        print(json_library.dumps(verdict))
+    else:
+        Console(sys.stdout).verdict(verdict)
+    if then is not None and verdict["validity"] == "INVALID":
+        then(run, verdict)
+    return EXIT_STATUS[verdict["validity"]]
+
+
+def asked_trial(base: Trial | None, changes: dict[str, Json]) -> Trial:
+    """A file's fields and the options that override them; a seed is drawn where neither has one.  Raises BadTrial."""
+    return build_trial(base, changes if base is not None else {"seed": fresh_seed()} | changes)
+
+
+def require_place_for_junit(file: Path | None) -> None:
+    """Before the run, and not after it.  Raises BadTrial."""
+    if file is not None and not file.parent.is_dir():
+        raise BadTrial(f"--junit {file}: there is no directory {file.parent}")
+
+
+def carried_out(
+    trial: Trial, run: RunDirectory, console: Console, *, quiet: bool, keep_going: bool = False
+) -> dict[str, Json]:
+    """The verdict.  Raises CouldNotRun, CannotRecord, BadTrial."""
+    if trial.environment == "sim":
+        from seatrial.harness.trial.simulated import run_simulated  # it is large, and real processes need none of it
+
+        return run_simulated(trial, run, quiet=quiet)
+    return run_trial(trial, run, console=console, keep_going=keep_going)
+
+
+def _without_verdict(trial: Trial, run: RunDirectory, reason: str, *, json: bool) -> int:
+    """Say why there is none, and where to find what was recorded."""
+    if json:
+        told = {"validity": "UNKNOWN", "reason": reason, "seed": trial.seed, "run_directory": str(run.root)}
+        print(json_library.dumps(told))
+    if run.history.exists():
+        directory = shlex.quote(str(run.root))
+        print(f"UNKNOWN  its files are in {directory}; `seatrial report {directory}` judges them", file=sys.stderr)
+    return complain(reason)
+
+
+def build_trial(base: Trial | None, changes: dict[str, Json]) -> Trial:
+    """A trial with some fields replaced; the system decides the default workload, and what faults "all" are.
+
+    Raises BadTrial.
+    """
+    if base is None and "workloads" not in changes:
+        changes = changes | {"workloads": _natural_workloads(changes)}
+    trial = msgspec.structs.replace(base or Trial(), **changes)
+    if trial.system.endswith(".toml"):
+        # The stored trial and the command that repeats it then mean the same file in any directory.
+        trial = msgspec.structs.replace(trial, system=str(Path(trial.system).expanduser().absolute()))
+    if trial.faults == (NO_KINDS,):
+        return msgspec.structs.replace(trial, faults=())
+    if trial.faults != (ALL_KINDS,):
+        for word in {ALL_KINDS, NO_KINDS}.intersection(trial.faults):
+            raise BadTrial(f"--faults {','.join(trial.faults)}: {word} stands alone")
+        return trial
+    # What takes packets is not among them: one seed has the same plan in every environment with processes.
+    # The names themselves, so that the stored trial says what was done whatever kinds there are later.
+    has = {"links", *({"messages"} if trial.system == "own" else ())}
+    has |= {need for need in (*NEEDS, "clients") if lacks(trial, need) is None}
+    return msgspec.structs.replace(trial, faults=every_kind(nodes=trial.nodes, has=has))
+
+
+def _natural_workloads(changes: Mapping[str, Any]) -> tuple[str, ...]:
+    """What a system is tried with where nobody says it.  Raises BadTrial."""
+    system = changes.get("system", "own")
+    if system == "own":
+        return ("log", "kv")
+    if "client" in changes:
+        return ("kv",)
+    try:
+        driver = systems.by_name(system, changes.get("version"), changes.get("options", {}))
+    except ValueError as error:
+        raise BadTrial(str(error)) from error
+    speaks_kafka_alone = "kafka" in driver.ports and "http" not in driver.ports
+    first = next(iter(driver.clients), "log" if speaks_kafka_alone else "kv")
+    if system == "etcd":
+        return ("kv", "set", "kv-txn")
+    # What is written over and over hides that some of it was lost; a key that is written once does not.
+    return ("kv", "set") if first == "kv" and system in systems.EXAMPLES else (first,)
+
+
+def read_plan(path: Path) -> tuple[dict[str, Json], ...]:
+    """The faults of a file written by hand: TOML with `[[plan]]` tables, or a JSON list.  Raises BadTrial."""
+    try:
+        data = path.read_bytes()
+        written = json_library.loads(text_of(data)) if path.suffix.lower() == ".json" else toml_of(data)
+    except (OSError, ValueError) as error:
+        raise BadTrial(f"cannot read the plan {path}: {error}") from error
+    faults = written if isinstance(written, list) else written.get("plan")
+    if not isinstance(faults, list) or not faults:
+        raise BadTrial(f"{path} has no faults: write [[plan]] tables with at_us, duration_us, kind and target")
+    try:
+        return tuple(FaultPlan.from_data(faults).to_data())
+    except ValueError as error:
+        raise BadTrial(f"{path}: {error}") from error
+
+
+def fresh_directory(trial: Trial) -> Path:
+    """Where a run goes without --out."""
+    stamp = datetime.now().strftime("%Y%m%d-%H%M%S")
+    system = re.sub(r"[^\w.-]+", "-", Path(trial.system).name)  # which may be a file's
+    return Path("runs") / f"{stamp}-{system}-{trial.seed}"

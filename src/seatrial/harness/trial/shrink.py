@@ -1,0 +1,168 @@
+"""`seatrial run --shrink`: after INVALID, the fewest faults, the shortest times and the least load that still show it.
+
+Each candidate is a run of its own.  On real processes one plan may fail in this run and not in the next, so a candidate
+is given up only after three; at the end the smallest plan is run again and told as "4 of 5".  In the simulator one run
+says all.  Candidates are first run without the pauses where faults were left out, which takes a fraction of the time.
+Rule: a candidate counts only if the same checker finds the same anomaly.
+"""
+
+from __future__ import annotations
+
+import shlex
+import shutil
+import sys
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from itertools import product
+from typing import Any, Final, TextIO
+
+from msgspec.structs import replace
+
+from seatrial.exit_status import explain
+from seatrial.harness.report.console import Console
+from seatrial.harness.rundir import CannotRecord, RunDirectory
+from seatrial.harness.trial.model import BadTrial, Trial
+from seatrial.harness.trial.phases import CouldNotRun
+from seatrial.harness.trial.run import plan_of
+from seatrial.harness.trial.run_command import carried_out
+
+# By environment: runs before a candidate is given up, and of the smallest at the end.
+TRIES: Final = {"sim": 1, "local": 3, "netns": 3}
+MEASURED: Final = {"sim": 1, "local": 5, "netns": 5}
+STEPS_BACK: Final = 2
+AFTER_US: Final = 2_000_000  # what a shortened run goes on for behind its last fault
+PAUSE_US_MAX: Final = 2_000_000  # before the first fault, and between two
+HALVED_US_MIN: Final = 1_000_000  # faults that are shorter stay as they are
+
+Plan = Sequence[dict[str, Any]]
+# Runs a trial once: None where it did not fail; else how many faults of its plan had begun before the run ended.
+Attempt = Callable[[Trial], int | None]
+
+
+def found_in(verdict: Mapping[str, Any]) -> set[tuple[str, str]]:
+    """Which checker found what."""
+    return {(c["checker"], a["name"]) for c in verdict.get("checkers", ()) for a in c["anomalies"]}
+
+
+def smaller_trials(trial: Trial, attempt: Attempt) -> Iterator[Trial]:
+    """Ever smaller trials that failed, until no candidate does.  All faults of the trial are in its `plan`."""
+    tried: list[Trial] = []
+    tries = TRIES[trial.environment]
+
+    def next_smaller(trial: Trial) -> Trial | None:
+        candidates = list(_candidates(trial))
+        packed = [_ending_soon(replace(one, plan=_without_pauses(one.plan))) for one in candidates]
+        # Each once before any has a second chance: another one that fails is as good.
+        for runs in (packed, candidates):
+            for chance, run in product(range(tries), runs):
+                if run != trial and tried.count(run) <= chance:
+                    tried.append(run)
+                    if (begun := attempt(run)) is not None:
+                        return replace(run, plan=run.plan[:begun])
+        return None
+
+    while (smaller := next_smaller(trial)) is not None:
+        yield (trial := smaller)
+
+
+def most_useful(steps: Sequence[Trial], attempt: Attempt, runs: int) -> tuple[Trial, int]:
+    """The last of these that fails in most of so many runs, and in how many: a step may have been taken by luck.
+
+    Of a bug that seldom shows in any of them: the best of the last few.
+    """
+    best = steps[-1], 0
+    for back, trial in enumerate(reversed(steps)):
+        failed = sum(attempt(trial) is not None for _ in range(runs))
+        if failed > best[1]:
+            best = trial, failed
+        if best[1] > (runs // 2 if back < STEPS_BACK else 0):
+            break
+    return best
+
+
+def _candidates(trial: Trial) -> Iterator[Trial]:
+    """The likeliest and cheapest first.  A run ends with its violation, so its last faults are the first suspects."""
+    plan = trial.plan
+    for count in (count for count in (1, 2, 3) if count < len(plan)):
+        yield _ending_soon(replace(trial, plan=plan[-count:]))
+    chunk = (len(plan) + 1) // 2
+    while chunk:
+        for start in range(0, len(plan), chunk):
+            yield replace(trial, plan=plan[:start] + plan[start + chunk :])
+        chunk //= 2
+    yield _ending_soon(trial)
+    for left_out in trial.workloads:
+        if others := tuple(name for name in trial.workloads if name != left_out):
+            yield replace(trial, workloads=others)
+    for place, fault in enumerate(plan):
+        if fault["duration_us"] >= HALVED_US_MIN:
+            halved = fault | {"duration_us": fault["duration_us"] // 2}
+            yield replace(trial, plan=(*plan[:place], halved, *plan[place + 1 :]))
+
+
+def _without_pauses(plan: Plan) -> tuple[dict[str, Any], ...]:
+    """Faults that overlap or follow each other closely stay as they are to one another."""
+    packed, end_us, saved_us = [], 0, 0
+    for fault in plan:
+        saved_us += max(0, fault["at_us"] - end_us - PAUSE_US_MAX)
+        end_us = max(end_us, fault["at_us"] + fault["duration_us"])
+        packed.append(fault | {"at_us": fault["at_us"] - saved_us})
+    return tuple(packed)
+
+
+def _ending_soon(trial: Trial) -> Trial:
+    end_us = max((fault["at_us"] + fault["duration_us"] for fault in trial.plan), default=0) + AFTER_US
+    return replace(trial, duration_s=min(end_us / 1e6, trial.duration_s))
+
+
+def _as_it_went(plan: Plan, run: RunDirectory) -> tuple[dict[str, Any], ...]:
+    """The plan up to the last fault that began, with the nodes that chance picked: a fault's number decides them, and
+    changes where others are left out."""
+    hit = {event.id: list(event.targets) for event in run.load_faults() if event.type == "inject"}
+    return tuple(
+        fault | {"target": hit[number]} if fault["target"] == "one" and len(hit.get(number, ())) == 1 else fault
+        for number, fault in enumerate(plan[: max(hit, default=-1) + 1])
+    )
+
+
+class _Runs:
+    """An `Attempt` that runs trials in one place, and says how each went."""
+
+    def __init__(self, place: RunDirectory, verdict: Mapping[str, Any]) -> None:
+        self._place = place
+        self._wanted = found_in(verdict)
+        self._count = 0
+
+    def __call__(self, trial: Trial) -> int | None:
+        self._count += 1
+        shutil.rmtree(self._place.root, ignore_errors=True)
+        begun = None
+        try:
+            verdict = carried_out(trial, self._place, Console(sys.stderr, quiet=True), quiet=True)
+            if found_in(verdict) & self._wanted:
+                begun = len(_as_it_went(trial.plan, self._place))
+            told = str(verdict["validity"]) if begun is None else "fails"
+        except (CouldNotRun, CannotRecord, BadTrial) as error:
+            told = f"could not run: {explain(error) if isinstance(error, OSError) else error}"
+        finally:
+            shutil.rmtree(self._place.root, ignore_errors=True)
+        size = f"{len(trial.plan)} faults in {trial.duration_s:.3g} s"
+        print(f"run {self._count}: {size}: {told}", file=sys.stderr, flush=True)
+        return begun
+
+
+def shrink_run(run: RunDirectory, verdict: Mapping[str, Any], *, out: TextIO) -> None:
+    """Write smallest.toml into the run directory, at each step, and say in the end what it has."""
+    stored = Trial.load(run.trial)
+    plan = plan_of(stored)[1].to_data()
+    attempt = _Runs(RunDirectory(run.root / "shrinking"), verdict)
+    smallest = run.root / "smallest.toml"
+    steps = [replace(stored, faults=(), plan=_as_it_went(plan, run))]
+    steps[0].save(smallest)
+    for trial in smaller_trials(steps[0], attempt):
+        steps.append(trial)
+        trial.save(smallest)
+    runs = MEASURED[stored.environment]
+    trial, failed = most_useful(steps, attempt, runs)
+    trial.save(smallest)
+    print(f"smallest  {len(trial.plan)} of {len(plan)} faults, found again in {failed} of {runs} runs", file=out)
+    print(f"          seatrial run {shlex.quote(str(smallest))}", file=out)

@@ -1,0 +1,110 @@
+"""The verdict of a run as data: what verdict.json holds and what `--json` prints.
+
+Rule: the merged verdict is the worst of the checkers' and of the harness's own assumptions: a run in which nothing
+was acknowledged, or whose faults never bit, proves nothing and is UNKNOWN.  Of very many kinds, as with `--faults all`,
+a few may find nothing to break (who never syncs has no slow sync): they are named, and the others count.
+"""
+
+from __future__ import annotations
+
+import json
+from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import asdict
+
+from seatrial.checkers.base import Evidence, Validity, Verdict, merge
+from seatrial.harness.faults.plan import parse_kinds
+from seatrial.harness.faults.registry import by_name
+from seatrial.harness.rundir import RunDirectory, write_whole
+from seatrial.harness.trial.model import Trial
+from seatrial.history import FaultEvent, Json, OpType
+
+ASSUMPTIONS = "assumptions"
+MANY_KINDS = 12  # of so many, a quarter may show nothing
+
+
+def check_assumptions(trial: Trial, evidence: Evidence, unfinished: Sequence[str]) -> Verdict:
+    """UNKNOWN where the run itself proves nothing (etcd's robustness tests: validate the assumptions first)."""
+    problems = list(unfinished)
+    acknowledged = sum(op.type is OpType.OK for op in evidence.history)
+    if acknowledged == 0:
+        problems.append("no operation was acknowledged")
+    injected, bit = fault_counts(evidence.faults)
+    asked_for = [choice.kind for choice in parse_kinds(",".join(trial.faults))] + [one["kind"] for one in trial.plan]
+    kinds = dict.fromkeys(by_name(kind).name for kind in asked_for)
+    missing = []
+    for kind in kinds:
+        if not injected.get(kind):
+            skipped = {event.reason for event in evidence.faults if event.type == "skip" and event.fault == kind}
+            times = [one["at_us"] for one in trial.plan if by_name(one["kind"]).name == kind]
+            if times and min(times) >= trial.duration_s * 1e6:
+                skipped.add(f"the plan has it at {min(times) / 1e6:g} s, and the trial lasts {trial.duration_s:g} s")
+            missing.append(
+                f"no {kind} was injected" + "".join(f": {reason}" for reason in sorted(filter(None, skipped)))
+            )
+        elif not bit.get(kind):
+            missing.append(f"no {kind} left evidence that it bit")
+    if unfinished and evidence.duration_ns < trial.duration_s * 1e9:
+        missing = []  # it ended before their time, for the reason that is there
+    excused = len(kinds) >= MANY_KINDS and len(missing) <= len(kinds) // 4
+    return Verdict(
+        checker=ASSUMPTIONS,
+        validity=Validity.UNKNOWN if problems or (missing and not excused) else Validity.VALID,
+        reason="; ".join([*problems, *missing]),
+        stats={"acknowledged": acknowledged, "unfinished": len(unfinished)},
+    )
+
+
+def fault_counts(events: Iterable[FaultEvent]) -> tuple[dict[str, int], dict[str, int]]:
+    """(injected, bit) by kind of fault."""
+    injected: Counter[str] = Counter()
+    bit: Counter[str] = Counter()
+    for event in events:
+        injected[event.fault] += event.type == "inject"
+        bit[event.fault] += event.type == "heal" and event.bit is True
+    return dict(injected), dict(bit)
+
+
+def stats_of(evidence: Evidence) -> dict[str, Json]:
+    """How many operations ended how, and acknowledged writes by kind of operation."""
+    ended = Counter(op.type.value for op in evidence.history if op.type is not OpType.INVOKE)
+    acknowledged = Counter(op.f for op in evidence.history if op.type is OpType.OK)
+    return {
+        "operations": sum(ended.values()),
+        **{kind.value: ended[kind.value] for kind in (OpType.OK, OpType.FAIL, OpType.INFO)},
+        "acknowledged": dict(sorted(acknowledged.items())),
+        "faults_s": round(evidence.duration_ns / 1e9, 3),
+    }
+
+
+def document(
+    *,
+    trial: Trial,
+    run: RunDirectory,
+    verdicts: Sequence[Verdict],
+    evidence: Evidence,
+    started: str,
+) -> dict[str, Json]:
+    """The JSON object of verdict.json."""
+    injected, bit = fault_counts(evidence.faults)
+    return {
+        "validity": merge(verdicts).name,
+        "seed": trial.seed,
+        "replay": trial.command(run.trial),
+        "system": trial.system + (f" {trial.version}" if trial.version else ""),
+        "nodes": trial.nodes,
+        "environment": trial.environment,
+        "started": started,
+        "duration_s": trial.duration_s,
+        "workloads": list(trial.workloads),
+        "stats": stats_of(evidence),
+        "faults": {"injected": injected, "bit": bit},
+        "assumptions": [v.reason for v in verdicts if v.checker == ASSUMPTIONS and v.reason],
+        "checkers": [asdict(v) | {"validity": v.validity.name} for v in verdicts],
+        "run_directory": str(run.root),
+        "report": str(run.report),
+    }
+
+
+def write(run: RunDirectory, verdict: Mapping[str, Json]) -> None:
+    write_whole(run.verdict, json.dumps(verdict, indent=1) + "\n")

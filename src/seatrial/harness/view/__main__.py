@@ -1,0 +1,9 @@
+"""The page of a run that goes on: `python -m seatrial.harness.view DIRECTORY SOCKET`, until its standard input ends."""
+
+import asyncio
+import sys
+
+from seatrial.harness.view.replay import until_stdin_ends
+
+if __name__ == "__main__":
+    asyncio.run(until_stdin_ends(sys.argv[1], int(sys.argv[2])))

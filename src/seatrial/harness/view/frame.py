@@ -1,0 +1,148 @@
+"""What the page shows of one moment of a run, made of its records.  PURE.
+
+    {"now_ns", "nodes": [{"node", "state", "leads", "groups": {"kv": {"role", "term", …}}}],
+     "faults": [{"fault", "description", "targets", "links": [[1, 2]], "slows"}],      under way now
+     "events": [{"time_ns", "type", "description"}],                                   the last ones
+     "messages": as `report.spacetime` draws the last ones,
+     "rates": {"what", "begin_ns", "end_ns", "bin_ns", "ok", "fail", "info", "p50", "p99",
+               "faults": [[begin_ns, end_ns, description]]}}
+
+Rule: `seatrial up` tells its page the same of a cluster that runs now, so that there is one page.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from itertools import pairwise
+from typing import Any, NamedTuple
+
+from seatrial.harness.report.charts import bin_width_ns, percentile
+from seatrial.harness.report.timeline import FAMILY
+from seatrial.history import FaultEvent, OpType, StatusSample
+
+EVENTS_SHOWN = 50
+MESSAGES_NS = 1_000_000_000  # of so long messages are drawn
+SHOWN = ("role", "term", "commit_index", "last_applied")  # of a node's status in a group
+SLOWING = frozenset({"latency", "bandwidth", "slow", "packet"})
+
+
+class Ended(NamedTuple):
+    """An operation's end.  latency_ns: None where it says nothing of the cluster (a poll waits for data)."""
+
+    time_ns: int
+    outcome: OpType
+    latency_ns: int | None = None
+
+
+def nodes_at(statuses: Sequence[StatusSample], at_ns: int, nodes: Iterable[int]) -> list[dict[str, Any]]:
+    """What each node had last said.  statuses: in the order of their time."""
+    last: dict[int, dict[str, StatusSample]] = {node: {} for node in nodes}
+    silent: dict[int, StatusSample | None] = {}
+    for sample in statuses[: bisect_right(statuses, at_ns, key=lambda sample: sample.time_ns)]:
+        silent[sample.node] = None if sample.role is not None else sample
+        if sample.role is not None:
+            last[sample.node][sample.group] = sample
+    told = []
+    for node, by_group in last.items():
+        why = silent.get(node)
+        state = "running" if why is None and by_group else _state(why)
+        groups = {group: {name: getattr(sample, name) for name in SHOWN} for group, sample in by_group.items()}
+        leads = sorted(group for group, said in groups.items() if said["role"] == "leader" and state == "running")
+        told.append({"node": node, "state": state, "leads": leads, "groups": groups if state == "running" else {}})
+    return told
+
+
+def _state(silent: StatusSample | None) -> str:
+    said = "" if silent is None else silent.error or ""
+    return next((word for word in ("down", "paused") if said.startswith(word)), "silent")
+
+
+def faults_at(events: Sequence[FaultEvent], at_ns: int, nodes: Collection[int]) -> list[dict[str, Any]]:
+    """Those under way."""
+    ends = {event.id: event for event in events if event.type == "heal"}
+    return [
+        told_of(event, nodes, ends.get(event.id))
+        for event in events
+        if event.type == "inject"
+        and event.time_ns <= at_ns
+        and (event.id not in ends or ends[event.id].time_ns > at_ns)
+    ]
+
+
+def told_of(began: FaultEvent, nodes: Collection[int], healed: FaultEvent | None = None) -> dict[str, Any]:
+    """A fault, with the links that it acts on."""
+    told = {"fault": began.fault, "description": began.description, "targets": list(began.targets)}
+    evidence = (healed.evidence if healed is not None else None) or {}
+    links = [[int(node) for node in link.split("->")] for link in evidence.get("links", {})]
+    return told | on_links(began.fault, began.targets, nodes, links)
+
+
+def on_links(
+    fault: str, targets: Collection[int], nodes: Collection[int], links: Sequence[Sequence[int]] = ()
+) -> dict[str, Any]:
+    """links: where it is not known which, all between its targets and the others."""
+    if (FAMILY.get(fault.split("-")[0]) != "network" or fault.endswith("-clients")) and not links:
+        return {"links": [], "slows": False}
+    others = [node for node in nodes if node not in targets] or nodes
+    pairs = [(target, other) for target in targets for other in others if other != target]
+    between = [list(link) for a, b in pairs for link in ((a, b), (b, a))]
+    return {"links": [list(link) for link in links] or between, "slows": fault.split("-")[0] in SLOWING}
+
+
+def events_at(events: Sequence[FaultEvent], at_ns: int) -> list[dict[str, Any]]:
+    """What was done last."""
+    until = bisect_right(events, at_ns, key=lambda event: event.time_ns)
+    return [
+        {"time_ns": event.time_ns, "type": event.type, "description": event.description}
+        for event in events[:until][-EVENTS_SHOWN:]
+    ]
+
+
+def shades(events: Sequence[FaultEvent], begin_ns: int, end_ns: int) -> list[tuple[int, int, str]]:
+    """When faults were on, between these two moments."""
+    ends = {event.id: event.time_ns for event in events if event.type == "heal"}
+    found = [(e.time_ns, ends.get(e.id, end_ns), e.description) for e in events if e.type == "inject"]
+    return [(max(a, begin_ns), min(b, end_ns), what) for a, b, what in found if a < end_ns and b > begin_ns]
+
+
+def commit_rates(totals: Sequence[tuple[int, int]], begin_ns: int, end_ns: int) -> dict[str, Any]:
+    """Entries committed a second, of a cluster whose clients are not ours.  totals: (time, committed so far), at least
+    one; what was committed between two of them came evenly."""
+    told = rates([], begin_ns, end_ns)
+
+    def total_at(time_ns: int) -> float:
+        place = bisect_right(totals, time_ns, key=lambda pair: pair[0])
+        (before_ns, before), (after_ns, after) = totals[max(place - 1, 0)], totals[min(place, len(totals) - 1)]
+        share = min(1.0, max(0.0, (time_ns - before_ns) / (after_ns - before_ns))) if after_ns > before_ns else 0.0
+        return before + max(0, after - before) * share
+
+    edges = [total_at(told["begin_ns"] + place * told["bin_ns"]) for place in range(len(told["ok"]) + 1)]
+    told["ok"] = [round(max(0.0, after - before) * 1e9 / told["bin_ns"], 1) for before, after in pairwise(edges)]
+    return told | {"what": "Entries committed a second", "p50": [], "p99": []}
+
+
+def rates(ended: Sequence[Ended], begin_ns: int, end_ns: int) -> dict[str, Any]:
+    """Operations a second, by how they ended, and the latency of those that were acknowledged."""
+    bin_ns = max(bin_width_ns(end_ns - begin_ns), 250_000_000)
+    begin_ns -= begin_ns % bin_ns  # so that the bins of a live page stay where they are
+    count = max(1, -(-(end_ns - begin_ns) // bin_ns))
+    columns: Mapping[str, list[float]] = {kind: [0.0] * count for kind in ("ok", "fail", "info")}
+    latencies: list[list[float]] = [[] for _ in range(count)]
+    first = bisect_left(ended, begin_ns, key=lambda one: one.time_ns)
+    for one in ended[first : bisect_left(ended, end_ns, key=lambda one: one.time_ns)]:
+        place = (one.time_ns - begin_ns) // bin_ns
+        columns[one.outcome.value][place] += 1e9 / bin_ns
+        if one.latency_ns is not None:
+            latencies[place].append(one.latency_ns / 1e6)
+    for column in latencies:
+        column.sort()
+    return {
+        "what": "Operations a second",
+        "begin_ns": begin_ns,
+        "end_ns": end_ns,
+        "bin_ns": bin_ns,
+        **{kind: [round(rate, 1) for rate in column] for kind, column in columns.items()},
+        "p50": [percentile(column, 0.5) for column in latencies],
+        "p99": [percentile(column, 0.99) for column in latencies],
+    }

@@ -1,0 +1,134 @@
+"""`seatrial view DIR`: a run on the page, at any of its moments; also of one that is not over (`seatrial run --view`).
+
+Rule: the run directory is the whole input, so that nothing here can disturb what runs.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import shlex
+import signal
+import socket
+import subprocess
+import sys
+import tomllib
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+from starlette.applications import Starlette
+from starlette.requests import Request
+from starlette.responses import JSONResponse, Response
+from starlette.routing import Route
+
+from seatrial.harness.report.spacetime import draw_messages
+from seatrial.harness.report.summary import UNFINISHED, load_summary, one_sentence
+from seatrial.harness.rundir import RunDirectory
+from seatrial.harness.view.frame import MESSAGES_NS, events_at, faults_at, nodes_at, rates, shades
+from seatrial.harness.view.http import PAGE, listen, refusal, refused, served, url_of
+from seatrial.harness.view.tail import Growing
+
+WINDOW_NS = 60_000_000_000  # of a run that is not over
+LAST_LOOK_S = 1.5  # so long a run that is over is still told to the page
+
+
+class RunView:
+    """The routes.  `GET /state?at=NS` tells one moment; without it, the last."""
+
+    def __init__(self, run: RunDirectory, token: str = "") -> None:
+        self._run = run
+        self._token = token
+        self._records = Growing(run)
+        self._rates: tuple[int, dict[str, Any]] = 0, {}  # of a run that is over, and of how many operations
+        self.app = Starlette(routes=[*PAGE, Route("/state", self.state)])
+
+    async def state(self, request: Request) -> Response:
+        refuses = refusal(request, self._token)
+        if refuses is not None:
+            return refuses
+        asked = request.query_params.get("at", "")
+        if asked and not asked.isdecimal():
+            return refused(400, f"at={asked}: write nanoseconds since the run began")
+        try:
+            return JSONResponse(self._told(int(asked) if asked else None))
+        except (OSError, ValueError) as error:
+            return refused(500, str(error))
+
+    def _told(self, at_ns: int | None) -> dict[str, Any]:
+        records = self._records
+        records.read_on()
+        summary = load_summary(self._run.verdict)
+        is_over = summary.validity != UNFINISHED
+        end_ns = records.end_ns
+        now_ns = end_ns if at_ns is None else min(at_ns, end_ns)
+        begin_ns = 0 if is_over else max(0, end_ns - WINDOW_NS)
+        return {
+            "system": summary.system or self._system(),
+            "verdict": summary.validity if is_over else None,
+            "sentence": one_sentence(summary) if is_over else "",
+            "directory": shlex.quote(str(self._run.root)),
+            "now_ns": now_ns,
+            "end_ns": end_ns,
+            "nodes": nodes_at(records.statuses, now_ns, records.nodes),
+            "faults": faults_at(records.events, now_ns, records.nodes),
+            "events": events_at(records.events, now_ns),
+            "messages": draw_messages(records.messages, records.nodes, now_ns - MESSAGES_NS, now_ns),
+            "rates": self._rates_since(begin_ns) | {"faults": shades(records.events, begin_ns, end_ns)},
+        }
+
+    def _rates_since(self, begin_ns: int) -> dict[str, Any]:
+        records = self._records
+        if begin_ns or self._rates[0] != len(records.ended):
+            self._rates = len(records.ended), rates(records.ended, begin_ns, records.end_ns + 1)
+        return self._rates[1]
+
+    def _system(self) -> str:
+        try:
+            return str(tomllib.loads(self._run.trial.read_text()).get("system", "own"))
+        except (OSError, ValueError):
+            return "a cluster"
+
+
+def view_command(run: RunDirectory, address: str, token: str) -> int:
+    """Serve the page until Ctrl-C.  Raises FileNotFoundError, ValueError, OSError."""
+    if not any(path.exists() for path in (run.history, run.faults, run.status)):
+        raise FileNotFoundError(
+            f"{run.root} is no run directory: it has no history.jsonl, faults.jsonl or status.jsonl"
+        )
+    listening = listen(address, token, "--listen")
+    print(f"{url_of(listening)}  (open it in a browser; Ctrl-C ends it)", flush=True)
+    asyncio.run(_until_ended(run, listening, token))
+    return 0
+
+
+async def _until_ended(run: RunDirectory, listening: socket.socket, token: str = "") -> None:
+    ended = asyncio.Event()
+    for number in (signal.SIGINT, signal.SIGTERM):
+        asyncio.get_running_loop().add_signal_handler(number, ended.set)
+    async with served(RunView(run, token).app, listening):
+        await ended.wait()
+
+
+@contextmanager
+def shown(run: RunDirectory) -> Iterator[str]:
+    """A page of this run, served by a process of its own while this lasts; its address.  Raises OSError."""
+    with socket.create_server(("127.0.0.1", 0)) as listening:
+        url, number = url_of(listening), listening.fileno()
+        program = [sys.executable, "-m", "seatrial.harness.view", str(run.root), str(number)]
+        process = subprocess.Popen(program, stdin=subprocess.PIPE, pass_fds=[number], start_new_session=True)
+    try:
+        yield url
+    finally:
+        assert process.stdin is not None
+        process.stdin.close()  # as it is, too, if this process is killed
+        process.wait()
+
+
+async def until_stdin_ends(directory: str, number: int) -> None:
+    """What that process does."""
+    listening = socket.socket(fileno=number)
+    async with served(RunView(RunDirectory(Path(directory))).app, listening):
+        await asyncio.to_thread(os.read, 0, 1)
+        await asyncio.sleep(LAST_LOOK_S)

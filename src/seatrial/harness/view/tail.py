@@ -1,0 +1,52 @@
+"""A run directory as far as it is written, read on as it grows.
+
+Rule: what is read was written whole: each record is a line, and the last one may still be on its way.
+"""
+
+from __future__ import annotations
+
+from seatrial.harness.report.charts import WAITS_FOR_DATA
+from seatrial.harness.report.loading import Operation, RecordReader
+from seatrial.harness.rundir import RunDirectory
+from seatrial.harness.view.frame import Ended
+from seatrial.history import FaultEvent, MessageSeen, Op, OpType, StatusSample
+
+
+class Growing:
+    """All records of a run that a page shows.  end_ns: the time of the last."""
+
+    def __init__(self, run: RunDirectory) -> None:
+        self.statuses: list[StatusSample] = []
+        self.events: list[FaultEvent] = []
+        self.ended: list[Ended] = []
+        self.messages: list[MessageSeen] = []
+        self.nodes: list[int] = []
+        self.end_ns = 0
+        self._files = (
+            RecordReader(run.status, StatusSample),
+            RecordReader(run.faults, FaultEvent),
+            RecordReader(run.history, Op),
+        )
+        self._messages = RecordReader(run.messages, MessageSeen)
+        self._begun: dict[int, Op] = {}  # by client
+
+    def read_on(self) -> None:
+        """Raises MalformedRecord, OSError."""
+        statuses, events, ops = (self._files[0].more(), self._files[1].more(), self._files[2].more())
+        self.statuses += statuses
+        self.events += events
+        self.messages += self._messages.more()
+        self.nodes = sorted({*self.nodes, *(s.node for s in statuses), *(node for e in events for node in e.targets)})
+        for op in ops:
+            self._take(op)
+        self.end_ns = max(self.end_ns, *(records[-1].time_ns for records in (statuses, events, ops) if records), 0)
+
+    def _take(self, op: Op) -> None:
+        if op.type is OpType.INVOKE:
+            self._begun[op.client] = op
+            return
+        begun = self._begun.pop(op.client, None)
+        if begun is None or begun.f == "assign" or Operation(begun, op).is_final:
+            return
+        is_timed = op.type is OpType.OK and begun.f not in WAITS_FOR_DATA
+        self.ended.append(Ended(op.time_ns, op.type, op.time_ns - begun.time_ns if is_timed else None))

@@ -1,0 +1,89 @@
+"""Finds out which key-value protocol a cluster speaks over HTTP, and waits until one of its nodes answers.
+
+Rule: asked of the nodes themselves, never guessed from ports or names.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from enum import StrEnum
+
+import httpx
+
+from seatrial.harness.workloads.base import Endpoint, SetupFailed, Unsupported
+from seatrial.harness.workloads.http_outcomes import open_client
+
+RETRY_S = 0.1
+A_KEY = "/api/v1/kv/is-anybody-there"  # which nobody writes
+NO_SUCH_VERSION = 1 << 60
+
+
+class Dialect(StrEnum):
+    """The key-value protocols that the register clients speak."""
+
+    SEATRIAL = "seatrial"  # GET|PUT /api/v1/kv/{key}
+    ETCD = "etcd"  # the JSON gateway under /v3
+
+
+def with_http(endpoints: Sequence[Endpoint], workload: str) -> list[Endpoint]:
+    """The nodes that speak HTTP.  Raises Unsupported when none does."""
+    found = [endpoint for endpoint in endpoints if endpoint.http is not None]
+    if not found:
+        raise Unsupported(f"workload {workload} needs HTTP, and no node of this system has an HTTP address")
+    return found
+
+
+async def find_dialect(endpoints: Sequence[Endpoint], *, timeout: float) -> Dialect:
+    """Ask node after node until one tells.  Raises SetupFailed with what each answered last."""
+    deadline = asyncio.get_running_loop().time() + timeout
+    last: dict[int, str] = {}
+    async with open_client() as http:
+        while True:
+            for endpoint in endpoints:
+                dialect, said = await _ask(http, endpoint)
+                if dialect is not None:
+                    return dialect
+                last[endpoint.node] = said
+            if asyncio.get_running_loop().time() >= deadline:
+                seen = "; ".join(f"node {node}: {said}" for node, said in last.items())
+                raise SetupFailed(f"no node spoke a known key-value protocol within {timeout:g} s ({seen})")
+            await asyncio.sleep(RETRY_S)
+
+
+async def compares_versions(endpoints: Sequence[Endpoint], key: str, *, timeout: float) -> bool:
+    """Whether a PUT under `If-Match` is refused where the key, which is not there, has not that version.
+
+    Many frameworks add an ETag to every answer and never look at If-Match: a compare-and-set would then be none.
+    """
+    deadline = asyncio.get_running_loop().time() + timeout
+    async with open_client() as http:
+        while asyncio.get_running_loop().time() < deadline:
+            for endpoint in endpoints:
+                try:
+                    url = f"{endpoint.http}/api/v1/kv/{key}"
+                    answer = await http.put(url, content=b"0", headers={"If-Match": f'"{NO_SUCH_VERSION}"'})
+                except httpx.HTTPError:
+                    continue
+                if answer.status_code < 500:
+                    return answer.status_code >= 400
+            await asyncio.sleep(RETRY_S)
+    return False
+
+
+async def _ask(http: httpx.AsyncClient, endpoint: Endpoint) -> tuple[Dialect | None, str]:
+    """The dialect, or what was answered instead."""
+    try:
+        version = await http.get(f"{endpoint.http}/version")
+        if version.status_code == 200 and "etcdserver" in version.text:
+            return Dialect.ETCD, ""
+        ready = await http.get(endpoint.ready or f"{endpoint.http}/readyz")
+        if ready.status_code == 404 and endpoint.ready is None:
+            # It has no such page; whoever answers a read takes requests.
+            ready = await http.get(f"{endpoint.http}{A_KEY}")
+            if ready.status_code == 404:
+                return Dialect.SEATRIAL, ""
+    except httpx.HTTPError as error:
+        return None, f"{type(error).__name__}: {error}"
+    said = f"HTTP {ready.status_code} from {ready.request.url}: {ready.text[:120]}"
+    return (Dialect.SEATRIAL if ready.status_code == 200 else None), said

@@ -1,0 +1,240 @@
+"""The workload `watch`: some clients change keys of etcd, others watch them, each node's changes from where they were.
+
+A watch goes on over several operations, or is begun anew, at another node: nothing may be missing, come twice or come
+from the past then.  Old revisions are compacted meanwhile, also the latest of all.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Sequence
+from typing import Any
+
+import httpx
+
+from seatrial.checkers.base import Checker
+from seatrial.checkers.watches import Watches
+from seatrial.env import Rng
+from seatrial.harness.workloads.base import Client, Completion, Endpoint, Generator, Request, Unsupported
+from seatrial.harness.workloads.cancel import ended
+from seatrial.harness.workloads.detect_protocol import Dialect, find_dialect, with_http
+from seatrial.harness.workloads.etcd.gateway import EtcdError, decode, encode, post, put_of
+from seatrial.harness.workloads.http_outcomes import after_exception, open_client
+from seatrial.harness.workloads.key_scope import ScopedChecker
+from seatrial.harness.workloads.node_choice import NodeChoice
+from seatrial.history import Json, OpType
+
+PREFIX = "watch."
+RANGE_END = "watch/"  # the first string behind all that begin with the prefix
+KEYS = 30
+WATCH_S = (0.1, 3.0)  # one operation; a stream may last for many
+FINAL_S = 15.0
+COMPACT_SHARE = 0.02
+DELETE_SHARE = 0.2
+ANEW_SHARE = 0.3
+AGAIN_SHARE = 0.3  # of those: from the beginning, or from where etcd says that it has not forgotten the past
+
+
+class WatchGenerator:
+    """What is changed and compacted; watchers know by themselves where they are."""
+
+    def __init__(self, rng: Rng, writers: int) -> None:
+        self.compacted = 1  # at most: it may not have been done
+        self._rng = rng
+        self._writers = writers
+        self._values = 0
+        self._latest = 1
+
+    def next(self, client: int) -> Request:
+        if client >= self._writers:
+            return Request(f="watch", key=PREFIX)
+        if self._rng.chance(COMPACT_SHARE):
+            between = self._rng.integer(self.compacted, self._latest)
+            self.compacted = self._rng.choice((self._latest, between))
+            return Request(f="compact", key=PREFIX, value=self.compacted)
+        keys = self._rng.sample(range(KEYS), self._rng.integer(1, 3))
+        return Request(f="change", key=PREFIX, value={f"{PREFIX}{key:02}": self._value() for key in keys})
+
+    def _value(self) -> Json:
+        """None: the key is deleted."""
+        self._values += 1
+        return None if self._rng.chance(DELETE_SHARE) else self._values
+
+    def completed(self, request: Request, completion: Completion) -> None:
+        if request.f == "change" and completion.type is OpType.OK:
+            self._latest = max(self._latest, completion.value)
+
+
+class Stream:
+    """One watch, read beside the operations that use it; what came is in `answers`, and in the end its error."""
+
+    def __init__(self, base: str, start: int) -> None:
+        self.answers: asyncio.Queue[dict[str, Any] | Exception] = asyncio.Queue()
+        self._task = asyncio.create_task(self._read(base, start), name=f"watch of {base}")
+
+    async def _read(self, base: str, start: int) -> None:
+        wanted = {"key": encode(PREFIX), "range_end": encode(RANGE_END), "start_revision": str(start)}
+        try:
+            async with (
+                open_client(None) as http,
+                http.stream("POST", f"{base}/v3/watch", json={"create_request": wanted}) as response,
+            ):
+                async for line in response.aiter_lines():
+                    answer = json.loads(line)
+                    self.answers.put_nowait(answer["result"])
+            raise EtcdError("the watch ended", definite=True)
+        except (httpx.HTTPError, EtcdError) as error:
+            self.answers.put_nowait(error)
+        except (ValueError, LookupError) as error:  # cut off, or an error in place of a result
+            self.answers.put_nowait(EtcdError(f"no answer of a watch: {error!r}", definite=True))
+
+    async def close(self) -> None:
+        await ended([self._task])
+
+
+class WatchClient:
+    """Changes keys, or watches them all; a watcher that has heard nothing wrong stays where it is, for a while."""
+
+    def __init__(self, nodes: NodeChoice, rng: Rng) -> None:
+        self._nodes = nodes
+        self._rng = rng
+        self._http = open_client()
+        self._stream: Stream | None = None
+        self._next = 1
+
+    async def perform(self, request: Request) -> Completion:
+        endpoint = self._nodes.pick(request.node)
+        try:
+            return await self._perform(request, endpoint.http or "", endpoint.node)
+        except httpx.HTTPError as error:
+            completion = after_exception(request.f, error, node=endpoint.node)
+        except EtcdError as error:
+            completion = error.completion(request.f, node=endpoint.node)
+        await self._leave()
+        return completion
+
+    async def _perform(self, request: Request, base: str, node: int) -> Completion:
+        match request.f:
+            case "change":
+                answer = await post(
+                    self._http, base, "kv/txn", {"success": [_change(*one) for one in request.value.items()]}
+                )
+                try:
+                    revision = int(answer["header"]["revision"])
+                except (LookupError, TypeError, ValueError) as error:
+                    raise EtcdError(f"an answer without a revision: {error!r}", definite=False) from error
+                return Completion(type=OpType.OK, value=revision, node=node)
+            case "compact":
+                await post(self._http, base, "kv/compaction", {"revision": str(request.value)})
+                return Completion(type=OpType.OK, value=request.value, node=node)
+            case "watch":
+                if request.value is None:
+                    return await self._watch(base, node, self._rng.uniform(*WATCH_S))
+                self._next = request.value
+                return await self._watch(base, node, FINAL_S, until=await self._latest(base))
+            case _:
+                raise ValueError(f"there is no operation {request.f!r} here")
+
+    async def _watch(self, base: str, node: int, seconds: float, until: int | None = None) -> Completion:
+        """For so long, or until this revision was told.  Raises EtcdError, httpx.HTTPError."""
+        if self._stream is None:
+            if until is None and self._rng.chance(AGAIN_SHARE):
+                self._next = 1
+            self._stream = Stream(base, self._next)
+        start, told = self._next, []
+        try:
+            async with asyncio.timeout(seconds):
+                while until is None or self._next <= until:
+                    answer = await self._stream.answers.get()
+                    if isinstance(answer, Exception):
+                        raise answer
+                    if answer.get("canceled"):
+                        self._next = int(answer.get("compact_revision", self._next))
+                        raise EtcdError(f"the watch was cancelled: {answer.get('cancel_reason')}", definite=True)
+                    if answer.get("events"):
+                        told.append([_event(event) for event in answer["events"]])
+                        self._next = max(self._next, told[-1][-1][0] + 1)
+        except TimeoutError:
+            if until is not None:
+                raise EtcdError(f"revision {until} was not told, only {self._next - 1}", definite=True) from None
+        except (httpx.HTTPError, EtcdError):
+            if not told:
+                raise
+            await self._leave()
+        if until is None and self._rng.chance(ANEW_SHARE):
+            await self._leave()
+        return Completion(type=OpType.OK, value={"from": start, "told": told}, node=node)
+
+    async def _latest(self, base: str) -> int:
+        """The last revision at which a key was written that is still there."""
+        wanted = {
+            "key": encode(PREFIX),
+            "range_end": encode(RANGE_END),
+            "sort_order": "DESCEND",
+            "sort_target": "MOD",
+            "limit": "1",
+        }
+        answer = await post(self._http, base, "kv/range", wanted)
+        return max((int(kv["mod_revision"]) for kv in answer.get("kvs", ())), default=0)
+
+    async def _leave(self) -> None:
+        """The next watch is begun anew, and elsewhere."""
+        self._nodes.move_on()
+        if self._stream is not None:
+            stream, self._stream = self._stream, None
+            await stream.close()
+
+    async def reconnect(self) -> None:
+        await self._leave()
+        await self._http.aclose()
+        self._http = open_client()
+
+    async def close(self) -> None:
+        await self._leave()
+        await self._http.aclose()
+
+
+def _change(key: str, value: Json) -> Json:
+    return {"requestDeleteRange": {"key": encode(key)}} if value is None else put_of(key, value)
+
+
+def _event(event: dict[str, Any]) -> list[Json]:
+    """[revision, key, value], null where it was deleted."""
+    kv = event["kv"]
+    return [
+        int(kv["mod_revision"]),
+        decode(kv["key"]),
+        None if event.get("type") == "DELETE" else decode(kv.get("value", "")),
+    ]
+
+
+class WatchWorkload:
+    """As many watchers as writers."""
+
+    name = "watch"
+
+    def __init__(self, *, writers: int = 6, watchers: int = 6, rate: float = 200.0) -> None:
+        self.clients = writers + watchers
+        self.rate = rate
+        self._writers = writers
+        self._generator: WatchGenerator | None = None
+
+    async def setup(self, endpoints: Sequence[Endpoint], *, timeout: float) -> None:
+        if await find_dialect(with_http(endpoints, self.name), timeout=timeout) is not Dialect.ETCD:
+            raise Unsupported("workload watch speaks etcd's gateway only")
+
+    def generator(self, rng: Rng) -> Generator:
+        self._generator = WatchGenerator(rng, self._writers)
+        return self._generator
+
+    def client(self, endpoints: Sequence[Endpoint], number: int, rng: Rng) -> Client:
+        return WatchClient(NodeChoice(with_http(endpoints, self.name), rng.child("nodes")), rng.child("watches"))
+
+    def final(self, endpoints: Sequence[Endpoint]) -> Sequence[Request]:
+        """Every node tells all that is not compacted."""
+        start = self._generator.compacted if self._generator else 1
+        return [Request(f="watch", key=PREFIX, value=start, node=e.node) for e in with_http(endpoints, self.name)]
+
+    def checkers(self) -> Sequence[Checker]:
+        return (ScopedChecker(Watches(), self.name, PREFIX),)

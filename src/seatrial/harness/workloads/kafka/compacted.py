@@ -1,0 +1,201 @@
+"""The workload `compacted`: a topic that keeps the last record of each key, while others write and read it.
+
+Operations: put (one in a few deletes its key; some are part of a transaction that is then aborted) and scan (the whole
+partition, as whoever builds a table from it does).
+Knows nothing of how that is judged.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Sequence
+from typing import Any, Final
+
+from aiokafka import TopicPartition
+from aiokafka.client import AIOKafkaClient
+
+from seatrial.checkers.base import Checker
+from seatrial.checkers.kafka.compacted_log import CompactedLog
+from seatrial.env import Rng
+from seatrial.harness.workloads.base import Client, Completion, Endpoint, Generator, Request
+from seatrial.harness.workloads.kafka import aiokafka_final_reads
+from seatrial.harness.workloads.kafka.aiokafka_clients import (
+    BACKOFF_MS,
+    AbandonableProducer,
+    AsyncAppendClient,
+    begun,
+    in_time,
+    shared_settings,
+    told,
+)
+from seatrial.harness.workloads.kafka.librdkafka_settings import bootstrap, speakers, split_key
+from seatrial.harness.workloads.kafka.transaction_clients import BEGIN_S, TIMEOUT_MS, TRANSACTION_S, UNCLEAR
+from seatrial.harness.workloads.key_scope import ScopedChecker
+from seatrial.history import Json, OpType
+
+TOPIC: Final = "compacted"
+CONFIGS: Final = {
+    "cleanup.policy": "compact",
+    "delete.retention.ms": "1000",
+    "min.cleanable.dirty.ratio": "0.01",
+    "segment.ms": "200",
+}
+KEYS_AT_ONCE: Final = 6
+PUTS_A_KEY: Final = 8  # then another key takes its place, so that older ones have to last
+DELETE_ONE_IN: Final = 5
+OPEN_S: Final = 0.5  # of a transaction: longer than a segment, so that it is in the way of a compaction
+SCANS_ALIKE: Final = 5  # of how many final scans of a node two in a row must say the same
+
+
+class CompactedGenerator:
+    """Writers put, the next client aborts what it puts, the last one scans."""
+
+    def __init__(self, rng: Rng, *, writers: int, partitions: int) -> None:
+        self._rng = rng
+        self._writers = writers
+        self._partitions = partitions
+        self._values = 0
+
+    def next(self, client: int) -> Request:
+        partition = f"{TOPIC}/{self._rng.integer(0, self._partitions - 1)}"
+        if client > self._writers:
+            return Request(f="scan", key=partition)
+        self._values += 1
+        key = f"k{self._values // PUTS_A_KEY + self._rng.integer(0, KEYS_AT_ONCE - 1)}"
+        if client == self._writers:
+            return Request(f="put", key=partition, value={"key": key, "value": self._values, "aborts": True})
+        value = None if self._rng.integer(1, DELETE_ONE_IN) == 1 else self._values
+        return Request(f="put", key=partition, value={"key": key, "value": value})
+
+    def completed(self, request: Request, completion: Completion) -> None:
+        """Nothing builds on anything."""
+
+
+class CompactedWorkload:
+    """Judged by what each node has in the end, and by what was read meanwhile."""
+
+    name = "compacted"
+
+    def __init__(
+        self, *, partitions: int = 2, replication: int | None = None, writers: int = 4, rate: float = 100.0
+    ) -> None:
+        self.clients = writers + 2
+        self.rate = rate
+        self._partitions = partitions
+        self._replication = replication
+        self._writers = writers
+
+    async def setup(self, endpoints: Sequence[Endpoint], *, timeout: float) -> None:
+        speaking = speakers(endpoints, self.name)
+        await aiokafka_final_reads.create_topic(
+            speaking,
+            TOPIC,
+            partitions=self._partitions,
+            replication=min(self._replication or len(speaking), len(speaking)),
+            timeout=timeout,
+            configs=CONFIGS,
+        )
+
+    def generator(self, rng: Rng) -> Generator:
+        return CompactedGenerator(rng, writers=self._writers, partitions=self._partitions)
+
+    def client(self, endpoints: Sequence[Endpoint], number: int, rng: Rng) -> Client:
+        servers = bootstrap(endpoints)
+        if number < self._writers:
+            return PutClient(servers, f"put-{number}", idempotent=True)
+        if number == self._writers:
+            return AbortingClient(servers, f"abort-{number}")
+        return ScanClient(servers, f"scan-{number}")
+
+    def final(self, endpoints: Sequence[Endpoint]) -> Sequence[Request]:
+        """Every partition from every node that has a rack of its own; from the leaders alone where none has."""
+        nodes: list[int | None] = [e.node for e in endpoints if e.kafka is not None and e.rack is not None]
+        return [
+            Request(f="final-scan", key=f"{TOPIC}/{partition}", node=node)
+            for partition in range(self._partitions)
+            for node in nodes or [None]
+        ]
+
+    def checkers(self) -> Sequence[Checker]:
+        return (ScopedChecker(CompactedLog(), self.name, f"{TOPIC}/"),)
+
+
+def _record(request: Request) -> tuple[bytes, bytes | None]:
+    """Its key and value."""
+    assert isinstance(request.value, dict)
+    value = request.value["value"]
+    return str(request.value["key"]).encode(), None if value is None else str(value).encode()
+
+
+class PutClient(AsyncAppendClient):
+    """`put` (value: {"key", "value"}; ok: [offset, {"key", "value"}])."""
+
+    def _record(self, request: Request) -> tuple[bytes | None, bytes | None]:
+        return _record(request)
+
+
+class AbortingClient:
+    """`put` in a transaction that is aborted; ok: it surely was."""
+
+    def __init__(self, servers: str, name: str) -> None:
+        self._settings = shared_settings(servers, name) | {
+            "retry_backoff_ms": BACKOFF_MS,
+            "transactional_id": f"{TOPIC}-{name}",
+            "transaction_timeout_ms": TIMEOUT_MS,
+            "linger_ms": 0,
+        }
+        self._producer: AbandonableProducer | None = None
+
+    async def perform(self, request: Request) -> Completion:
+        topic, partition = split_key(request.key)
+        key, value = _record(request)
+        try:
+            if self._producer is None:
+                self._producer = AbandonableProducer(**self._settings)
+                async with asyncio.timeout(BEGIN_S):
+                    await begun(self._producer.start())
+            async with asyncio.timeout(TRANSACTION_S):
+                await self._producer.begin_transaction()
+                stamp = int(time.time() * 1000)
+                await (await self._producer.send(topic, value, key=key, partition=partition, timestamp_ms=stamp))
+                await asyncio.sleep(OPEN_S)
+                await self._producer.abort_transaction()
+        except UNCLEAR as error:
+            await self.reconnect()
+            return Completion(type=OpType.INFO, error=told(error))
+        return Completion(type=OpType.OK)
+
+    async def reconnect(self) -> None:
+        """Begin anew, under the same transactional id."""
+        producer, self._producer = self._producer, None
+        if producer is not None:
+            await in_time(producer.abandon())
+
+    async def close(self) -> None:
+        await self.reconnect()
+
+
+class ScanClient(aiokafka_final_reads.AsyncFinalReadClient):
+    """`scan` and `final-scan`: ok: all that the node has, or the leader, [[offset, key, value], …]."""
+
+    async def _read(self, client: AIOKafkaClient, place: TopicPartition, node: int | None) -> list[Json]:
+        """Of a node, until it says the same twice: one that catches up shows the log of several moments in one read."""
+        found = _triples(await aiokafka_final_reads.whole(client, place, node))
+        for _ in range(SCANS_ALIKE if node is not None else 0):
+            before, found = found, _triples(await aiokafka_final_reads.whole(client, place, node))
+            if found == before:
+                return found
+        if node is not None:
+            raise aiokafka_final_reads.Incomplete(f"node {node} said something else each time")
+        return found
+
+
+def _triples(records: Sequence[Any]) -> list[Json]:
+    """[offset, key, value] of each; a value that no client of ours wrote is kept as text."""
+    found: list[Json] = []
+    for record in records:
+        key = (record.key or b"").decode("utf-8", "replace")
+        text = None if record.value is None else record.value.decode("utf-8", "replace")
+        found.append([record.offset, key, int(text) if text is not None and text.isdigit() else text])
+    return found

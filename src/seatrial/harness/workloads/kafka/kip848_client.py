@@ -1,0 +1,263 @@
+"""A member of a consumer group that speaks the consumer protocol (KIP-848): it does what `GroupMemberClient` does.
+
+The library knows the classic protocol only.  So this member sends the heartbeats itself, when it is asked for something
+and one is due; it reads what the answers say, and gives up what they take away before it says that it did.
+Rule: as in `kafka_group`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any, Final, NamedTuple
+
+from aiokafka import TopicPartition
+from aiokafka.client import AIOKafkaClient, CoordinationType
+from aiokafka.errors import NoError, for_code
+from aiokafka.protocol.commit import OffsetFetchRequest
+
+from seatrial.harness.workloads.base import Completion, Request
+from seatrial.harness.workloads.kafka.aiokafka_clients import (
+    BACKOFF_MS,
+    POLL_S_MAX,
+    START_S,
+    TROUBLE,
+    begun,
+    in_time,
+    pairs_of,
+    shared_settings,
+    told,
+)
+from seatrial.harness.workloads.kafka.aiokafka_final_reads import Incomplete, fetch
+from seatrial.harness.workloads.kafka.kip848_requests import Commit, Heartbeat, Owned
+from seatrial.harness.workloads.kafka.librdkafka_settings import OPERATION_MS
+from seatrial.harness.workloads.kafka.outcomes import REFUSED_BEFORE_COMMIT
+from seatrial.history import Json, OpType
+
+JOINING: Final = 0
+LEAVING: Final = -1
+HEARTBEAT_S: Final = 0.3  # at least as often as the coordinator wants it
+REBALANCE_MS: Final = 5000
+UNKNOWN_MEMBER_ID: Final = 25
+FENCED_MEMBER_EPOCH: Final = 110
+
+
+class _Left(NamedTuple):
+    """What it held when it left, and would have committed with this epoch."""
+
+    epoch: int
+    offsets: dict[int, int]
+
+
+class ConsumerMemberClient:
+    """`consume`, `offset-commit`, `rejoin` and `late-commit` of a `GroupMemberClient`."""
+
+    def __init__(self, servers: str, name: str, *, group: str, topic: str) -> None:
+        self._settings = shared_settings(servers, name) | {"retry_backoff_ms": BACKOFF_MS}
+        self._name = name
+        self._group = group
+        self._topic = topic
+        self._client: AIOKafkaClient | None = None
+        self._coordinator: int | None = None
+        self._left: _Left | None = None
+        self._lose_all()
+
+    def _lose_all(self) -> None:
+        """Partitions may be somebody else's by now: it has to join again."""
+        self._epoch = JOINING
+        self._owned: Owned = {}
+        self._positions: dict[int, int] = {}
+        self._held: dict[int, int] = {}  # given and not committed: the next offset
+        self._says_all = True
+        self._due_s = 0.0
+
+    async def perform(self, request: Request) -> Completion:
+        if request.f == "late-commit":
+            return await self._commit_late()
+        try:
+            async with asyncio.timeout(POLL_S_MAX + START_S):
+                client = await self._started()
+                if request.f == "rejoin":
+                    await self._leave(client)
+                await self._beat_if_due(client)
+        except (*TROUBLE, Incomplete) as error:
+            self._says_all, self._coordinator = True, None
+            return Completion(type=OpType.FAIL, error=told(error))
+        if request.f == "rejoin":
+            return Completion(type=OpType.OK)
+        return await (self._commit(client) if request.f == "offset-commit" else self._consume(client))
+
+    async def _started(self) -> AIOKafkaClient:
+        if self._client is None:
+            client = AIOKafkaClient(**self._settings)
+            try:
+                await begun(client.bootstrap())
+                await client.add_topic(self._topic)
+            except BaseException:
+                await in_time(client.close())
+                raise
+            self._client = client
+        return self._client
+
+    async def _ask(self, client: AIOKafkaClient, request: Any) -> Any:
+        if self._coordinator is None:
+            self._coordinator = await client.coordinator_lookup(CoordinationType.GROUP, self._group)
+        return await client.send(self._coordinator, request)
+
+    # ---- heartbeats ------------------------------------------------------------------------------------------------
+
+    async def _beat_if_due(self, client: AIOKafkaClient) -> None:
+        """Until it is a member and has said what it has.  Raises KafkaError."""
+        while asyncio.get_running_loop().time() >= self._due_s:
+            await self._beat(client)
+
+    async def _beat(self, client: AIOKafkaClient) -> None:
+        topics = [self._topic] if self._says_all else None
+        answer = await self._ask(
+            client,
+            Heartbeat(
+                self._group,
+                self._name,
+                self._epoch,
+                rebalance_ms=REBALANCE_MS,
+                topics=topics,
+                owned=self._owned,
+            ),
+        )
+        if answer.error_code in (UNKNOWN_MEMBER_ID, FENCED_MEMBER_EPOCH):
+            self._lose_all()
+            return
+        error = for_code(answer.error_code)
+        if error is not NoError:
+            raise error(answer.error_message)
+        self._epoch, self._says_all = answer.member_epoch, False
+        self._due_s = asyncio.get_running_loop().time() + min(HEARTBEAT_S, answer.heartbeat_interval_ms / 1000)
+        if answer.assignment is not None:
+            assigned = {topic_id: set(partitions) for topic_id, partitions, _ in answer.assignment[0]}
+            if assigned != self._owned:
+                self._take(assigned)
+
+    def _take(self, assigned: Owned) -> None:
+        """What is not among it is given up, and the next heartbeat, due at once, says so."""
+        self._owned, self._due_s = assigned, 0.0
+        mine = set().union(*assigned.values())
+        for known in (self._positions, self._held):
+            for partition in [one for one in known if one not in mine]:
+                del known[partition]
+
+    async def _leave(self, client: AIOKafkaClient) -> None:
+        self._left = _Left(self._epoch, dict(self._held))
+        leaving = Heartbeat(self._group, self._name, LEAVING, rebalance_ms=0, topics=None, owned=None)
+        self._lose_all()
+        await self._ask(client, leaving)
+
+    # ---- reading ---------------------------------------------------------------------------------------------------
+
+    async def _consume(self, client: AIOKafkaClient) -> Completion:
+        """What was not served in time was given to nobody, and comes again."""
+        partitions = sorted(set().union(*self._owned.values()))
+        reads = [asyncio.ensure_future(self._read(client, partition)) for partition in partitions]
+        if not reads:
+            await asyncio.sleep(HEARTBEAT_S)
+            return Completion(type=OpType.OK, value={})
+        _, late = await asyncio.wait(reads, timeout=POLL_S_MAX)
+        for read in late:
+            read.cancel()
+        await asyncio.gather(*late, return_exceptions=True)
+        given: dict[str, Json] = {}
+        errors = []
+        for partition, read in zip(partitions, reads, strict=True):
+            error = TimeoutError() if read.cancelled() else read.exception()
+            if error is None:
+                position, records = read.result()
+                self._positions[partition] = position
+                if records:
+                    given[str(partition)] = pairs_of(records)
+                    self._held[partition] = records[-1].offset + 1
+            elif isinstance(error, (*TROUBLE, Incomplete)):
+                errors.append(told(error))
+            else:
+                raise error
+        if errors:
+            client.force_metadata_update()
+        if errors and not given:
+            return Completion(type=OpType.FAIL, error=errors[0])
+        return Completion(type=OpType.OK, value=given)
+
+    async def _read(self, client: AIOKafkaClient, partition: int) -> tuple[int, list[Any]]:
+        """The position behind some more records, and these."""
+        place = TopicPartition(self._topic, partition)
+        position = self._positions.get(partition)
+        if position is None:
+            position = await self._committed(client, partition)
+        leader = client.cluster.leader_for_partition(place)
+        if leader is None or leader < 0:
+            raise Incomplete(f"no leader of {place.topic}/{place.partition} is known")
+        position, records, _ = await fetch(client, leader, place, position)
+        return position, records
+
+    async def _committed(self, client: AIOKafkaClient, partition: int) -> int:
+        answer = await self._ask(client, OffsetFetchRequest(self._group, [(self._topic, [partition])]))
+        ((_, ((_, offset, _, error_code),)),) = answer.topics
+        error = for_code(error_code)
+        if error is not NoError:
+            self._coordinator = None
+            raise error()
+        return max(int(offset), 0)
+
+    # ---- committing ------------------------------------------------------------------------------------------------
+
+    async def _commit(self, client: AIOKafkaClient) -> Completion:
+        offsets = dict(self._held)
+        outcome = await self._committed_as(client, _Left(self._epoch, offsets))
+        if outcome.type is OpType.OK:
+            for partition, offset in offsets.items():
+                if self._held.get(partition) == offset:
+                    del self._held[partition]
+        return outcome
+
+    async def _commit_late(self) -> Completion:
+        left, self._left = self._left, None
+        if left is None or not left.offsets or left.epoch <= JOINING:
+            return Completion(type=OpType.OK, value={})
+        try:
+            async with asyncio.timeout(START_S):
+                client = await self._started()
+        except TROUBLE as error:
+            return Completion(type=OpType.FAIL, error=told(error))
+        outcome = await self._committed_as(client, left)
+        return Completion(type=OpType.OK, value={}) if outcome.type is OpType.FAIL else outcome
+
+    async def _committed_as(self, client: AIOKafkaClient, member: _Left) -> Completion:
+        """Once."""
+        value: Json = {str(partition): offset for partition, offset in sorted(member.offsets.items())}
+        if not member.offsets:
+            return Completion(type=OpType.OK, value=value)
+        request = Commit(self._group, self._name, member.epoch, self._topic, member.offsets)
+        try:
+            async with asyncio.timeout(OPERATION_MS / 1000):
+                answer = await self._ask(client, request)
+        except TROUBLE as error:
+            self._coordinator = None
+            return Completion(type=OpType.INFO, value=value, error=told(error))
+        errors = {code for _, partitions, _ in answer.topics for _, code, _ in partitions} - {0}
+        if not errors:
+            return Completion(type=OpType.OK, value=value)
+        self._coordinator = None
+        refused = errors <= REFUSED_BEFORE_COMMIT.keys()
+        text = f"answered with Kafka's errors {sorted(errors)}"
+        return Completion(type=OpType.FAIL if refused else OpType.INFO, value=value, error=text)
+
+    # ---- connections -----------------------------------------------------------------------------------------------
+
+    async def reconnect(self) -> None:
+        """It joins again under its name, and begins where the group has committed."""
+        self._lose_all()
+        self._coordinator = None
+        if self._client is not None:
+            client, self._client = self._client, None
+            await in_time(client.close())
+
+    async def close(self) -> None:
+        if self._client is not None and self._epoch > JOINING:
+            await in_time(self._leave(self._client))
+        await self.reconnect()

@@ -1,0 +1,105 @@
+"""Connections for clients that build their own requests: each goes from node to node until one serves it.
+
+Rule: no metadata is kept but who answered last, and now and then another node is asked first, as by a client whose
+metadata is old.  So leaders and coordinators that were replaced, and do not know it yet, are asked too.
+Knows nothing of what is asked.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from typing import Any, Final, TypeAlias
+
+from aiokafka.conn import AIOKafkaConnection, create_conn
+from aiokafka.protocol.coordination import FindCoordinatorRequest
+
+from seatrial.env import Rng
+from seatrial.harness.workloads.kafka.aiokafka_clients import TROUBLE, told
+from seatrial.harness.workloads.kafka.transaction_requests import error_code
+
+Place: TypeAlias = tuple[int, str]  # one of the four kinds below, and its key
+GROUP: Final = 0  # as FindCoordinator numbers these two
+TRANSACTION: Final = 1
+PARTITION: Final = 2
+ANY_NODE: Final = 3
+
+REQUEST_TIMED_OUT: Final = 7
+# No such partition yet, no leader, not the leader, timed out; coordinator loading, absent, elsewhere; too few replicas;
+# concurrent transactions; storage error; offset not available, not stable.
+RETRIABLE: Final = frozenset({3, 5, 6, REQUEST_TIMED_OUT, 14, 15, 16, 19, 20, 51, 56, 78, 88})
+AT_THE_SAME_NODE: Final = frozenset({51, 88})
+RETRY_S: Final = 0.025
+ELSEWHERE: Final = 0.05  # share of requests that go to any node first
+
+
+class RawConnections:
+    """Each request has a connection to itself.  unanswered: how many were sent that may yet be carried out."""
+
+    def __init__(self, servers: Sequence[str], name: str, rng: Rng, *, answer_s: float) -> None:
+        self.unanswered = 0
+        self.last_error = ""
+        self._servers = list(servers)
+        self._name = name
+        self._rng = rng
+        self._answer_s = answer_s
+        self._open: dict[int, AIOKafkaConnection] = {}
+        self._served_by: dict[Place, int] = {}
+
+    async def ask(self, place: Place, request: Any) -> Any:
+        """The first answer that does not say to ask again; the caller limits the time."""
+        kind, key = place
+        if kind in (GROUP, TRANSACTION) and place not in self._served_by:
+            await self.ask((ANY_NODE, ""), FindCoordinatorRequest(key, kind))  # there is none before somebody asks
+        if place not in self._served_by or self._rng.chance(ELSEWHERE):
+            self._served_by[place] = self._any()
+        while True:
+            response = await self.ask_once(request, self._served_by[place])
+            code = REQUEST_TIMED_OUT if response is None else error_code(response)
+            if code not in RETRIABLE:
+                return response
+            if code == REQUEST_TIMED_OUT:
+                self._move_on([one for one, server in self._served_by.items() if server == self._served_by[place]])
+            elif code not in AT_THE_SAME_NODE:
+                self._move_on([place])
+            await asyncio.sleep(RETRY_S)
+
+    def _move_on(self, places: Sequence[Place]) -> None:
+        for place in places:
+            self._served_by[place] = (self._served_by[place] + 1) % len(self._servers)
+
+    def served_by(self, place: Place) -> int | None:
+        """The server that is asked next."""
+        return self._served_by.get(place)
+
+    async def ask_once(self, request: Any, server: int | None = None) -> Any:
+        """The answer of this server, or of any; None where there is none in time."""
+        server = self._any() if server is None else server
+        connection = self._open.pop(server, None)
+        try:
+            async with asyncio.timeout(self._answer_s):
+                if connection is None or not connection.connected():
+                    host, _, port = self._servers[server].rpartition(":")
+                    connection = await create_conn(host, int(port), client_id=self._name)
+                self.unanswered += 1
+                response = await connection.send(request)
+            self._open.setdefault(server, connection)
+        except TROUBLE as error:
+            self.last_error = f"{self._servers[server]}: {told(error)}"
+            return None
+        finally:
+            if connection is not None and self._open.get(server) is not connection:
+                connection.close()
+        code = error_code(response)
+        if code != REQUEST_TIMED_OUT:
+            self.unanswered -= 1
+        if code:
+            self.last_error = f"{self._servers[server]}: error {code} to a request of key {response.API_KEY}"
+        return response
+
+    def _any(self) -> int:
+        return self._rng.integer(0, len(self._servers) - 1)
+
+    def close(self) -> None:
+        while self._open:
+            self._open.popitem()[1].close()

@@ -1,0 +1,213 @@
+"""The simulator's workload `raw-transactions`: transactions whose requests come late and twice, read from anywhere.
+
+Operations: transact and read-offset (`kafka_raw_producer`), read (one `read_committed` fetch, of any replica and from
+the middle too), pass-by (a new idempotent producer writes once); in the end fence and final-read.
+Knows nothing of how that is judged.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from typing import Any, Final
+
+from aiokafka.protocol.fetch import FetchRequest
+from aiokafka.record.memory_records import MemoryRecords
+
+from seatrial.checkers.base import Checker
+from seatrial.checkers.kafka.atomic_commit import AtomicCommit
+from seatrial.env import Rng
+from seatrial.harness.workloads.base import Client, Completion, Endpoint, Generator, Request
+from seatrial.harness.workloads.kafka import transaction_requests as protocol
+from seatrial.harness.workloads.kafka.aiokafka_final_reads import ANY_TIME, FETCH_BYTES, create_topic
+from seatrial.harness.workloads.kafka.compacted import CONFIGS as COMPACTED
+from seatrial.harness.workloads.kafka.librdkafka_settings import speakers, split_key
+from seatrial.harness.workloads.kafka.raw_connections import ANY_NODE, PARTITION, TRANSACTION, RawConnections
+from seatrial.harness.workloads.kafka.raw_producer import (
+    ANSWER_S,
+    LONG_MS,
+    OPERATION_S,
+    PARTITIONS,
+    TOPIC,
+    RawProducer,
+    Refused,
+    accepted,
+    batch_of,
+    stable_offset,
+)
+from seatrial.harness.workloads.kafka.transaction_requests import NOBODY, Pair
+from seatrial.harness.workloads.key_scope import ScopedChecker
+from seatrial.history import Json, OpType
+
+READERS: Final = 2
+WRITES: Final = (0, 0, 1, 2, 3, 4)  # of one transaction
+ENDS: Final = 5 * ("commit",) + 3 * ("abort",) + ("none",)
+BACK_MAX: Final = 12  # offsets by which a read may begin before the last one's end
+WAIT_MS: Final = 200
+FINAL_ANSWER_S: Final = 4.0
+FINISH_S: Final = 20.0
+ABORT_KEY: Final = bytes(4)  # of a marker: version 0, type 0
+
+
+def _name(producer: int) -> str:
+    return f"{TOPIC}-{producer}"
+
+
+class RawGenerator:
+    """Producers come first, then readers; the last client passes by."""
+
+    def __init__(self, rng: Rng, producers: int) -> None:
+        self._rng = rng
+        self._producers = producers
+        self._numbers = 0
+        self._has_offsets: set[int] = set()  # producers whose last transaction had some, and was ended
+
+    def next(self, client: int) -> Request:
+        rng = self._rng
+        if client >= self._producers:
+            f = "read" if client < self._producers + READERS else "pass-by"
+            return Request(f=f, key=f"{TOPIC}/{rng.integer(0, PARTITIONS - 1)}")
+        if client in self._has_offsets:
+            self._has_offsets.remove(client)
+            return Request(f="read-offset", key=_name(client))
+        self._numbers += 1
+        writes = [rng.integer(0, PARTITIONS - 1) for _ in range(rng.choice(WRITES))]
+        plan = {"number": self._numbers, "writes": writes, "offsets": rng.chance(0.4), "end": rng.choice(ENDS)}
+        return Request(f="transact", key=_name(client), value=plan)
+
+    def completed(self, request: Request, completion: Completion) -> None:
+        plan = request.value
+        if request.f == "transact" and completion.type is OpType.OK and plan["offsets"] and plan["end"] != "none":
+            self._has_offsets.add(int(str(request.key).rpartition("-")[2]))
+
+
+class RawTransactionsWorkload:
+    """forgets: partitions remember so few producers that those without an open transaction are soon forgotten.
+
+    compacts: the topic is compacted, which must change nothing for readers, since no two records of transactions have
+    the same key.
+    """
+
+    name = TOPIC
+
+    def __init__(self, *, producers: int, replication: int, rate: float, forgets: bool, compacts: bool) -> None:
+        self.clients = producers + READERS + 1
+        self.rate = rate
+        self._producers = producers
+        self._replication = replication
+        self._forgets = forgets
+        self._configs = {**ANY_TIME, **(COMPACTED if compacts else {})}
+
+    async def setup(self, endpoints: Sequence[Endpoint], *, timeout: float) -> None:
+        speaking = speakers(endpoints, self.name)
+        replication = min(self._replication, len(speaking))
+        await create_topic(
+            speaking, TOPIC, partitions=PARTITIONS, replication=replication, timeout=timeout, configs=self._configs
+        )
+
+    def generator(self, rng: Rng) -> Generator:
+        return RawGenerator(rng, self._producers)
+
+    def client(self, endpoints: Sequence[Endpoint], number: int, rng: Rng) -> Client:
+        servers = [str(endpoint.kafka) for endpoint in speakers(endpoints, self.name)]
+        if number < self._producers:
+            return RawProducer(servers, _name(number), rng, is_forgotten=self._forgets)
+        answer_s = ANSWER_S if number < self.clients else FINAL_ANSWER_S
+        return Bystander(RawConnections(servers, _name(number), rng.child("connections"), answer_s=answer_s), rng)
+
+    def final(self, endpoints: Sequence[Endpoint]) -> Sequence[Request]:
+        """Each producer is fenced and its offset read; then each partition is read."""
+        fences = [Request(f="fence", key=_name(number)) for number in range(self._producers)]
+        return [*fences, *(Request(f="final-read", key=f"{TOPIC}/{partition}") for partition in range(PARTITIONS))]
+
+    def checkers(self) -> Sequence[Checker]:
+        return (ScopedChecker(AtomicCommit(), self.name, TOPIC),)
+
+
+class Bystander:
+    """A client without transactions of its own: `read`, `pass-by`, `fence` and `final-read`."""
+
+    def __init__(self, connections: RawConnections, rng: Rng) -> None:
+        self._connections = connections
+        self._rng = rng
+        self._positions = [0] * PARTITIONS
+
+    async def perform(self, request: Request) -> Completion:
+        try:
+            async with asyncio.timeout(OPERATION_S if request.f in ("read", "pass-by") else FINISH_S):
+                if request.f == "fence":
+                    return Completion(type=OpType.OK, value=await self._fence(str(request.key)))
+                operation = {"read": self._read, "pass-by": self._pass_by, "final-read": self._read_all}[request.f]
+                return Completion(type=OpType.OK, value=await operation(split_key(request.key)[1]))
+        except (TimeoutError, Refused):
+            kind = OpType.INFO if request.f == "pass-by" else OpType.FAIL
+            return Completion(type=kind, error=self._connections.last_error or "no answer in time")
+
+    async def _read(self, partition: int) -> Json:
+        """Some fetches wait for more than there is, and some have room for a few batches only."""
+        rng = self._rng
+        offset = max(self._positions[partition] - rng.choice((0, rng.integer(1, BACK_MAX))), 0)
+        least, most = rng.choice(((1, FETCH_BYTES), (1, 300), (FETCH_BYTES, FETCH_BYTES)))
+        response = await self._connections.ask_once(_fetch(partition, offset, least, most))
+        if response is None:
+            raise TimeoutError
+        read = committed(accepted("Fetch", response), offset)
+        self._positions[partition] = max(self._positions[partition], read["to"])
+        return read
+
+    async def _pass_by(self, partition: int) -> Json:
+        response = await self._connections.ask((ANY_NODE, ""), protocol.init_producer_id(None, NOBODY, LONG_MS))
+        return await self._append(partition, Pair(accepted("InitProducerId", response).producer_id, 0), 0)
+
+    async def _append(self, partition: int, own: Pair, sequence: int) -> int:
+        """The offset of a new record that is part of no transaction."""
+        request = protocol.produce(None, TOPIC, partition, batch_of("", own, sequence, transactional=False), LONG_MS)
+        response = await self._connections.ask((PARTITION, str(partition)), request)
+        return int(accepted("Produce", response).topics[0][1][0][2])
+
+    async def _fence(self, name: str) -> int:
+        request = protocol.init_producer_id(name, NOBODY, LONG_MS)
+        accepted("InitProducerId", await self._connections.ask((TRANSACTION, name), request))
+        return await stable_offset(self._connections, name)
+
+    async def _read_all(self, partition: int) -> Json:
+        """Up to a new record, which nobody can read while a transaction before it is open."""
+        last = await self._append(partition, NOBODY, -1)
+        records: list[Json] = []
+        offset = 0
+        while offset <= last:
+            response = await self._connections.ask((PARTITION, str(partition)), _fetch(partition, offset))
+            read = committed(accepted("Fetch", response), offset)
+            records += read["records"]
+            offset = read["to"]
+        return records
+
+    async def reconnect(self) -> None:
+        self._connections.close()
+
+    async def close(self) -> None:
+        await self.reconnect()
+
+
+def _fetch(partition: int, offset: int, least: int = 1, most: int = FETCH_BYTES) -> FetchRequest:
+    return FetchRequest(WAIT_MS, least, most, 1, [(TOPIC, [(partition, offset, most)])])
+
+
+def committed(response: Any, offset: int) -> dict[str, Json]:
+    """The transactional records that a `read_committed` consumer takes from the answer to a fetch (KIP-98)."""
+    _, _, high_watermark, stable, _, aborted, *_, data = response.topics[0][1][0]
+    ahead = sorted((first, producer_id) for producer_id, first in aborted or ())
+    aborting: set[int] = set()
+    records: list[Json] = []
+    batches, end = MemoryRecords(bytes(data or b"")), offset
+    while batches.has_next():
+        batch = batches.next_batch()
+        end = batch.next_offset
+        while ahead and ahead[0][0] < end:
+            aborting.add(ahead.pop(0)[1])
+        if batch.is_control_batch:
+            if next(iter(batch)).key == ABORT_KEY:
+                aborting.discard(batch.producer_id)
+        elif batch.is_transactional and batch.producer_id not in aborting:
+            records += [[record.offset, record.value.decode()] for record in batch]
+    return {"from": offset, "to": end, "records": records, "stable": stable, "high_watermark": high_watermark}

@@ -1,0 +1,241 @@
+"""Clients that process records exactly once, on aiokafka: read, write what follows from it, commit both together.
+
+    transformer    owns one partition of the input, and a transactional id for it: who begins under that id shuts out
+                   whoever had it before, also one that is still on its way
+    finisher       processes what is left of every partition, and reads the whole output
+
+Rule: a transaction is `fail` only where nobody asked for its commit; then it is aborted by whoever comes next.
+Knows nothing of how the answers are judged.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from typing import Any, Final
+
+from aiokafka import AIOKafkaConsumer, TopicPartition
+from aiokafka.client import AIOKafkaClient
+from aiokafka.errors import IllegalOperation
+
+from seatrial.harness.workloads.base import Completion, Request
+from seatrial.harness.workloads.kafka.aiokafka_clients import (
+    BACKOFF_MS,
+    POLL_S_MAX,
+    START_S,
+    TROUBLE,
+    AbandonableProducer,
+    begun,
+    in_time,
+    pairs_of,
+    shared_settings,
+    started,
+    stopped,
+    told,
+    unheard,
+)
+from seatrial.harness.workloads.kafka.aiokafka_final_reads import Incomplete, high_watermark
+from seatrial.harness.workloads.kafka.librdkafka_settings import POLL_S, split_key
+from seatrial.history import Json, OpType
+
+TIMEOUT_MS: Final = 10_000  # of a transaction whose producer is gone
+BEGIN_S: Final = 5.0  # an older transaction may have to end first
+TRANSACTION_S: Final = 5.0
+INPUTS_MAX: Final = 20  # of one transaction
+FINISH_S: Final = 30.0
+UNCLEAR: Final = (*TROUBLE, IllegalOperation)
+
+
+class Transformer:
+    """One partition of `source`, whose records become two each in `sink`."""
+
+    def __init__(self, servers: str, name: str, partition: int, *, group: str, source: str, sink: str, sinks: int):
+        self._servers = servers
+        self._name = name
+        self._group = group
+        self._place = TopicPartition(source, partition)
+        self._sink = sink
+        self._sinks = sinks
+        self._producer: AbandonableProducer | None = None
+        self._consumer: AIOKafkaConsumer | None = None
+
+    async def begin(self) -> None:
+        """Have the transactional id to itself, and begin where the last transaction ended."""
+        if self._consumer is not None:
+            return
+        settings = shared_settings(self._servers, self._name) | {"retry_backoff_ms": BACKOFF_MS}
+        self._producer = AbandonableProducer(
+            **settings,
+            transactional_id=f"{self._group}-{self._place.partition}",
+            transaction_timeout_ms=TIMEOUT_MS,
+            linger_ms=0,
+        )
+        async with asyncio.timeout(BEGIN_S):
+            await begun(self._producer.start())
+        reading = settings | {
+            "group_id": self._group,
+            "enable_auto_commit": False,
+            "auto_offset_reset": "earliest",
+            "isolation_level": "read_committed",
+            "fetch_max_wait_ms": 250,
+        }
+        consumer = await started(AIOKafkaConsumer(**reading), START_S)
+        try:
+            async with asyncio.timeout(POLL_S_MAX):
+                consumer.assign([self._place])
+                consumer.seek(self._place, await consumer.committed(self._place) or 0)
+        except BaseException:
+            await stopped(consumer)
+            raise
+        self._consumer = consumer
+
+    async def inputs(self) -> list[Any]:
+        """The next records."""
+        assert self._consumer is not None, "not begun"
+        async with asyncio.timeout(POLL_S_MAX):
+            found = await self._consumer.getmany(timeout_ms=int(POLL_S * 1000), max_records=INPUTS_MAX)
+        records: list[Any] = found.get(self._place, [])
+        return records
+
+    async def position(self) -> int:
+        """Of the next input."""
+        assert self._consumer is not None, "not begun"
+        async with asyncio.timeout(POLL_S_MAX):
+            position: int = await self._consumer.position(self._place)
+        return position
+
+    async def write(self, records: list[Any], name: str) -> None:
+        """All of a transaction but its end."""
+        producer = self._producer
+        assert producer is not None, "not begun"
+        await producer.begin_transaction()
+        sent = []
+        for record in records:
+            value = int(record.value)
+            for partition in (value % self._sinks, (value + 1) % self._sinks):
+                text = f"{value}:{name}".encode()
+                stamp = int(time.time() * 1000)  # with its time, as in `kafka_asyncio`
+                sent.append(await producer.send(self._sink, text, partition=partition, timestamp_ms=stamp))
+                unheard(sent[-1])  # where what follows fails first
+        await asyncio.gather(*sent)
+        await producer.send_offsets_to_transaction({self._place: records[-1].offset + 1}, self._group)
+
+    async def end(self, *, commits: bool) -> None:
+        assert self._producer is not None, "not begun"
+        await (self._producer.commit_transaction() if commits else self._producer.abort_transaction())
+
+    async def leave(self) -> None:
+        """Drop everything, as if the process had died."""
+        producer, self._producer = self._producer, None
+        consumer, self._consumer = self._consumer, None
+        if producer is not None:
+            await in_time(producer.abandon())
+        if consumer is not None:
+            await stopped(consumer)
+
+
+class TransformClient:
+    """`transform` (value: {"name", "commits"}; ok, fail or info: the same with the inputs that it took)."""
+
+    def __init__(self, transformer: Transformer) -> None:
+        self._transformer = transformer
+
+    async def perform(self, request: Request) -> Completion:
+        assert isinstance(request.value, dict)
+        commits = bool(request.value["commits"])
+        value: dict[str, Json] = {**request.value, "inputs": []}
+        ends = False
+        try:
+            await self._transformer.begin()
+            records = await self._transformer.inputs()
+            if not records:
+                return Completion(type=OpType.OK, value=value)
+            value["inputs"] = [int(record.value) for record in records]
+            async with asyncio.timeout(TRANSACTION_S):
+                await self._transformer.write(records, str(request.value["name"]))
+                ends = True
+                await self._transformer.end(commits=commits)
+        except UNCLEAR as error:
+            await self.reconnect()
+            kind = OpType.INFO if ends and commits else OpType.FAIL
+            return Completion(type=kind, value=value, error=told(error))
+        if not commits:
+            await self.reconnect()  # to read them again
+        return Completion(type=OpType.OK, value=value)
+
+    async def reconnect(self) -> None:
+        """Begin anew, under the same transactional id."""
+        await self._transformer.leave()
+
+    async def close(self) -> None:
+        await self.reconnect()
+
+
+class FinishClient:
+    """`finish`: processes what is left of the input; ok: the output, {partition: [[offset, value], …]}."""
+
+    def __init__(self, servers: str, name: str, transformers: list[Transformer], *, sink: str, sinks: int) -> None:
+        self._settings = shared_settings(servers, name) | {"retry_backoff_ms": BACKOFF_MS}
+        self._name = name
+        self._transformers = transformers
+        self._sinks = [TopicPartition(sink, partition) for partition in range(sinks)]
+        self._count = 0
+
+    async def perform(self, request: Request) -> Completion:
+        topic, _ = split_key(f"{request.key}")
+        client = AIOKafkaClient(**self._settings)
+        try:
+            async with asyncio.timeout(FINISH_S):
+                await begun(client.bootstrap())
+                for partition, transformer in enumerate(self._transformers):
+                    end = await self._end_of(client, TopicPartition(topic, partition))
+                    await self._process(transformer, end)
+                output = await self._read(client)
+        except (*UNCLEAR, Incomplete) as error:
+            return Completion(type=OpType.FAIL, error=told(error))
+        finally:
+            await in_time(client.close())
+        return Completion(type=OpType.OK, value=output)
+
+    async def _process(self, transformer: Transformer, end: int) -> None:
+        await transformer.begin()
+        while await transformer.position() < end:
+            records = await transformer.inputs()
+            if records:
+                self._count += 1
+                await transformer.write(records, f"{self._name}-{self._count}")
+                await transformer.end(commits=True)
+
+    async def _end_of(self, client: AIOKafkaClient, place: TopicPartition) -> int:
+        await client.add_topic(place.topic)
+        leader = client.cluster.leader_for_partition(place)
+        if leader is None or leader < 0:
+            raise Incomplete(f"no leader of {place.topic}/{place.partition} is known")
+        return await high_watermark(client, leader, place)
+
+    async def _read(self, client: AIOKafkaClient) -> dict[str, Json]:
+        ends = {place: await self._end_of(client, place) for place in self._sinks}
+        consumer = await started(
+            AIOKafkaConsumer(**self._settings, isolation_level="read_committed", auto_offset_reset="none"),
+            START_S,
+        )
+        found: dict[str, list[Json]] = {str(place.partition): [] for place in self._sinks}
+        try:
+            consumer.assign(self._sinks)
+            for place in self._sinks:
+                consumer.seek(place, 0)
+            while ends:
+                for place, records in (await consumer.getmany(timeout_ms=int(POLL_S * 1000))).items():
+                    found[str(place.partition)] += pairs_of(records)
+                for place in [place for place, end in ends.items() if await consumer.position(place) >= end]:
+                    del ends[place]
+        finally:
+            await stopped(consumer)
+        return dict(found.items())
+
+    async def reconnect(self) -> None:
+        for transformer in self._transformers:
+            await transformer.leave()
+
+    async def close(self) -> None:
+        await self.reconnect()

@@ -1,0 +1,73 @@
+"""The workloads `queue` and `stream`: numbers that are put into a system by a user's client, and have to come out.
+
+Each number is put in once.  A queue is drained at the end, and a stream read whole from every node.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Generator, Sequence
+from typing import Any, Final
+
+from seatrial.checkers.queues import DEQUEUE, DRAIN, ENQUEUE
+from seatrial.checkers.registry import by_model
+from seatrial.env import Rng
+from seatrial.harness.workloads.base import Completion, Request
+from seatrial.harness.workloads.user_workload import Workload, integer
+
+NAME: Final = "main"  # of the one queue or stream
+ENQUEUES: Final = 0.55  # share: a little more goes in than comes out
+
+
+class Queue(Workload):
+    """A client has `enqueue(key, value)`, `dequeue(key)`, which gives None where nothing is there, and `drain(key)`."""
+
+    methods = (ENQUEUE, DEQUEUE, DRAIN)
+    first = Request(DRAIN, NAME)
+    checkers = (by_model("total-queue"),)
+    clients = 8
+
+    def __init__(self) -> None:
+        self._values = 0
+
+    def requests(self, rng: Rng) -> Generator[Request, Completion, None]:
+        while True:
+            if rng.chance(ENQUEUES):
+                self._values += 1
+                yield Request(ENQUEUE, NAME, self._values)
+            else:
+                yield Request(DEQUEUE, NAME)
+
+    def final(self) -> Sequence[Request]:
+        return [Request(DRAIN, NAME)]
+
+    def answer(self, request: Request, answer: Any) -> Any:
+        if request.f == DRAIN:
+            return [integer(value, DRAIN) for value in answer or ()]
+        return integer(answer, DEQUEUE) if request.f == DEQUEUE else answer
+
+
+class Stream(Workload):
+    """A client has `append(key, value)`, which may give the record's offset, and `final_read(key)`, which gives all
+    values in their order, or pairs of offset and value.
+    """
+
+    methods = ("append", "final_read")
+    first = Request("final-read", NAME)
+    checkers = (by_model("log"),)
+
+    def __init__(self) -> None:
+        self._values = 0
+
+    def requests(self, rng: Rng) -> Generator[Request, Completion, None]:
+        while True:
+            self._values += 1
+            yield Request("append", NAME, self._values)
+
+    def final(self) -> Sequence[Request]:
+        return [Request("final-read", NAME)]
+
+    def answer(self, request: Request, answer: Any) -> Any:
+        if request.f == "append":
+            return [None if answer in (None, True) else integer(answer, "append"), request.value]
+        pairs = [record if isinstance(record, list | tuple) else (place, record) for place, record in enumerate(answer)]
+        return [[integer(offset, "final_read"), integer(value, "final_read")] for offset, value in pairs]

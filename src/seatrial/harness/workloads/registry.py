@@ -1,0 +1,184 @@
+"""The workloads by name: for `--workload log,kv` and `seatrial list workloads`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from typing import Any, Final, TypeVar
+
+from seatrial.harness.workloads.base import Workload
+from seatrial.harness.workloads.etcd.range_txn import TxnWorkload
+from seatrial.harness.workloads.etcd.watch import WatchWorkload
+from seatrial.harness.workloads.kafka.compacted import CompactedWorkload
+from seatrial.harness.workloads.kafka.groups import GroupsWorkload
+from seatrial.harness.workloads.kafka.log import LogWorkload, ReadFrom
+from seatrial.harness.workloads.kafka.transactions import TransactionsWorkload
+from seatrial.harness.workloads.kv_register import SET, KvWorkload
+from seatrial.harness.workloads.list_append import Txn
+from seatrial.harness.workloads.queues import Queue, Stream
+from seatrial.harness.workloads.user_client import Client as UserClient
+from seatrial.harness.workloads.user_workload import RegistersOnClient, UserWorkload
+from seatrial.harness.workloads.user_workload import Workload as BroughtWorkload
+from seatrial.inputs import plugins
+from seatrial.inputs.suggestions import unknown
+
+T = TypeVar("T")
+_SIMULATED_RATE: Final = 40.0  # operations a second: as many as a simulation keeps up with
+
+_MAKERS: Mapping[str, tuple[Callable[[], Workload], str]] = {
+    "log": (LogWorkload, "append unique values to a Kafka topic, poll them, read everything from every node"),
+    "log-leader-acks": (
+        lambda: LogWorkload(topic="leader-acks", appenders=16, rate=0.0, name="log-leader-acks", leader_acks=True),
+        "the same as fast as it goes, with producers that wait for the leader alone (acks=1)",
+    ),
+    "kv": (KvWorkload, "read, write and compare-and-set registers over HTTP (our API or etcd's gateway)"),
+    "set": (lambda: KvWorkload(**SET), "write many keys once each, as kv does, and look for all of them on every node"),
+    "groups": (GroupsWorkload, "consumer groups: members share a topic, commit and join anew; nothing is lost to them"),
+    "consumers": (
+        lambda: GroupsWorkload(members=3, consumers=2, name="consumers"),
+        "the same, where two of three members speak the consumer protocol (KIP-848)",
+    ),
+    "transactions": (TransactionsWorkload, "Kafka transactions: consume, transform, produce, each input exactly once"),
+    "compacted": (
+        CompactedWorkload,
+        "a compacted Kafka topic: the last record of each key stays, deleted keys are gone",
+    ),
+    "kv-txn": (TxnWorkload, "etcd transactions that compare a range of 1,000 keys and put one of them"),
+    "watch": (WatchWorkload, "change keys of etcd and watch them: every change comes once, whole and in order"),
+}
+
+# Made as users make theirs, and driven through a client of theirs where there is one.
+_BROUGHT: Mapping[str, tuple[Callable[[], BroughtWorkload], str]] = {
+    "txn": (Txn, "transactions that append to lists and read them, on etcd or a client of yours: Adya's anomalies"),
+    "queue": (Queue, "enqueue, dequeue and at last drain, with a client of yours: what goes in comes out"),
+    "stream": (Stream, "append records and at last read all of them from every node, with a client of yours"),
+}
+
+_REGISTERS: Mapping[str, Mapping[str, Any]] = {"kv": {}, "set": SET}
+
+# For one thread and virtual time.
+_SIMULATED_REGISTERS: Mapping[str, Mapping[str, Any]] = {
+    "kv": {"clients": 6, "rate": _SIMULATED_RATE, "per_key": 150},
+    "set": {**SET, "clients": 6, "rate": _SIMULATED_RATE},
+}
+_SIMULATED: Mapping[str, Callable[[Callable[[], Any], ReadFrom], Workload]] = {
+    "log": lambda _, read_from: LogWorkload(
+        threads=False, appenders=4, pollers=2, rate=_SIMULATED_RATE, read_from=read_from
+    ),
+    "groups": lambda *_: GroupsWorkload(appenders=2, members=3, rate=_SIMULATED_RATE),
+    "consumers": lambda *_: GroupsWorkload(appenders=2, members=3, consumers=2, rate=_SIMULATED_RATE, name="consumers"),
+    "transactions": lambda *_: TransactionsWorkload(transformers=2, appenders=2, rate=_SIMULATED_RATE),
+    "compacted": lambda *_: CompactedWorkload(writers=2, rate=_SIMULATED_RATE),
+    "kv": lambda open_http, _: KvWorkload(**_SIMULATED_REGISTERS["kv"], open_http=open_http),
+    "set": lambda open_http, _: KvWorkload(**_SIMULATED_REGISTERS["set"], open_http=open_http),
+}
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Settings:
+    """What is chosen beside a workload's name.  `client`: a user's, for `kv` and users' own workloads.
+
+    `clients`: those that the system has, by workload.
+
+    `open_http`: opens the HTTP client of the simulator; None where the clients run on real sockets and threads.
+    """
+
+    read_from: ReadFrom = "leader"
+    client: str | None = None
+    clients: Mapping[str, type[UserClient]] = field(default_factory=dict)
+    open_http: Callable[[], Any] | None = None
+
+
+class UnknownWorkload(ValueError):
+    """No workload has this name; the message lists those there are."""
+
+
+def names() -> dict[str, str]:
+    """Each workload's name with one line on what it does."""
+    return {name: line for name, (_, line) in (*_MAKERS.items(), *_BROUGHT.items())}
+
+
+def by_name(name: str) -> Workload:
+    """A fresh workload.  Raises UnknownWorkload."""
+    return _made(name, Settings())
+
+
+def by_names(
+    spec: str,
+    *,
+    read_from: ReadFrom = "leader",
+    client: str | None = None,
+    clients: Mapping[str, type[UserClient]] | None = None,
+) -> tuple[Workload, ...]:
+    """Fresh workloads for "log,kv,mine.py:Sets"; `read_from` is about the log, the others are as in `Settings`.
+
+    Raises UnknownWorkload, also when nothing or one of them twice is named.
+    """
+    return _chosen(spec, Settings(read_from=read_from, client=client, clients=clients or {}))
+
+
+def simulated(
+    spec: str, open_http: Callable[[], Any], *, read_from: ReadFrom = "leader", client: str | None = None
+) -> tuple[Workload, ...]:
+    """The same for the simulator.  `open_http` opens an HTTP client that is cheap there.  Raises UnknownWorkload."""
+    return _chosen(spec, Settings(read_from=read_from, client=client, open_http=open_http))
+
+
+def _chosen(spec: str, settings: Settings) -> tuple[Workload, ...]:
+    wanted = _wanted(spec)
+    if settings.read_from != "leader" and "log" not in wanted:
+        raise UnknownWorkload(
+            f"reading from {settings.read_from} is for the workload log: name it, or leave --read-from out"
+        )
+    workloads = tuple(_made(name, settings) for name in wanted)
+    if settings.client is not None and not any(isinstance(made, _ON_CLIENTS) for made in workloads):
+        takers = ", ".join((*_REGISTERS, *_BROUGHT))
+        raise UnknownWorkload(f"--client is for the workloads {takers} and your own: name one, or leave it out")
+    return workloads
+
+
+_ON_CLIENTS = (RegistersOnClient, UserWorkload)
+
+
+def _made(name: str, settings: Settings) -> Workload:
+    open_http = settings.open_http
+    client = settings.clients.get(name) or (settings.clients.get("kv") if name in _REGISTERS else None)
+    if settings.client is not None:
+        client = found(settings.client, UserClient, "client")
+    if plugins.is_reference(name) or name in _BROUGHT:
+        brought = _BROUGHT[name][0]() if name in _BROUGHT else found(name, BroughtWorkload, "workload")()
+        if open_http is None:
+            return UserWorkload(brought, client=client)
+        rate = min(brought.rate or _SIMULATED_RATE, _SIMULATED_RATE)
+        return UserWorkload(brought, client=client, open_http=open_http, threads=False, rate=rate)
+    if name not in _MAKERS:
+        raise UnknownWorkload(unknown("workload", name, names(), more=", or FILE.py:NAME for your own"))
+    if name in _REGISTERS and client is not None:
+        if open_http is None:
+            return RegistersOnClient(client, **_REGISTERS[name])
+        return RegistersOnClient(client, threads=False, open_http=open_http, **_SIMULATED_REGISTERS[name])
+    if open_http is not None:
+        if name not in _SIMULATED:
+            raise UnknownWorkload(f"workload {name!r} cannot be simulated; these can: {', '.join(_SIMULATED)}")
+        return _SIMULATED[name](open_http, settings.read_from)
+    return LogWorkload(read_from=settings.read_from) if name == "log" else _MAKERS[name][0]()
+
+
+def found(reference: str, base: type[T], what: str) -> type[T]:
+    """The class that a user's `file.py:Name` names, which has to extend `base`.  Raises ValueError."""
+    if not plugins.is_reference(reference):
+        raise UnknownWorkload(f"there is no {what} {reference!r}: write FILE.py:NAME")
+    brought = plugins.find(reference)
+    if not (isinstance(brought, type) and issubclass(brought, base)):
+        raise UnknownWorkload(f"{reference} is no {what}: extend seatrial.api.{base.__name__}")
+    return brought
+
+
+def _wanted(spec: str) -> list[str]:
+    wanted = [name.strip() for name in spec.split(",") if name.strip()]
+    if not wanted:
+        raise UnknownWorkload(f"no workload was named; choose from {', '.join(names())}")
+    for name in wanted:
+        if wanted.count(name) > 1:
+            raise UnknownWorkload(f"workload {name!r} is named twice; its keys would collide")
+    return wanted

@@ -1,0 +1,240 @@
+"""Clients that users bring: a class with a method for each operation, made into a client of the harness.
+
+    class Registers(Client):
+        async def open(self): self.db = await connect(self.node.address("client"))
+        async def read(self, key): return await self.db.get(key)
+        async def write(self, key, value): await self.db.put(key, value)
+
+Rule: `fail` only where the operation surely did not happen: the connection could not be opened, the method raised
+`Failed`, or it reads only.  Everything else that a method raises, or does not answer in time, is `info`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import json
+import queue
+import threading
+from collections.abc import Callable, Collection, Sequence
+from contextlib import suppress
+from contextvars import copy_context
+from typing import Any, ClassVar
+
+from seatrial.checkers.txn.levels import STRONGEST
+from seatrial.checkers.txn.ops import TRANSACTION
+from seatrial.env import Rng
+from seatrial.harness.node import Node
+from seatrial.harness.workloads.base import Completion, Endpoint, Request
+from seatrial.harness.workloads.http_outcomes import open_client
+from seatrial.harness.workloads.node_choice import NodeChoice
+from seatrial.history import Json, OpType
+from seatrial.inputs import cancellation, plugins
+
+CLOSE_S = 1.0
+MISMATCH = "mismatch"
+
+
+class Failed(Exception):
+    """Raised by a client's method: the operation surely did not happen, and never will."""
+
+
+class Client:
+    """One connection to the system; extend it with a method for each operation, `async def` or `def`.
+
+    A method is given the key and, where there is one, the value.  What it returns is what was read; None of an
+    operation that reads nothing means that it was done.  `cas(key, old, new)` returns whether the old value was there,
+    and `txn(operations)` the operations with what was read.
+    The harness makes the object, sets `node` (the one to speak to), `nodes` (all of them, for bootstrap lists) and
+    `http` (an httpx client), and calls `open`; after an error or a timeout it calls `close` and makes the next one.
+    """
+
+    reads: ClassVar[Collection[str]] = frozenset({"read"})  # operations that change nothing: their errors are `fail`
+    timeout: ClassVar[float] = 2.0  # seconds for connecting and one operation together
+    any_node: ClassVar[bool] = False  # it finds its way by itself: its answers are of no particular node
+    consistency: ClassVar[str] = STRONGEST  # that the system promises for transactions
+
+    node: Node
+    nodes: Sequence[Node]
+    http: Any
+
+    async def open(self) -> None:
+        """Connect."""
+
+    async def close(self) -> None:
+        """Disconnect; it has one second."""
+
+
+class Session:
+    """One logical client of the harness over a user's class: a connection for each node that it speaks to."""
+
+    def __init__(
+        self,
+        kind: type[Client],
+        endpoints: Sequence[Endpoint],
+        rng: Rng,
+        *,
+        open_http: Callable[[], Any] = open_client,
+        threads: bool = True,
+        understood: Callable[[Request, Any], Any] = lambda _, answer: answer,
+    ) -> None:
+        self._understood = understood
+        self._kind = kind
+        self._endpoints = endpoints
+        self._choice = NodeChoice(endpoints, rng)
+        self._open_http = open_http
+        self._threads = threads
+        self._open: dict[int, _Connection] = {}
+
+    async def perform(self, request: Request) -> Completion:
+        at = self._choice.pick(request.node)
+        node = None if self._kind.any_node else at.node
+        reads = request.f in self._kind.reads
+        begun = False
+        try:
+            async with asyncio.timeout(self._kind.timeout):
+                connection = await self._connected(at)
+                begun = True
+                answer = await connection.call(method_of(request), arguments_of(request))
+        except Failed as error:
+            return Completion(type=OpType.FAIL, error=str(error) or "refused", node=node)
+        except Exception as error:
+            text = f"no answer within {self._kind.timeout:g} s" if isinstance(error, TimeoutError) else ""
+            text = text or plugins.where(error)
+            definite = reads or not begun
+            kind = OpType.FAIL if definite else OpType.INFO
+            await self.reconnect()
+            return Completion(type=kind, error=text if begun else f"not connected: {text}", node=node)
+        if request.f == "cas" and answer is False:
+            return Completion(type=OpType.FAIL, error=MISMATCH, node=node)
+        return self.answered(request, answer, node=node, reads=reads)
+
+    def answered(self, request: Request, answer: Any, *, node: int | None, reads: bool) -> Completion:
+        """What is recorded of an operation whose method returned."""
+        answer = self._understood(request, answer)
+        if not reads and (answer is None or answer is True):
+            answer = request.value
+        if not isinstance(answer, int | str | float | None):
+            try:
+                answer = json.loads(json.dumps(answer))  # judged as it is written down: without tuples
+            except (TypeError, ValueError) as error:
+                name = f"{self._kind.__name__}.{request.f}"
+                raise plugins.BadExtension(
+                    f"{name} returned a {type(answer).__name__}, which cannot be written down ({error}); "
+                    "return None, numbers, text, lists or dicts"
+                ) from error
+        return Completion(type=OpType.OK, value=answer, node=node)
+
+    async def _connected(self, at: Endpoint) -> _Connection:
+        place = 0 if self._kind.any_node else at.node
+        if place not in self._open:
+            client = self._kind()
+            client.node, client.nodes = at.as_node(), tuple(each.as_node() for each in self._endpoints)
+            client.http = self._open_http()
+            # Kept before it is open: whatever happens, `close` is called.
+            connection = self._open[place] = _Connection(client, threads=self._threads)
+            await connection.call("open", ())
+        return self._open[place]
+
+    async def prepare(self, first: Callable[[Any], Any] | str, *arguments: Json) -> None:
+        """Connect to any node, and do this with the client or call its method; raises what that raises."""
+        async with asyncio.timeout(self._kind.timeout):
+            connection = await self._connected(self._choice.pick(None))
+        if isinstance(first, str):
+            await connection.call(first, arguments)
+        else:
+            await connection.run(first, (connection.client,))
+
+    async def reconnect(self) -> None:
+        await self.close()
+        self._choice.move_on()
+
+    async def close(self) -> None:
+        connections, self._open = list(self._open.values()), {}
+        await asyncio.gather(*(connection.close() for connection in connections))
+
+
+class _Connection:
+    """A user's object, and the thread in which its blocking methods run."""
+
+    def __init__(self, client: Client, *, threads: bool) -> None:
+        self.client = client
+        self._threads = threads
+        self._thread: _Thread | None = None
+        self._context = copy_context()  # what `open` sets, its other methods find
+
+    async def call(self, name: str, arguments: Sequence[Json]) -> Any:
+        method = getattr(self.client, name, None)
+        if method is None:
+            raise TypeError(f"{type(self.client).__name__} has no method {name}")
+        return await self.run(method, arguments)
+
+    async def run(self, function: Callable[..., Any], arguments: Sequence[Any]) -> Any:
+        if inspect.iscoroutinefunction(function):
+            return await cancellation.awaited(function(*arguments), self._context)
+        if not self._threads:
+            raise TypeError(
+                f"{function.__qualname__} blocks: the simulator runs `async def` alone; write it so, or use --env local"
+            )
+        if self._thread is None:
+            self._thread = _Thread(type(self.client).__name__)
+        answer = await self._thread.run(lambda: function(*arguments))
+        return await cancellation.awaited(answer, self._context) if inspect.isawaitable(answer) else answer
+
+    async def close(self) -> None:
+        with suppress(Exception):
+            async with asyncio.timeout(CLOSE_S):
+                await self.call("close", ())
+        if self._thread is not None:
+            self._thread.end()
+        with suppress(Exception):
+            await self.client.http.aclose()
+
+
+class _Thread:
+    """Runs one blocking call after the other; a call that never returns keeps nobody from leaving."""
+
+    def __init__(self, name: str) -> None:
+        self._jobs: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
+        threading.Thread(target=self._serve, name=name, daemon=True).start()
+
+    def _serve(self) -> None:
+        while (job := self._jobs.get()) is not None:
+            job()
+
+    def end(self) -> None:
+        self._jobs.put(None)
+
+    async def run(self, function: Callable[[], Any]) -> Any:
+        loop = asyncio.get_running_loop()
+        ended: asyncio.Future[Any] = loop.create_future()
+
+        def settle(answer: Any, error: BaseException | None) -> None:
+            if not ended.done():  # nobody waits any more where it is
+                ended.set_result(answer) if error is None else ended.set_exception(error)
+
+        def job() -> None:
+            answer, raised = None, None
+            try:
+                answer = function()
+            except Exception as error:
+                raised = error
+            with suppress(RuntimeError):  # the loop is closed: the run is over
+                loop.call_soon_threadsafe(settle, answer, raised)
+
+        self._jobs.put(job)
+        return await ended
+
+
+def method_of(request: Request) -> str:
+    """`final-read` -> `final_read`."""
+    return request.f.replace("-", "_")
+
+
+def arguments_of(request: Request) -> tuple[Json, ...]:
+    """What the client's method is given."""
+    if request.f == TRANSACTION:
+        return (request.value,)  # whose operations have keys of their own
+    if request.f == "cas":
+        return (request.key, *request.value)
+    return (request.key,) if request.value is None else (request.key, request.value)

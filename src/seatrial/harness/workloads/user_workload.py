@@ -1,0 +1,285 @@
+"""Workloads that users bring, and the workload `kv` on a client that they bring.
+
+Rule: a user's workload sees plain keys' names; in the history each key begins with the workload's name and a dot, so
+that its checkers are shown its own operations alone.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Generator, Sequence
+from dataclasses import replace
+from typing import Any, ClassVar
+
+from seatrial.checkers.base import Checker
+from seatrial.checkers.custom import as_checker
+from seatrial.checkers.txn.checker import Transactional
+from seatrial.checkers.txn.levels import LEVELS
+from seatrial.env import Rng
+from seatrial.harness.workloads import base
+from seatrial.harness.workloads.base import Completion, Endpoint, Request, SetupFailed, Unsupported
+from seatrial.harness.workloads.http_outcomes import open_client
+from seatrial.harness.workloads.key_scope import ScopedChecker
+from seatrial.harness.workloads.kv_register import KvWorkload
+from seatrial.harness.workloads.user_client import Client, Session, arguments_of, method_of
+from seatrial.history import OpType
+from seatrial.inputs import plugins
+from seatrial.inputs.suggestions import unknown
+
+SETUP_PAUSE_S = 0.2
+
+
+class Workload:
+    """What clients do to a system, and how it is judged; extend it.
+
+    `requests` is a generator, one for each client: `ended = yield Request("add", "s", 5)` tells how it ended
+    (`ended.type`, `ended.value`).  Of its choices, all come from `rng`.  `final` are the requests that are made of
+    every node after everything is healed.  `checkers`: functions, or the built-in checkers.
+    """
+
+    client: ClassVar[type[Client]] = Client
+    methods: ClassVar[Sequence[str]] = ()  # that a client has to have
+    first: ClassVar[Request | None] = None  # asked until it is answered, before anything is recorded
+    checkers: ClassVar[Sequence[Any]] = ()
+    clients: ClassVar[int] = 6  # at once
+    rate: ClassVar[float] = 100.0  # operations a second, of all clients together; 0: as fast as they can
+
+    async def setup(self, client: Any) -> None:
+        """Make topics, tables, users; tried again until it ends without an exception, for 30 s."""
+
+    def requests(self, rng: Rng) -> Generator[Request | None, Completion, None]:
+        raise TypeError(f"{type(self).__name__} has no method requests")
+
+    def final(self) -> Sequence[Request]:
+        return ()
+
+    def answer(self, request: Request, answer: Any) -> Any:
+        """What is recorded of what a client's method returned."""
+        return answer
+
+
+class UserWorkload:
+    """A user's workload as the harness runs it."""
+
+    def __init__(
+        self,
+        brought: Workload,
+        *,
+        client: type[Client] | None = None,
+        open_http: Callable[[], Any] = open_client,
+        threads: bool = True,
+        rate: float | None = None,
+    ) -> None:
+        self._brought = brought
+        self._kind = client or brought.client
+        self._open_http = open_http
+        self._threads = threads
+        self.name = plugins.kebab(type(brought).__name__)
+        require_methods(self.name, self._kind, brought.methods)
+        self.clients = brought.clients
+        self.rate = brought.rate if rate is None else rate
+
+    @property
+    def _prefix(self) -> str:
+        return f"{self.name}."
+
+    async def setup(self, endpoints: Sequence[Endpoint], *, timeout: float) -> None:
+        session = self._session(endpoints, Rng(0))
+        first = self._brought.first
+
+        async def prepare() -> None:
+            await session.prepare(self._brought.setup)
+            if first is not None:
+                asked = scoped(first, self._prefix)
+                await session.prepare(method_of(asked), *arguments_of(asked))
+
+        await prepared(session, prepare, self.name, timeout=timeout)
+
+    def generator(self, rng: Rng) -> base.Generator:
+        return _Scripts(self._brought, self._prefix, rng)
+
+    def client(self, endpoints: Sequence[Endpoint], number: int, rng: Rng) -> Session:
+        return self._session(endpoints, rng)
+
+    def _session(self, endpoints: Sequence[Endpoint], rng: Rng) -> Session:
+        return Session(
+            self._kind,
+            endpoints,
+            rng,
+            open_http=self._open_http,
+            threads=self._threads,
+            understood=self._brought.answer,
+        )
+
+    def final(self, endpoints: Sequence[Endpoint]) -> Sequence[Request]:
+        wanted = [scoped(request, self._prefix) for request in self._brought.final()]
+        return [request for each in wanted for request in _everywhere(each, endpoints, any_node=self._kind.any_node)]
+
+    def checkers(self) -> Sequence[Checker]:
+        return [ScopedChecker(self._judge(checker), self.name, self._prefix) for checker in self._brought.checkers]
+
+    def _judge(self, brought: Any) -> Checker:
+        checker, level = as_checker(brought), self._kind.consistency
+        if not isinstance(checker, Transactional):
+            return checker
+        if level not in LEVELS:
+            raise plugins.BadExtension(f"{self._kind.__name__}: {unknown('consistency level', level, LEVELS)}")
+        return replace(checker, consistency=level)
+
+
+class _Scripts:
+    """The generators of a user's workload, one for each client."""
+
+    def __init__(self, brought: Workload, prefix: str, rng: Rng) -> None:
+        self._brought = brought
+        self._prefix = prefix
+        self._rng = rng
+        self._scripts: dict[int, Generator[Request | None, Completion, None]] = {}
+        self._asked: dict[int, int] = {}  # id of the request under way -> client
+        self._ended: dict[int, Completion] = {}  # by client, until its generator is told
+
+    def next(self, client: int) -> Request | None:
+        try:
+            if client not in self._scripts:
+                self._scripts[client] = self._brought.requests(self._rng.child(f"client {client}"))
+                request = next(self._scripts[client])
+            else:
+                request = self._scripts[client].send(self._ended.pop(client))
+        except StopIteration:
+            self._scripts[client] = _nothing()
+            self._ended[client] = _OVER
+            next(self._scripts[client])
+            return None
+        except Exception as error:
+            raise plugins.BadExtension(f"{self._brought_name}.requests failed: {plugins.where(error)}") from error
+        if request is None:  # nothing to do now
+            self._ended[client] = _OVER
+            return None
+        if not isinstance(request, Request):
+            raise plugins.BadExtension(f"{self._brought_name}.requests has to yield a Request, not {request!r}")
+        made = scoped(request, self._prefix)
+        self._asked[id(made)] = client
+        return made
+
+    @property
+    def _brought_name(self) -> str:
+        return type(self._brought).__name__
+
+    def completed(self, request: Request, completion: Completion) -> None:
+        self._ended[self._asked.pop(id(request))] = completion
+
+
+_OVER = Completion(type=OpType.OK)
+
+
+def _nothing() -> Generator[Any, Completion, None]:
+    while True:
+        yield None
+
+
+class RegistersOnClient(KvWorkload):
+    """The workload `kv`, driven through a user's client: one with `read` and `write`, and `cas` where there is one."""
+
+    def __init__(self, kind: type[Client], *, threads: bool = True, **settings: Any) -> None:
+        super().__init__(**settings)
+        require_methods("kv", kind, ("read", "write"))
+        self._kind = kind
+        self._threads = threads
+
+    async def setup(self, endpoints: Sequence[Endpoint], *, timeout: float) -> None:
+        session = self._session(endpoints, Rng(0))
+        await prepared(session, lambda: session.prepare("read", f"{self._prefix}first"), self.name, timeout=timeout)
+
+    def generator(self, rng: Rng) -> base.Generator:
+        made = super().generator(rng)
+        return made if hasattr(self._kind, "cas") else _WithoutCas(made)
+
+    def client(self, endpoints: Sequence[Endpoint], number: int, rng: Rng) -> base.Client:
+        return self._session(endpoints, rng)
+
+    def _session(self, endpoints: Sequence[Endpoint], rng: Rng) -> Session:
+        return _RegisterSession(self._kind, endpoints, rng, open_http=self._open_http, threads=self._threads)
+
+    def final(self, endpoints: Sequence[Endpoint]) -> Sequence[Request]:
+        keys = self._generator.keys if self._generator is not None else ()
+        reads = [Request("read", key) for key in keys]
+        return [request for read in reads for request in _everywhere(read, endpoints, any_node=self._kind.any_node)]
+
+
+class _RegisterSession(Session):
+    """Registers hold integers: what a client reads as text is one all the same, and what a write returns is its own."""
+
+    def answered(self, request: Request, answer: Any, *, node: int | None, reads: bool) -> Completion:
+        if reads:
+            return Completion(type=OpType.OK, value=integer(answer, f"{self._kind.__name__}.read"), node=node)
+        if answer is False:
+            return Completion(type=OpType.INFO, error=f"{self._kind.__name__}.{request.f} returned False", node=node)
+        return Completion(type=OpType.OK, value=request.value, node=node)
+
+
+def integer(answer: Any, method: str) -> int | None:
+    """What a client read, as the number that was written.  Raises BadExtension where it is none."""
+    if answer is None or (isinstance(answer, int) and not isinstance(answer, bool)):
+        return answer
+    try:
+        return int(answer)
+    except (TypeError, ValueError):
+        raise plugins.BadExtension(
+            f"{method} returned {answer!r:.80}; this workload writes integers: return them, and None for nothing"
+        ) from None
+
+
+def require_methods(workload: str, kind: type[Client], names: Sequence[str]) -> None:
+    """Raises BadExtension where a client lacks one of these."""
+    missing = [name for name in names if not callable(getattr(kind, name, None))]
+    if missing and kind is Client:
+        needed = f"a client of your system with {', '.join(missing)}"
+        raise plugins.BadExtension(f"the workload {workload} needs {needed}: --client FILE.py:NAME")
+    if missing:
+        raise plugins.BadExtension(f"the workload {workload} needs {kind.__name__} to have {' and '.join(missing)}")
+
+
+class _WithoutCas:
+    """Writes in place of compare-and-sets."""
+
+    def __init__(self, inner: base.Generator) -> None:
+        self._inner = inner
+
+    def next(self, client: int) -> Request | None:
+        request = self._inner.next(client)
+        return request if request is None or request.f != "cas" else replace(request, f="write", value=request.value[1])
+
+    def completed(self, request: Request, completion: Completion) -> None:
+        self._inner.completed(request, completion)
+
+
+async def prepared(session: Session, first: Callable[[], Awaitable[None]], workload: str, *, timeout: float) -> None:
+    """Do this again and again until it ends well.  Raises SetupFailed with its last error."""
+    loop = asyncio.get_running_loop()
+    deadline = loop.time() + timeout
+    try:
+        while True:
+            try:
+                async with asyncio.timeout_at(deadline):
+                    return await first()
+            except Unsupported:
+                raise
+            except Exception as error:
+                last = plugins.where(error) if str(error) or not isinstance(error, TimeoutError) else "no answer"
+            if loop.time() + SETUP_PAUSE_S >= deadline:
+                raise SetupFailed(f"workload {workload} could not be prepared within {timeout:g} s; last: {last}")
+            await session.reconnect()
+            await asyncio.sleep(SETUP_PAUSE_S)
+    finally:
+        await session.close()
+
+
+def scoped(request: Request, prefix: str) -> Request:
+    return replace(request, key=f"{prefix}{request.key or ''}")
+
+
+def _everywhere(request: Request, endpoints: Sequence[Endpoint], *, any_node: bool) -> list[Request]:
+    """The request to every node; once where it names its own, or the client finds its way by itself."""
+    if any_node or request.node is not None:
+        return [request]
+    return [replace(request, node=endpoint.node) for endpoint in endpoints]

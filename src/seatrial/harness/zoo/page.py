@@ -1,0 +1,56 @@
+"""docs/zoo.md: a table of the known bugs with what was measured, each row replaced when its bug is measured again."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping
+from pathlib import Path
+
+import msgspec
+
+from seatrial.harness.zoo.entry import Entry
+
+HEAD = """# Known bugs, found again
+
+`seatrial zoo` lists bugs of released systems, and `seatrial zoo NAME` shows one: it installs the system by its
+package's name into the cache, runs a trial until the bug is found, and then the control, which is the same trial
+without the bug. Each is one file, made to be read and changed: `seatrial examples` writes them all.
+
+```text
+seatrial zoo etcd-14370
+```
+
+A row is measured by `seatrial zoo NAME --seeds 5 --save docs/zoo.md`, here on two shared cores. The seconds are those
+of the slowest run with the bug, from its start to its report. *Documented*: the makers say so, and call it no bug.
+
+| name | what goes wrong | found in | seconds | control | VALID in |
+| --- | --- | --- | --- | --- | --- |
+"""
+ROW = re.compile(r"^\| \[(\S+)\].*\|$", re.MULTILINE)
+
+
+class Figures(msgspec.Struct, frozen=True, kw_only=True):
+    """What was measured: in how many runs of how many."""
+
+    found: int
+    of: int
+    seconds: int
+    clean: int
+    of_controls: int
+
+
+def write(path: Path, entries: Iterable[Entry], measured: Mapping[str, Figures]) -> None:
+    """The page anew, with the rows that it has of entries that were not measured."""
+    before = {row[1]: row[0] for row in ROW.finditer(path.read_text())} if path.exists() else {}
+    rows = [
+        _row(entry, measured[entry.name]) if entry.name in measured else before[entry.name]
+        for entry in entries
+        if entry.name in measured or entry.name in before
+    ]
+    path.write_text(HEAD + "\n".join(rows) + "\n")
+
+
+def _row(entry: Entry, figures: Figures) -> str:
+    what = entry.what + (" *(documented)*" if entry.documented else "")
+    found, clean = f"{figures.found} of {figures.of}", f"{figures.clean} of {figures.of_controls}"
+    return f"| [{entry.name}]({entry.link}) | {what} | {found} | {figures.seconds} | {entry.control.what} | {clean} |"

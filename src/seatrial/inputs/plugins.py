@@ -1,0 +1,116 @@
+"""Finds what users bring: `file.py:Name` or `package.module:Name`, wherever a name is accepted.
+
+A file is loaded once, as a module of its own name, with its directory behind everything else on `sys.path`, so that it
+can import what lies beside it.  What goes wrong in it is told with its file and line, as the user's and not as ours.
+"""
+
+from __future__ import annotations
+
+import importlib
+import importlib.util
+import re
+import sys
+import traceback
+from pathlib import Path
+from types import ModuleType
+from typing import Final
+
+from seatrial.inputs.suggestions import unknown
+
+_REFERENCE: Final = re.compile(r"(?P<source>.+?\.py|\w+(?:\.\w+)*):(?P<name>[A-Za-z_]\w*)(?::(?P<rest>.*))?")
+_loaded: dict[Path, ModuleType] = {}
+
+
+class BadExtension(ValueError):
+    """What was named cannot be had; the message says which file and line, and what there is instead."""
+
+
+def is_reference(text: str) -> bool:
+    """Whether this names something of a user's and not something built in."""
+    return _REFERENCE.fullmatch(text) is not None
+
+
+def split(text: str) -> tuple[str, str]:
+    """ "mine.py:Snapshots:leader" -> ("mine.py:Snapshots", "leader"); the second is "" where nothing follows."""
+    match = _REFERENCE.fullmatch(text)
+    if match is None:
+        raise BadExtension(f"{text!r}: write file.py:Name or package.module:Name")
+    return f"{match['source']}:{match['name']}", match["rest"] or ""
+
+
+def find(reference: str) -> object:
+    """What the reference names.  Raises BadExtension."""
+    match = _REFERENCE.fullmatch(reference)
+    if match is None or match["rest"]:
+        raise BadExtension(f"{reference!r}: write file.py:Name or package.module:Name")
+    source, name = match["source"], match["name"]
+    module = _file(Path(source)) if source.endswith(".py") else _module(source)
+    if not hasattr(module, name):
+        raise BadExtension(f"{source}: {unknown('name', name, _own_names(module))}")
+    return getattr(module, name)
+
+
+def file_of(name: str) -> Path | None:
+    """The user's file that a name is of (`mine.py:Sets`, `mystore.toml`); None for what is built in or a module's."""
+    if name.endswith(".toml"):
+        return Path(name)
+    match = _REFERENCE.fullmatch(name)
+    return Path(match["source"]) if match and match["source"].endswith(".py") else None
+
+
+def where(error: BaseException) -> str:
+    """ "mine.py:31: KeyError: 'x'": the error, with the last line of a user's file that led to it, if one did."""
+    text = "".join(traceback.format_exception_only(error)).strip()
+    line = users_line(traceback.extract_tb(error.__traceback__))
+    return f"{line}: {text}" if line else text
+
+
+def users_line(stack: traceback.StackSummary) -> str | None:
+    """ "mine.py:31": the last of these frames that is in a user's file."""
+    names = {str(path): path.name for path in _loaded}
+    return next((f"{names[at.filename]}:{at.lineno}" for at in reversed(stack) if at.filename in names), None)
+
+
+def kebab(name: str) -> str:
+    """ "DiskFull" -> "disk-full": what a class is called in options and reports."""
+    return re.sub(r"(?<=[a-z0-9])(?=[A-Z])", "-", name).lower()
+
+
+def _file(path: Path) -> ModuleType:
+    path = path.resolve()
+    if path in _loaded:
+        return _loaded[path]
+    if not path.is_file():
+        raise BadExtension(f"there is no file {path}")
+    name = path.stem if path.stem not in sys.modules else f"{path.stem} ({path})"
+    spec = importlib.util.spec_from_file_location(name, path)
+    assert spec is not None and spec.loader is not None, "a .py file has a loader"
+    module = importlib.util.module_from_spec(spec)
+    if str(path.parent) not in sys.path:
+        sys.path.append(str(path.parent))
+    _loaded[path] = sys.modules[name] = module
+    try:
+        spec.loader.exec_module(module)
+    except Exception as error:
+        message = where(error)
+        del _loaded[path], sys.modules[name]
+        raise BadExtension(f"{path} cannot be loaded: {message}") from error
+    return module
+
+
+def _module(name: str) -> ModuleType:
+    if "" not in sys.path and str(Path.cwd()) not in sys.path:
+        sys.path.append(str(Path.cwd()))
+    try:
+        return importlib.import_module(name)
+    except Exception as error:
+        raise BadExtension(f"{name} cannot be imported: {where(error)}") from error
+
+
+def _own_names(module: ModuleType) -> list[str]:
+    """Classes and functions that the module itself defines."""
+    return [
+        name
+        for name, value in vars(module).items()
+        if not name.startswith("_") and getattr(value, "__module__", None) == module.__name__
+    ]

@@ -1,5 +1,0 @@
-"""State machines that the server replicates."""
-
-from seatrial.machines.base import StateMachine
-
-__all__ = ["StateMachine"]

@@ -1,0 +1,160 @@
+"""What a test that failed, or is to be kept, leaves behind: a run directory with its report, and the lines printed.
+
+Rule: whatever cannot be had is named in its place; failing to tell of a failure hides no failure.  INVALID is what was
+claimed of the system and was not so; any other error, of the test, the harness or the machine, is UNKNOWN.
+"""
+
+from __future__ import annotations
+
+import errno
+import json
+import shutil
+from collections import Counter
+from collections.abc import Iterable
+from dataclasses import asdict
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import pytest
+
+from seatrial.checkers.base import Anomaly, Validity, Verdict, merge
+from seatrial.harness.rundir import RecordWriter, RunDirectory, write_whole
+from seatrial.history import AnyRecord, Json, OpType
+from seatrial.pytest_plugin.unawaited import NeverAwaited
+from seatrial.scenario.errors import CheckFailed
+
+if TYPE_CHECKING:
+    from seatrial.pytest_plugin.executors import Stage
+    from seatrial.pytest_plugin.settings import Wanted
+    from seatrial.scenario import ScenarioCluster
+
+LOG_LINES = 12
+LOG_LINES_KEPT = 10_000
+
+
+def leave_behind(
+    directory: Path,
+    *,
+    stage: Stage | None,
+    wanted: Wanted,
+    seed: int,
+    nodeid: str,
+    failure: str,
+    error: BaseException | None,
+) -> tuple[str, Path | None]:
+    """Write the run directory; what to print, for people, and the page of the report where there is one.
+
+    failure: its text, or nothing.  error: what was raised.
+    """
+    replay = wanted.replay(nodeid, seed)
+    lines = [f"seed {seed}, {wanted.environment}, system {wanted.system}", f"replay with: {replay}"]
+    judged = _verdict_of_test(failure, error, directory)
+    if judged.validity is Validity.UNKNOWN:
+        lines.append(f"verdict: UNKNOWN: {judged.reason}")
+    if stage is None:  # the cluster did not start: what its nodes wrote is all there is
+        if directory.exists():
+            lines.append(f"run directory: {directory}")
+        return "\n".join(lines), None
+    cluster = stage.cluster
+    page: Path | None = None
+    if (trouble := stage.look()) is not None:
+        lines.append(trouble)
+    try:
+        run = RunDirectory(directory)
+        _write(run, stage, _verdict(cluster, wanted, judged, seed=seed, replay=replay))
+        from seatrial.harness.report.html import render  # few tests fail
+
+        page = render(run)
+        lines += [f"run directory: {run.root}", f"report: {page}"]
+        if stage.directory not in (None, run.root):
+            lines.append(f"files of the nodes, which several tests share: {stage.directory}")
+    except Exception as error:  # the failure is told all the same
+        lines.append(f"the run directory {directory} could not be written: {type(error).__name__}: {error}")
+    return "\n".join([*lines, *_nodes(cluster)]), page
+
+
+def _nodes(cluster: ScenarioCluster) -> list[str]:
+    """Each node's last status, and the end of its log."""
+    lines: list[str] = []
+    for node, state in sorted(cluster.last_state().items()):
+        lines.append(f"node {node}: {state}")
+        lines += [f"  | {line}" for line in cluster.log_tail(node, LOG_LINES).splitlines()]
+    return lines
+
+
+def _write(run: RunDirectory, stage: Stage, verdict: dict[str, Json]) -> None:
+    cluster = stage.cluster
+    run.root.mkdir(parents=True, exist_ok=True)
+    records = cluster.records
+    _write_records(run.history, records.history)
+    _write_records(run.faults, records.faults)
+    _write_records(run.status, records.statuses)
+    _write_records(run.messages, records.messages)
+    if stage.directory != run.root:  # else the nodes have written their own
+        for node in cluster.nodes:
+            logs = run.node(node)
+            logs.mkdir(parents=True, exist_ok=True)
+            (logs / "stderr.log").write_text(cluster.log_tail(node, LOG_LINES_KEPT), encoding="utf-8")
+    write_whole(run.verdict, json.dumps(verdict, indent=1) + "\n")
+
+
+def _write_records(path: Path, records: Iterable[AnyRecord]) -> None:
+    writer = RecordWriter(path)
+    try:
+        for record in records:
+            writer.write(record)
+    finally:
+        writer.close()
+
+
+def _verdict(cluster: ScenarioCluster, wanted: Wanted, judged: Verdict, *, seed: int, replay: str) -> dict[str, Json]:
+    """The JSON object of verdict.json (`report.summary`): the test itself is one of the checkers."""
+    verdicts = [judged, *cluster.records.verdicts]
+    ended = Counter(op.type.value for op in cluster.records.history if op.type is not OpType.INVOKE)
+    injected = Counter(event.fault for event in cluster.records.faults if event.type == "inject")
+    bit = Counter(event.fault for event in cluster.records.faults if event.type == "heal" and event.bit)
+    return {
+        "validity": merge(verdicts).name,
+        "seed": seed,
+        "replay": replay,
+        "system": wanted.system + (f" {wanted.version}" if wanted.version else ""),
+        "nodes": wanted.nodes,
+        "environment": wanted.environment,
+        "stats": {"operations": sum(ended.values()), **{kind: ended[kind] for kind in ("ok", "fail", "info")}},
+        "faults": {"injected": dict(injected), "bit": dict(bit)},
+        "checkers": [asdict(verdict) | {"validity": verdict.validity.name} for verdict in verdicts],
+    }
+
+
+def _verdict_of_test(failure: str, error: BaseException | None, directory: Path) -> Verdict:
+    if not failure:
+        return Verdict(checker="test", validity=Validity.VALID)
+    if (reason := _why_unknown(error, directory)) is not None:
+        return Verdict(checker="test", validity=Validity.UNKNOWN, reason=reason)
+    said = [line[2:].strip() for line in failure.splitlines() if line.startswith("E ")] or failure.strip().splitlines()
+    if isinstance(error, CheckFailed):  # the report's first line: what was found, and not the exception's name
+        invalid = [one for one in error.verdicts if one.validity is Validity.INVALID]
+        said = [f"{one.checker}: {one.anomalies[0].message}" for one in invalid] or said
+    anomaly = Anomaly(name="test-failed", message=said[0], detail={"failure": failure})
+    return Verdict(checker="test", validity=Validity.INVALID, anomalies=(anomaly,))
+
+
+def _why_unknown(error: BaseException | None, directory: Path) -> str | None:
+    """Why the failure says nothing of the system; None where it does."""
+    if _is_full(error, directory):
+        return "the disk of this machine is full"
+    if isinstance(error, CheckFailed) and all(verdict.validity is Validity.UNKNOWN for verdict in error.verdicts):
+        return str(error)
+    if isinstance(error, BaseExceptionGroup) and any(_why_unknown(one, directory) is None for one in error.exceptions):
+        return None
+    if isinstance(error, AssertionError | pytest.fail.Exception) and not isinstance(error, NeverAwaited):
+        return None
+    what = "" if error is None else f": {type(error).__name__}: {error}".splitlines()[0]
+    return f"the test did not come to its end{what}"
+
+
+def _is_full(error: BaseException | None, directory: Path) -> bool:
+    if isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT):
+        return True
+    there = next(path for path in (directory, *directory.parents) if path.exists())
+    return shutil.disk_usage(there).free == 0

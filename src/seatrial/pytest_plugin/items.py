@@ -1,0 +1,293 @@
+"""One run of one test: its fixtures, its coroutine on the stage, and what a failure leaves behind.
+
+The same in the pytest that was started (real processes) and in the fork of a simulated test.
+
+Rule: only tests that use the fixture `cluster` are touched; of these the test and its asynchronous fixtures run on the
+stage's loop, whatever other plugins for coroutines are installed and however they are set.
+Knows nothing of repetitions and other tests.
+"""
+
+from __future__ import annotations
+
+import functools
+import inspect
+import shutil
+import unittest
+from collections.abc import AsyncGenerator, Callable, Generator, Iterator
+from contextlib import AbstractContextManager, nullcontext
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Final
+
+import pytest
+from _pytest.runner import runtestprotocol
+
+from seatrial.harness.cluster.errors import Unavailable
+from seatrial.pytest_plugin.artifacts import leave_behind
+from seatrial.pytest_plugin.executors import Stage, TestDeadlineExceeded, open_stage
+from seatrial.pytest_plugin.hang_detector import BESIDE, REAL
+from seatrial.pytest_plugin.hypothesis_support import examples_anew, is_given
+from seatrial.pytest_plugin.reruns import RAISED
+from seatrial.pytest_plugin.settings import SCOPES, Wanted
+from seatrial.pytest_plugin.shared_cluster import SHARED, Shared
+from seatrial.pytest_plugin.unawaited import nothing_forgotten
+from seatrial.scenario import NotSupported
+from seatrial.sim.sandbox import SimEscape
+
+FIXTURE_TIMEOUT_S: Final = 60.0
+
+
+@dataclass(slots=True, kw_only=True)
+class Running:
+    """A test that is being run.  stage: from the set-up of `cluster` to its tear-down."""
+
+    wanted: Wanted
+    seed: int
+    directory: Path
+    keep: bool
+    stage: Stage | None = None
+    failed: bool = False
+
+
+RUNNING: Final = pytest.StashKey[Running]()
+
+
+def run_protocol(
+    item: pytest.Item, nextitem: pytest.Item | None, *, wanted: Wanted, seed: int, directory: Path, keep: bool
+) -> list[pytest.TestReport]:
+    """Set-up, call and tear-down; the reports, which nobody has been told of."""
+    running = item.stash[RUNNING] = Running(wanted=wanted, seed=seed, directory=directory, keep=keep)
+    shared = item.stash.get(SHARED, None)
+    if shared is not None:
+        item.setup = functools.partial(_set_up, item, running, shared)  # type: ignore[method-assign]
+    shutil.rmtree(directory, ignore_errors=True)  # an earlier run of this seed that failed: its nodes' data is in it
+    properties = list(item.user_properties)
+    item.runtest = functools.partial(_run_test, item, running)  # type: ignore[method-assign,arg-type]
+    try:
+        with _prepared(item, running):
+            reports = runtestprotocol(item, log=False, nextitem=nextitem)
+    finally:
+        del item.stash[RUNNING]
+        item.user_properties[:] = properties
+    if not running.failed and not keep:
+        shutil.rmtree(directory, ignore_errors=True)
+    return reports
+
+
+def _set_up(item: pytest.Item, running: Running, shared: Shared) -> None:
+    """What `item.setup` is of a test that shares its cluster."""
+    shared.set_up(item)
+    if shared.stage is not None:
+        running.stage = shared.stage
+        shared.stage.cluster.draw_from(running.seed)
+    type(item).setup(item)
+
+
+def _prepared(item: pytest.Item, running: Running) -> AbstractContextManager[None]:
+    """What has to be so before anybody looks at the test."""
+    if not isinstance(item, pytest.Function) or not is_given(item):
+        return nullcontext()
+
+    def on_stage(function: Callable[..., Any]) -> Callable[..., Any]:
+        is_asynchronous = inspect.iscoroutinefunction(function)
+        return _on_stage(function, running, running.wanted.timeout_s) if is_asynchronous else function
+
+    return examples_anew(item, seed=running.seed, on_stage=on_stage)
+
+
+def _run_test(item: pytest.Function, running: Running) -> None:
+    """What `item.runtest` is while it runs: the coroutine function is called on the stage, as an ordinary function."""
+    function = item.obj
+    stage = running.stage
+    assert stage is not None, "the fixture `cluster` is not seatrial's: give a fixture of yours another name"
+    if inspect.iscoroutinefunction(function):
+        item.obj = _on_stage(function, running, running.wanted.timeout_s)
+    else:
+        stage.beside()
+    try:
+        if item.cls is not None and issubclass(item.cls, unittest.TestCase):
+            _run_unittest(item)
+        else:
+            item.ihook.pytest_pyfunc_call(pyfuncitem=item)
+    except NotSupported as refused:
+        if running.wanted.system_chosen:
+            pytest.skip(str(refused))
+        raise
+    except SimEscape as escaped:
+        escaped.add_note(REAL)
+        raise
+    except Exception as error:
+        if running.wanted.environment == "sim" and item.obj is function and _is_of_the_system(error):
+            error.add_note(BESIDE)
+        raise
+    finally:
+        item.obj = function
+
+
+def _run_unittest(item: pytest.Function) -> None:
+    """With setUp and tearDown, as unittest does it; the test itself is an ordinary function by now."""
+    assert item.cls is not None
+    if issubclass(item.cls, unittest.IsolatedAsyncioTestCase):
+        told = f"{item.cls.__name__} has an event loop of its own, and the cluster another"
+        instead = "derive it from unittest.TestCase, whose tests may be `async def` where they use a cluster"
+        pytest.fail(f"{told}: {instead}", pytrace=False)
+    type(item).runtest(item)
+
+
+def _is_of_the_system(error: BaseException | None) -> bool:
+    """Whether an OSError is behind it: no such name, no connection."""
+    while error is not None and not isinstance(error, OSError):
+        error = error.__cause__ or error.__context__
+    return error is not None
+
+
+def _on_stage(function: Callable[..., Any], running: Running, timeout_s: float) -> Callable[..., Any]:
+    @functools.wraps(function)
+    def on_stage(*arguments: Any, **named: Any) -> Any:
+        __tracebackhide__ = True
+        assert running.stage is not None
+        try:
+            return running.stage.run(lambda: function(*arguments, **named), timeout_s=timeout_s)
+        except TestDeadlineExceeded as overdue:
+            told = str(overdue)
+        pytest.fail(told, pytrace=False)  # where it waited is in the text; where we waited for it is of no interest
+
+    # Other plugins must take it for what it is, and not for what it wraps.
+    del on_stage.__wrapped__
+    return on_stage
+
+
+def all_awaited(item: pytest.Item) -> AbstractContextManager[None]:
+    """Around a phase of a test: it fails if a coroutine was made and not awaited."""
+    if RUNNING not in item.stash:
+        return nullcontext()
+    assert isinstance(item, pytest.Function)
+    name = item.function.__name__
+    is_asynchronous = inspect.iscoroutinefunction(item.function)
+    written = "write `await` before the call"
+    return nothing_forgotten(written if is_asynchronous else f"{written}, and `async def {name}`")
+
+
+def staged(item: pytest.Item) -> Iterator[Stage]:
+    """The fixture `cluster`: the stage, until the end of the test, or of the last one that shares it."""
+    running = item.stash[RUNNING]
+    shared = item.stash.get(SHARED, None)
+    directory = running.directory
+    if shared is not None:
+        directory = directory.with_name(f"{directory.name}-shared")
+        shutil.rmtree(directory, ignore_errors=True)
+    try:
+        stage = running.stage = open_stage(running.wanted, seed=running.seed, directory=directory)
+    except Unavailable as error:
+        pytest.skip(str(error))
+    if shared is None:
+        try:
+            yield stage
+        finally:
+            stage.close()
+        return
+    shared.stage, shared.has_failed = stage, False
+    try:
+        yield stage
+    finally:
+        shared.stage = None
+        stage.close()
+        if not shared.has_failed and not running.keep:
+            shutil.rmtree(directory, ignore_errors=True)
+
+
+def make_fixture_synchronous(fixturedef: Any, request: Any) -> Callable[[], None]:
+    """Have an asynchronous fixture of a test that uses `cluster` run on its stage; returns what undoes it."""
+    original = fixturedef.func
+    item = request._pyfuncitem
+    if RUNNING not in item.stash or SCOPES.index(fixturedef.scope) > SCOPES.index(item.stash[RUNNING].wanted.scope):
+        return lambda: None
+    function = _as_written(original)
+    if inspect.iscoroutinefunction(function):
+        fixturedef.func = _coroutine_fixture(function, request)
+    elif inspect.isasyncgenfunction(function):
+        fixturedef.func = _generator_fixture(function, request)
+
+    def undo() -> None:
+        fixturedef.func = original
+
+    return undo
+
+
+def _as_written(function: Callable[..., Any]) -> Callable[..., Any]:
+    """The fixture's own function, where pytest-asyncio has put one before it that runs it elsewhere (before 1.1)."""
+    written = inspect.unwrap(function)
+    if not getattr(function, "__globals__", {}).get("__name__", "").startswith("pytest_asyncio"):
+        return function
+    names = inspect.signature(written).parameters
+
+    async def coroutine(**named: Any) -> Any:
+        return await written(**{name: value for name, value in named.items() if name in names})
+
+    async def generator(**named: Any) -> AsyncGenerator[Any]:
+        async for value in written(**{name: value for name, value in named.items() if name in names}):
+            yield value
+
+    if inspect.iscoroutinefunction(written):
+        return coroutine
+    return generator if inspect.isasyncgenfunction(written) else function
+
+
+def _coroutine_fixture(function: Callable[..., Any], request: Any) -> Callable[..., Any]:
+    def fixture(*arguments: Any, **named: Any) -> Any:
+        request.getfixturevalue("cluster")  # it makes the stage
+        return _on_stage(function, request._pyfuncitem.stash[RUNNING], FIXTURE_TIMEOUT_S)(*arguments, **named)
+
+    return fixture
+
+
+def _generator_fixture(function: Callable[..., Any], request: Any) -> Callable[..., Any]:
+    def fixture(*arguments: Any, **named: Any) -> Generator[Any, None, None]:
+        request.getfixturevalue("cluster")
+        running = request._pyfuncitem.stash[RUNNING]
+        generator = function(*arguments, **named)
+
+        async def first() -> Any:
+            return await anext(generator)
+
+        yield _on_stage(first, running, FIXTURE_TIMEOUT_S)()
+
+        async def rest() -> None:
+            async for _ in generator:
+                raise RuntimeError(f"the fixture {request.fixturename} yields more than once")
+
+        _on_stage(rest, running, FIXTURE_TIMEOUT_S)()
+
+    return fixture
+
+
+def complete(report: pytest.TestReport, item: pytest.Item, error: BaseException | None) -> None:
+    """Put into a report of a run what a reader needs; of a failure leave everything behind.  error: what was raised."""
+    running = item.stash[RUNNING]
+    if report.when == "call" and running.stage is not None and (digest := running.stage.digest()) is not None:
+        _tell(report, item, "trace", digest)
+    if not report.failed and not (running.keep and report.when == "call" and report.passed):
+        return
+    running.failed = running.failed or report.failed
+    if report.failed and SHARED in item.stash:
+        item.stash[SHARED].has_failed = True
+    if report.failed and error is not None:
+        setattr(report, RAISED, f"{type(error).__name__}: {error}")
+    section, page = leave_behind(
+        running.directory,
+        stage=running.stage,
+        wanted=running.wanted,
+        seed=running.seed,
+        nodeid=item.nodeid,
+        failure=report.longreprtext,
+        error=error,
+    )
+    report.sections.append(("seatrial", section))
+    if page is not None:
+        _tell(report, item, "report", str(page))
+
+
+def _tell(report: pytest.TestReport, item: pytest.Item, name: str, value: str) -> None:
+    """A property of this report and of those that follow: JUnit's XML takes them from the last."""
+    report.user_properties = [*report.user_properties, (name, value)]
+    item.user_properties.append((name, value))

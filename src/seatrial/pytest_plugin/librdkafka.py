@@ -1,0 +1,71 @@
+"""Refuses confluent-kafka in a simulated test where its client is made: it would wait for its threads for ever.
+
+Rule: who only imports it is not concerned, nor is what a module makes when it is imported.
+Knows nothing of pytest.
+"""
+
+from __future__ import annotations
+
+import importlib.machinery
+import importlib.util
+import sys
+from collections.abc import Sequence
+from types import ModuleType
+from typing import Any, Final
+
+from seatrial.sim.sandbox import escape
+
+MODULE: Final = "confluent_kafka.cimpl"
+CLIENTS: Final = ("Producer", "Consumer", "_AdminClientImpl")
+
+
+def watch_imports() -> None:
+    """Have a say in the clients of whoever imports it from here on; do it before anybody does."""
+    sys.meta_path.insert(0, _Finder())
+
+
+def refuse_clients() -> None:
+    """From here on, in this process."""
+    _refusing.append(True)
+
+
+_refusing: Final[list[bool]] = []
+
+
+class _Finder:
+    """Finds that module as others do, and has its clients replaced."""
+
+    def find_spec(
+        self, name: str, path: Sequence[str] | None, target: ModuleType | None = None
+    ) -> importlib.machinery.ModuleSpec | None:
+        if name != MODULE:
+            return None
+        spec = importlib.machinery.PathFinder.find_spec(name, path, target)
+        if spec is not None and spec.loader is not None:
+            spec.loader = _Loader(spec.loader)  # type: ignore[assignment]  # all that the import system asks of one
+        return spec
+
+
+class _Loader:
+    def __init__(self, loader: Any) -> None:
+        self._loader = loader
+
+    def create_module(self, spec: importlib.machinery.ModuleSpec) -> ModuleType | None:
+        created: ModuleType | None = self._loader.create_module(spec)
+        return created
+
+    def exec_module(self, module: ModuleType) -> None:
+        self._loader.exec_module(module)
+        for name in CLIENTS:
+            if hasattr(module, name):
+                setattr(module, name, _refused(getattr(module, name)))
+
+
+def _refused(client: Any) -> Any:
+    def init(self: Any, *arguments: Any, **named: Any) -> None:
+        if not _refusing:
+            client.__init__(self, *arguments, **named)
+            return
+        raise escape("confluent-kafka's client has threads and sockets of its own; use cluster.log(...), or aiokafka")
+
+    return type(client.__name__, (client,), {"__init__": init, "__module__": client.__module__})

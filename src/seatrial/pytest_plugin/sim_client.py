@@ -1,0 +1,204 @@
+"""Simulated tests, as seen from the pytest that was started: one pinned process a test file, one fork a run.
+
+The files' processes are forked from one that is ready for any of them.
+Rule: a test's run depends on its file, its name and its seed: the process that it is forked from collects the whole
+file, whatever was selected, and has neither the terminal's nor any worker's settings.  A run that hangs, or whose
+process dies, is a failed report like any other.
+Knows nothing of what happens in there (`inside`).
+"""
+
+from __future__ import annotations
+
+import os
+import select
+import time
+from dataclasses import dataclass
+from itertools import count
+from pathlib import Path
+from typing import Any, Final
+
+import pytest
+
+from seatrial.pytest_plugin import sim_worker
+from seatrial.pytest_plugin.coverage_support import VARIABLES as MEASURING
+from seatrial.pytest_plugin.hang_detector import LOOK_EVERY_S, REAL, Watch, of_test
+from seatrial.pytest_plugin.sim_worker import Order, Preparation, Ran
+from seatrial.sim.zygote import Died, ParentGone, Zygote, ZygoteFailed
+
+# What decides which tests run, what is shown and where reports go: none of it is that process's matter.
+RESET: Final[dict[str, Any]] = {
+    "keyword": "",
+    "markexpr": "",
+    "deselect": None,
+    "ignore": None,
+    "ignore_glob": None,
+    "maxfail": 0,
+    "stepwise": False,
+    "stepwise_skip": False,
+    "lf": False,
+    "failedfirst": False,
+    "newfirst": False,
+    "verbose": 0,
+    "xmlpath": None,
+    "log_file": None,
+    "durations": None,
+    "collectonly": False,
+    "capture": "sys",
+    "usepdb": False,
+    "trace": False,
+    "setupshow": False,
+    "setuponly": False,
+    "setupplan": False,
+    "cacheclear": False,
+    "continue_on_collection_errors": False,
+    "numprocesses": None,
+    "maxprocesses": None,
+    "dist": "no",
+    "tx": [],
+    "looponfail": False,
+    "cov_source": [],
+    "cov_report": {},
+    "no_cov": True,
+    "cluster_seed": None,
+    "cluster_env": None,
+    "cluster_system": None,
+    "cluster_mutant": None,
+    "cluster_repeat": 1,
+    "flake_hunt": None,
+    "pyargs": False,
+    "randomly_reorganize": False,
+}
+# That process has imported more than a pytest that begins; it is no fault of the tests, whatever their filters say.
+NOT_WARNED_OF: Final = ("ignore::pytest.PytestAssertRewriteWarning", "ignore::pytest.PytestConfigWarning")
+KEPT_MAX: Final = 3  # processes at a time: each is some 100 MB, and tests come file by file
+ENDED_ITSELF: Final = "the process exited"  # and was not killed
+IN_VAIN: Final = "the test waits for something real, a thread, a lock or a socket, and virtual time stands still"
+DEADLINE_SLACK_S: Final = 10.0  # the process itself ends a run that takes too long, and says where it was
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Lost:
+    """A run that nobody can tell of.  by_test: it ended the process itself."""
+
+    reason: str
+    by_test: bool = False
+
+
+class Zygotes:
+    """One process for each of the files of which tests were run last; `close` ends them.
+
+    paths: the module search path there.  passed_on: environment variables to be seen there.
+    """
+
+    def __init__(
+        self,
+        config: pytest.Config,
+        *,
+        paths: list[str],
+        passed_on: list[str],
+        real_timeout_s: float,
+        mutant: str | None,
+    ) -> None:
+        self._config = config
+        self._paths = paths
+        self._environment = {name: os.environ[name] for name in (*MEASURING, *passed_on) if name in os.environ}
+        self._real_timeout_s = real_timeout_s
+        self._mutant = mutant
+        self._ready: Zygote | None = None
+        self._by_file: dict[Path, Zygote | str] = {}
+        self._numbers = count()
+
+    def run(self, file: Path, order: Order) -> Ran | Lost:
+        """What became of one run, or why nobody knows."""
+        zygote = self._of(file)
+        if isinstance(zygote, str):
+            return Lost(reason=zygote)
+        try:
+            result = self._result(zygote, order)
+        except ZygoteFailed as failed:
+            self._close(file)  # the next test of the file gets a new one
+            return Lost(reason=str(failed))
+        if not isinstance(result, Died):
+            return result
+        reason = f"the simulation ended without a result: {result.reason}"
+        return Lost(reason=reason, by_test=result.reason.startswith(ENDED_ITSELF))
+
+    def _result(self, zygote: Zygote, order: Order) -> Ran | Lost | Died:
+        job = zygote.start(sim_worker.run_item, order, timeout_s=self._real_timeout_s + DEADLINE_SLACK_S)
+        watch = Watch(job.pid, order.waits)
+        waits = None
+        while waits is None and time.monotonic() < job.deadline:
+            if select.select([job.channel], [], [], LOOK_EVERY_S)[0]:
+                break
+            waits = watch.look()
+        if waits is not None:
+            zygote.kill(job)
+        ((_, result),) = zygote.finished([job])
+        if waits is None:
+            ended: Ran | Died = result
+            return ended
+        return Lost(reason=f"{IN_VAIN}; {REAL}\nit was at\n{of_test(waits)}", by_test=True)
+
+    def _of(self, file: Path) -> Zygote | str:
+        known = self._by_file.pop(file, None)
+        if known is None:
+            if len(self._by_file) == KEPT_MAX:
+                self._close(next(iter(self._by_file)))
+            try:
+                try:
+                    known = self._collected(file)
+                except ParentGone:
+                    self._ready = None
+                    known = self._collected(file)
+            except ZygoteFailed as failed:
+                known = str(failed)
+        self._by_file[file] = known  # the last used is the last
+        return known
+
+    def _collected(self, file: Path) -> Zygote:
+        if self._ready is None:
+            self._ready = Zygote(
+                sim_worker.run_item,
+                prepare=(sim_worker.get_ready, self._mutant),
+                paths=self._paths,
+                environment=self._environment,
+            )
+        return Zygote(
+            sim_worker.run_item,
+            prepare=(sim_worker.collect, self._preparation(file)),
+            paths=self._paths,
+            parent=self._ready,
+        )
+
+    def _preparation(self, file: Path) -> Preparation:
+        config = self._config
+        option = {name: value for name, value in vars(config.option).items() if _is_plain(value)}
+        temporary: Path = config._tmp_path_factory.getbasetemp()  # type: ignore[attr-defined]
+        option.pop("file_or_dir", None)
+        option |= {name: value for name, value in RESET.items() if name in option}
+        option |= {
+            "rootdir": str(config.rootpath),
+            "inifilename": None if config.inipath is None else str(config.inipath),
+            "basetemp": str(temporary / f"simulated{next(self._numbers)}"),
+            "pythonwarnings": [*(config.option.pythonwarnings or ()), *NOT_WARNED_OF],
+        }
+        return Preparation(file=str(file), option=option)
+
+    def close(self) -> None:
+        for file in list(self._by_file):
+            self._close(file)
+        if self._ready is not None:
+            self._ready.close()
+
+    def _close(self, file: Path) -> None:
+        zygote = self._by_file.pop(file)
+        if isinstance(zygote, Zygote):
+            zygote.close()
+
+
+def _is_plain(value: Any) -> bool:
+    if isinstance(value, list | tuple):
+        return all(_is_plain(part) for part in value)
+    if isinstance(value, dict):
+        return all(_is_plain(part) for pair in value.items() for part in pair)
+    return value is None or isinstance(value, bool | int | float | str | Path)

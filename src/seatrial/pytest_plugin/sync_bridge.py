@@ -1,0 +1,151 @@
+"""One event loop for the coroutines and the ordinary functions of a test on real processes.
+
+Rule: coroutines run in the thread of the test, as in any program; while an ordinary function runs, the loop goes on in
+a thread of its own, so that what was begun (records that are being sent, say) goes on too.  That thread lives
+as long as the loop: the kernel kills a node when the thread ends that started it (`node_process.die_with_parent`).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+import inspect
+from collections.abc import Callable, Coroutine
+from contextlib import AbstractAsyncContextManager, suppress
+from queue import SimpleQueue
+from threading import Event, Thread
+from types import TracebackType
+from typing import Any
+
+from seatrial.inputs.cancellation import Runner
+from seatrial.scenario.errors import CheckFailed
+
+OURS = "seatrial.scenario."
+
+
+class TestLoop:
+    """The loop.  `close` it from the thread that made it."""
+
+    __test__ = False
+
+    def __init__(self) -> None:
+        self._runner = Runner()
+        self._thread: Thread | None = None
+        self._turns: SimpleQueue[Event | None] = (
+            SimpleQueue()
+        )  # of the other thread, each set at its end; None: no more
+        self._turn: Event | None = None
+
+    def run(self, coroutine: Coroutine[Any, Any, Any]) -> Any:
+        """In this thread."""
+        self._stand_still()
+        return self._runner.run(coroutine)
+
+    def go_on(self) -> None:
+        """In the other thread, until something is `run` in this one."""
+        if self._thread is None:
+            self._thread = Thread(target=self._take_turns, args=[self._runner.loop], name="cluster", daemon=True)
+            self._thread.start()
+        if self._turn is None:
+            self._turn = Event()
+            self._turns.put(self._turn)
+
+    def _take_turns(self, loop: asyncio.AbstractEventLoop) -> None:
+        while turn := self._turns.get():
+            with suppress(SystemExit, KeyboardInterrupt):  # of a task: it ends the turn, and not the thread
+                loop.run_forever()
+            turn.set()
+
+    def call(self, coroutine: Coroutine[Any, Any, Any]) -> Any:
+        """From an ordinary function, in any thread."""
+        __tracebackhide__ = True
+        self.go_on()
+        try:
+            return asyncio.run_coroutine_threadsafe(coroutine, self._runner.loop).result()
+        except CheckFailed as failed:
+            raise failed.with_traceback(None) from None  # a verdict: how we came to it is no help
+
+    def _stand_still(self) -> None:
+        if self._turn is not None:
+            loop = self._runner.loop
+            loop.call_soon_threadsafe(loop.stop)
+            self._turn.wait()
+            self._turn = None
+
+    def close(self) -> None:
+        self._stand_still()
+        self._runner.close()
+        if self._thread is not None:
+            self._turns.put(None)
+            self._thread.join()
+
+
+Call = Callable[[Coroutine[Any, Any, Any]], Any]
+
+
+class WithoutAwait:
+    """An object with coroutine methods, of which ordinary functions leave out the `await`: `cluster.kill(1)`, `with
+    cluster.isolate(1):`.  Coroutines find it as it is.
+    """
+
+    def __init__(self, inner: Any, call: Call) -> None:
+        vars(self).update(_inner=inner, _call=call)
+
+    def __getattr__(self, name: str) -> Any:
+        found = getattr(self._inner, name)
+        if asyncio._get_running_loop() is not None:
+            return found
+        if not callable(found):
+            return self._told(found)
+
+        @functools.wraps(found)
+        def called(*arguments: Any, **named: Any) -> Any:
+            __tracebackhide__ = True
+            return self._told(found(*arguments, **named))
+
+        return called
+
+    def __setattr__(self, name: str, value: Any) -> None:
+        setattr(self._inner, name, value)
+
+    def __repr__(self) -> str:
+        return repr(self._inner)
+
+    def __dir__(self) -> list[str]:
+        return dir(self._inner)
+
+    def _told(self, value: Any) -> Any:
+        __tracebackhide__ = True
+        if inspect.iscoroutine(value):
+            value = self._call(value)
+        if isinstance(value, AbstractAsyncContextManager):
+            return _Entered(value, self._call)
+        is_client = type(value).__module__.startswith(OURS) and any(map(inspect.iscoroutinefunction, _methods(value)))
+        return WithoutAwait(value, self._call) if is_client else value
+
+
+def _methods(value: Any) -> list[Any]:
+    return [method for kind in type(value).__mro__ for method in vars(kind).values()]
+
+
+class _Entered:
+    """An asynchronous context, for `with`."""
+
+    def __init__(self, context: AbstractAsyncContextManager[Any], call: Call) -> None:
+        self._context = context
+        self._call = call
+
+    def __enter__(self) -> Any:
+        entered = self._call(_awaited(self._context.__aenter__))
+        return WithoutAwait(entered, self._call) if type(entered).__module__.startswith(OURS) else entered
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> bool | None:
+        __tracebackhide__ = True
+        is_handled: bool | None = self._call(_awaited(self._context.__aexit__, kind, error, traceback))
+        return is_handled
+
+
+async def _awaited(function: Callable[..., Any], *arguments: Any) -> Any:
+    return await function(*arguments)

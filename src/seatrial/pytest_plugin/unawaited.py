@@ -1,0 +1,97 @@
+"""Finds coroutines that a test made and did not await: what they were to do was never done, and the test passed.
+
+Rule: only what was called in the user's own files counts: libraries, and nodes that are killed, may leave coroutines.
+Who does it on purpose says so: `@pytest.mark.filterwarnings("ignore:coroutine")`.
+Knows nothing of clusters.
+"""
+
+from __future__ import annotations
+
+import linecache
+import sys
+import sysconfig
+import warnings
+from collections.abc import Generator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any, Final
+
+import pytest
+from _pytest.outcomes import Failed
+
+from seatrial.inputs.files import PACKAGE
+
+NEVER_AWAITED: Final = "coroutine '.*' was never awaited"
+_INSTALLED: Final = (str(PACKAGE), *set(sysconfig.get_paths().values()))
+_NOT_FAILED: Final = (pytest.skip.Exception, pytest.xfail.Exception)
+
+
+class NeverAwaited(Failed):
+    """The test passed, but a coroutine of its was not awaited."""
+
+    __module__ = "builtins"  # as pytest's own: it is shown by its name alone
+
+
+@contextmanager
+def nothing_forgotten(instead: str) -> Generator[None]:
+    """Raises NeverAwaited if anything was; an error that is raised anyway gets it as a note.
+
+    instead: what to write.
+    """
+    warned: list[warnings.WarningMessage] = []
+    try:
+        with warnings.catch_warnings(record=True) as warned, _origins_known():
+            if not _is_ignored():
+                warnings.filterwarnings("always", NEVER_AWAITED, RuntimeWarning)
+            yield
+    except _NOT_FAILED:
+        raise
+    except BaseException as error:
+        if told := _told(warned, instead):
+            error.add_note(told)
+        raise
+    finally:
+        for said in warned:
+            if not _place(said):
+                warnings.showwarning(said.message, said.category, said.filename, said.lineno)
+    if told := _told(warned, instead):
+        raise NeverAwaited(told, pytrace=False)
+
+
+@contextmanager
+def _origins_known() -> Generator[None]:
+    """Coroutines know where they were made."""
+    depth = sys.get_coroutine_origin_tracking_depth()
+    sys.set_coroutine_origin_tracking_depth(max(1, depth))
+    try:
+        yield
+    finally:
+        sys.set_coroutine_origin_tracking_depth(depth)
+
+
+def _is_ignored() -> bool:
+    """Whether a filter speaks of such warnings, and not of all, or of all of a kind."""
+    sample = NEVER_AWAITED.replace(".*", "f")
+    return any(action == "ignore" and text is not None and text.match(sample) for action, text, *_ in warnings.filters)
+
+
+def _told(warned: list[warnings.WarningMessage], instead: str) -> str:
+    places = dict.fromkeys(place for said in warned if (place := _place(said)))
+    if not places:
+        return ""
+    return "\n".join([*places, f"so what it does was never done: {instead}"])
+
+
+def _place(said: warnings.WarningMessage) -> str:
+    """Where the coroutine was made, with the line; nothing for other warnings, and for coroutines of libraries."""
+    coroutine: Any = said.source
+    origin = getattr(coroutine, "cr_origin", None)
+    if said.category is not RuntimeWarning or not origin or "never awaited" not in str(said.message):
+        return ""
+    file, number, _ = origin[0]
+    if file.startswith(_INSTALLED):
+        return ""
+    line = linecache.getline(file, number).strip()
+    place = Path(file)
+    short = place.relative_to(Path.cwd()) if place.is_relative_to(Path.cwd()) else place
+    return f"coroutine {coroutine.__qualname__!r} was never awaited, {short}:{number}: {line}"

@@ -1,0 +1,144 @@
+"""Faults that are begun by one request and ended by another, by their time, or by the end of the cluster.
+
+Rule: each is undone once, by the task that began it, whoever asked for that.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from dataclasses import dataclass, field
+from typing import Any, cast
+
+from seatrial.harness.cluster.connectivity import Link
+from seatrial.harness.cluster.errors import ClusterError
+from seatrial.harness.faults.base import Injection
+from seatrial.harness.faults.plan import build_fault
+from seatrial.scenario import ScenarioCluster
+
+BEGIN_TIMEOUT_S = 60.0
+
+
+@dataclass(slots=True, kw_only=True)
+class UnderWay:
+    """One fault, from the request for it."""
+
+    id: int
+    fault: str
+    injection: Injection | None = None  # once it is there
+    links: Sequence[Link] | None = None
+    over: asyncio.Event = field(default_factory=asyncio.Event)
+
+    def told(self) -> dict[str, Any]:
+        """For answers; `bit` and `evidence` once it is over."""
+        told: dict[str, Any] = {"id": self.id, "fault": self.fault}
+        if self.injection is not None:
+            told |= {"description": self.injection.description, "targets": list(self.injection.targets)}
+            if self.links is not None:
+                told["links"] = self.links
+            if self.over.is_set():
+                told |= {"bit": self.injection.bit, "evidence": self.injection.evidence}
+        return told
+
+
+class FaultsUnderWay:
+    """Those of one cluster."""
+
+    def __init__(self, cluster: ScenarioCluster) -> None:
+        self._cluster = cluster
+        self._numbers = 0
+        self._tasks: dict[int, tuple[UnderWay, asyncio.Task[None]]] = {}
+
+    def active(self) -> list[UnderWay]:
+        return [fault for fault, _ in self._tasks.values()]
+
+    async def begin(
+        self,
+        fault: str,
+        target: str | int | list[int] | list[Link],
+        settings: Mapping[str, Any],
+        duration_s: float | None,
+    ) -> UnderWay:
+        """It is there when this returns.  target: nodes, a word, `leader:GROUP`, or links.  duration_s: None: for good.
+
+        Raises ValueError and ClusterError where it cannot be done.
+        """
+        if isinstance(target, str) and (group := target.partition(":")[2]):
+            if not target.startswith("leader:"):
+                raise ValueError(f"target {target!r}: write leader:TOPIC/PARTITION, such as leader:orders/0")
+            leader = await self._cluster.leader(group)
+            if leader is None:
+                raise ClusterError(f"nobody leads {group} now")
+            target = leader
+        if target == []:
+            raise ValueError(f"{fault} needs at least one node, or link")
+        built = build_fault(fault, settings)
+        links = [link for link in target if isinstance(link, tuple)] if isinstance(target, list) else []
+        context: AbstractAsyncContextManager[Injection] = (
+            _on_links(self._cluster, fault, links, settings)
+            if links
+            else self._cluster.inject(built, cast("str | int | list[int]", target))
+        )
+        self._numbers += 1
+        under_way = UnderWay(id=self._numbers, fault=fault, links=links or None)
+        begun: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+
+        async def live() -> None:
+            try:
+                async with context as under_way.injection:
+                    begun.set_result(None)
+                    try:
+                        await asyncio.wait_for(under_way.over.wait(), duration_s)
+                    except TimeoutError:
+                        under_way.over.set()
+            except Exception as error:
+                if begun.done():
+                    raise
+                begun.set_exception(error)
+            finally:
+                self._tasks.pop(under_way.id, None)
+
+        self._tasks[under_way.id] = (under_way, asyncio.create_task(live(), name=f"fault {under_way.id}"))
+        await asyncio.wait_for(asyncio.shield(begun), BEGIN_TIMEOUT_S)
+        return under_way
+
+    async def end(self, number: int) -> UnderWay | None:
+        """Undo it; None where there is none of that number, or no longer.  Raises ClusterError."""
+        if number not in self._tasks:
+            return None
+        under_way, task = self._tasks[number]
+        under_way.over.set()
+        await asyncio.shield(task)
+        return under_way
+
+    async def end_all(self) -> list[UnderWay]:
+        """Undo all; raises ClusterError for the first that could not be undone, after the others."""
+        under_way = [(fault, task) for fault, task in self._tasks.values()]
+        for fault, _ in under_way:
+            fault.over.set()
+        results = await asyncio.gather(*(task for _, task in under_way), return_exceptions=True)
+        for result in results:
+            if isinstance(result, Exception):
+                raise result
+        return [fault for fault, _ in under_way]
+
+
+@asynccontextmanager
+async def _on_links(
+    cluster: ScenarioCluster, fault: str, links: Sequence[Link], settings: Mapping[str, Any]
+) -> AsyncIterator[Injection]:
+    """`cut`, or `latency` with its settings.  Raises ValueError."""
+    if fault == "cut":
+        if "direction" in settings:
+            raise ValueError("a link has its direction: leave that setting out")
+        context = cluster.cut_links(links, **settings)
+    elif fault == "latency":
+        context = cluster.latency(links, **{"latency_ms": 50, **settings})
+    else:
+        raise ValueError(f"single links can be cut and delayed (cut, latency); {fault} takes a target")
+    nodes = tuple(sorted({node for link in links for node in link}))
+    injection = Injection(description=f"{fault} {', '.join(f'{a}>{b}' for a, b in links)}", targets=nodes)
+    async with context as done:
+        yield injection
+    injection.bit, injection.evidence = done.bit, done.evidence

@@ -1,0 +1,263 @@
+"""The control API of `seatrial up`: who leads, and every fault by name, for programs in any language.
+
+    GET    /                           the page that shows all this, with buttons
+    GET    /state                      what it shows: nodes, their groups, faults, the last events
+    GET    /nodes                      each node: state, addresses, what it leads
+    GET    /leader/GROUP               who leads a topic's partition (`orders/0`), `kv` or `metadata`
+    GET    /faults                     those under way
+    POST   /faults                     {"fault": "kill", "target": "leader:orders/0", "duration_s": 5, "settings": {}}
+                                       or of single links: {"fault": "cut", "links": [[1, 2], [2, 1]]}, also latency
+    DELETE /faults/ID, /faults         undo one, or all; answered when everything runs again, with the evidence
+    POST   /records                    {"topic": "orders", "count": 1000, "rate": 100, "value": "order {n}"}
+    POST   /verdict                    {"input": "orders", "output": "shipped", "group": "shop", "id": "header:number"}
+    GET    /events                     what was done to the cluster, a line of JSON for each; ?follow=true goes on
+
+Rule: every error is JSON {"error"}; who may ask is `view.serving`'s matter.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections import deque
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from typing import Any
+
+import msgspec
+from starlette.applications import Starlette
+from starlette.requests import Request
+from starlette.responses import JSONResponse, Response, StreamingResponse
+from starlette.routing import Route
+
+from seatrial.harness.cluster.errors import ClusterError
+from seatrial.harness.cluster.status import NodeStatus
+from seatrial.harness.report.spacetime import draw_messages
+from seatrial.harness.view.frame import MESSAGES_NS, SHOWN, commit_rates, events_at, on_links, shades
+from seatrial.harness.view.http import PAGE, refusal, refused
+from seatrial.history import to_json
+from seatrial.inputs.structs import struct_of_json
+from seatrial.scenario import ScenarioCluster
+from seatrial.scenario.application import application_verdict
+from seatrial.scenario.control.active_faults import FaultsUnderWay
+from seatrial.scenario.feed import Records, Sending
+
+EVENTS_PAUSE_S = 0.1
+RATES_NS = 60_000_000_000
+RATES_PAUSE_S = 1.0
+PAUSE_PER_LOOK = 20
+MESSAGES_KEPT = 5000
+
+
+class FaultRequest(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
+    """The body of `POST /faults`.  links: in place of a target, single ones.  duration_s: None: until it is deleted."""
+
+    fault: str
+    target: str | int | list[int] = "one"
+    links: list[tuple[int, int]] | None = None
+    duration_s: float | None = None
+    settings: dict[str, Any] = {}
+
+
+class VerdictRequest(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
+    """The body of `POST /verdict`: as the parameters of `ScenarioCluster.check_application`."""
+
+    input: str
+    output: str
+    group: str | None = None
+    id: str = "value"
+    exactly_once: bool = False
+    settle_s: float = 10.0
+
+
+class ControlApi:
+    """The routes; each method is one."""
+
+    def __init__(self, cluster: ScenarioCluster, token: str = "") -> None:
+        self._cluster = cluster
+        self._token = token
+        self.faults = FaultsUnderWay(cluster)
+        self.sending = Sending(cluster.bootstrap_servers)
+        self._committed: deque[tuple[int, int]] = deque(maxlen=1000)  # in all, at each look
+        self._application: dict[str, Any] | None = None  # the last verdict, for the page
+        routes = [
+            *PAGE,
+            Route("/state", self._guarded(self.state)),
+            Route("/nodes", self._guarded(self.nodes)),
+            Route("/leader/{group:path}", self._guarded(self.leader)),
+            Route("/faults", self._guarded(self.all_faults), methods=["GET", "POST", "DELETE"]),
+            Route("/faults/{number:int}", self._guarded(self.one_fault), methods=["DELETE"]),
+            Route("/records", self._guarded(self.records), methods=["POST"]),
+            Route("/verdict", self._guarded(self.verdict), methods=["POST"]),
+            Route("/events", self._guarded(self.events)),
+        ]
+        self.app = Starlette(routes=routes)
+
+    def _guarded(self, endpoint: Callable[[Request], Awaitable[Response]]) -> Callable[[Request], Awaitable[Response]]:
+        async def guarded(request: Request) -> Response:
+            refuses = refusal(request, self._token)
+            if refuses is not None:
+                return refuses
+            try:
+                return await endpoint(request)
+            except ValueError as error:
+                return refused(400, str(error))
+            except (ClusterError, TimeoutError) as error:
+                return refused(409, str(error))
+
+        return guarded
+
+    async def _nodes(self) -> list[tuple[dict[str, Any], Sequence[NodeStatus]]]:
+        """Each node as all are told of it, and what it said.  Asked again and again, so what nodes said is not kept."""
+        statuses = await self._cluster.statuses()
+        self._cluster.records.statuses.clear()
+        return [
+            (
+                describe(self._cluster, node)
+                | {"leads": sorted(status.group for status in statuses[node] if status.role == "leader")},
+                statuses[node],
+            )
+            for node in self._cluster.nodes
+        ]
+
+    async def _look(self) -> list[dict[str, Any]]:
+        """Each node with its groups, for the page; what they have committed is kept."""
+        nodes = [
+            told
+            | {
+                "groups": {
+                    status.group: {name: getattr(status, name) for name in SHOWN}
+                    for status in said
+                    if status.error is None
+                }
+            }
+            for told, said in await self._nodes()
+        ]
+        self._committed.append((self._cluster.records.now_ns(), _committed(nodes)))
+        return nodes
+
+    async def keep_rates(self) -> None:
+        """Without end: see to it that a page which is opened later shows the last minute.
+
+        With thousands of partitions a look takes long; it is then taken so much more seldom.
+        """
+        pause_s, now = 0.0, asyncio.get_running_loop().time
+        while True:
+            await asyncio.sleep(max(RATES_PAUSE_S, pause_s))
+            if not self._committed or self._cluster.records.now_ns() - self._committed[-1][0] > RATES_PAUSE_S * 5e8:
+                began = now()
+                with contextlib.suppress(ClusterError, TimeoutError):
+                    await self._look()
+                pause_s = (now() - began) * PAUSE_PER_LOOK
+
+    async def state(self, request: Request) -> Response:
+        nodes = await self._look()
+        events, now_ns = self._cluster.records.faults, self._committed[-1][0]
+        await self._cluster.hear()
+        messages = self._cluster.records.messages
+        del messages[:-MESSAGES_KEPT]
+        begin_ns = max(self._committed[0][0], now_ns - RATES_NS)
+        shaded = shades(events, begin_ns, now_ns)
+        return JSONResponse(
+            {
+                "system": self._cluster.system,
+                "now_ns": now_ns,
+                "nodes": nodes,
+                "faults": [self._with_links(fault.told()) for fault in self.faults.active()],
+                "events": events_at(events, now_ns),
+                "application": self._application,
+                "messages": draw_messages(messages, self._cluster.nodes, now_ns - MESSAGES_NS, now_ns),
+                "rates": commit_rates(self._committed, begin_ns, now_ns) | {"faults": shaded},
+            }
+        )
+
+    def _with_links(self, told: dict[str, Any]) -> dict[str, Any]:
+        return told | on_links(told["fault"], told.get("targets", []), self._cluster.nodes, told.get("links", []))
+
+    async def nodes(self, request: Request) -> Response:
+        return JSONResponse([told for told, _ in await self._nodes()])
+
+    async def leader(self, request: Request) -> Response:
+        group = request.path_params["group"]
+        leader = await self._cluster.leader(group)
+        return refused(404, f"nobody leads {group!r} now") if leader is None else JSONResponse({"node": leader})
+
+    async def all_faults(self, request: Request) -> Response:
+        if request.method == "POST":
+            wanted = struct_of_json(await request.body(), FaultRequest)
+            target = wanted.target if wanted.links is None else wanted.links
+            begun = await self.faults.begin(wanted.fault, target, wanted.settings, wanted.duration_s)
+            return JSONResponse(begun.told(), 201)
+        if request.method == "DELETE":
+            return JSONResponse([fault.told() for fault in await self.faults.end_all()])
+        return JSONResponse([fault.told() for fault in self.faults.active()])
+
+    async def one_fault(self, request: Request) -> Response:
+        number = request.path_params["number"]
+        ended = await self.faults.end(number)
+        return refused(404, f"no fault {number} is under way") if ended is None else JSONResponse(ended.told())
+
+    async def records(self, request: Request) -> Response:
+        wanted = struct_of_json(await request.body(), Records)
+        self._cluster.commits.begin(self._cluster.bootstrap_servers)
+        await self.sending.begin(wanted)
+        return JSONResponse({}, 202)
+
+    async def verdict(self, request: Request) -> Response:
+        """VALID, INVALID or UNKNOWN of an application, and how long its output stood still after each fault; once all
+        records that were asked for are sent."""
+        wanted = struct_of_json(await request.body(), VerdictRequest)
+        await self.sending.ended()
+        records = self._cluster.records
+        found = await application_verdict(
+            self._cluster.bootstrap_servers,
+            wanted.input,
+            wanted.output,
+            group=wanted.group,
+            id=wanted.id,
+            exactly_once=wanted.exactly_once,
+            settle_s=wanted.settle_s,
+            commits=self._cluster.commits,
+            records=records,
+        )
+        stats = dict(found.stats)
+        told = {
+            "validity": found.validity.name,
+            "reason": found.reason,
+            "anomalies": [{"name": a.name, "message": a.message, **a.detail} for a in found.anomalies],
+            "stats": stats,
+            "stood_still_ms": stats.pop("stood_still_ms"),
+        }
+        self._application = {"input": wanted.input, "output": wanted.output, "time_ns": records.now_ns(), **told}
+        return JSONResponse(told)
+
+    async def events(self, request: Request) -> Response:
+        follow = request.query_params.get("follow", "false") == "true"
+
+        async def lines() -> AsyncIterator[str]:
+            faults, sent = self._cluster.records.faults, 0
+            while True:
+                new = faults[sent:]
+                sent += len(new)
+                if new:
+                    yield "".join(f"{to_json(event)}\n" for event in new)
+                if not follow:
+                    return
+                await asyncio.sleep(EVENTS_PAUSE_S)
+
+        return StreamingResponse(lines(), media_type="application/x-ndjson")
+
+
+def _committed(nodes: Sequence[Mapping[str, Any]]) -> int:
+    """Entries of all groups together."""
+    by_group: dict[str, int] = {}
+    for group, said in (pair for node in nodes for pair in node["groups"].items()):
+        by_group[group] = max(by_group.get(group, 0), said["commit_index"] or 0)
+    return sum(by_group.values())
+
+
+def describe(cluster: ScenarioCluster, node: int) -> dict[str, Any]:
+    """Its number, where clients reach it, and its process."""
+    reached = cluster.addresses(node).clients
+    addresses = {name: f"http://{address}" if name == "http" else address for name, address in reached.items()}
+    state = cluster.node_state(node)
+    return {"node": node, **addresses, "state": state.state, "pid": state.pid}

@@ -1,0 +1,225 @@
+"""`seatrial up`: a cluster for as long as somebody wants it, or a command takes, and the API that breaks it.
+
+Rule: Ctrl-C and SIGTERM end it, and nothing of it is left (but the directory, where one was given).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json as json_library
+import os
+import signal
+import socket
+import sys
+from asyncio.subprocess import Process
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from typing import Any
+
+from seatrial.exit_status import UNKNOWN
+from seatrial.harness.cluster.errors import ClusterError
+from seatrial.harness.cluster.machine_faults import NEEDS
+from seatrial.harness.local.machine_faults import machine_lacks, needed_at_start
+from seatrial.harness.node import KafkaLogin
+from seatrial.harness.view.http import listen, served, url_of
+from seatrial.harness.workloads.base import SetupFailed
+from seatrial.harness.workloads.kafka.aiokafka_final_reads import create_topic
+from seatrial.harness.workloads.kafka.security import for_librdkafka
+from seatrial.inputs import cancellation
+from seatrial.scenario import ScenarioCluster, local
+from seatrial.scenario.control.api import ControlApi, describe
+
+LEADER_TIMEOUT_S = 60.0
+TOPIC_TIMEOUT_S = 30.0
+WATCH_INTERVAL_S = 0.1
+STOP_TIMEOUT_S = 6.0
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Asked:
+    """The command's options.  topics: partitions by name.  control: where the API listens.  command: to run on it.
+
+    tls: Kafka clients talk over TLS, with certificates made for this cluster.  users: a file with those who may log in.
+    """
+
+    system: str = "own"
+    version: str | None = None
+    environment: str = "local"
+    nodes: int = 3
+    directory: Path | None = None
+    options: Mapping[str, str] = field(default_factory=dict)
+    tls: bool = False
+    users: Path | None = None
+    topics: Mapping[str, int] = field(default_factory=dict)
+    control: str = "127.0.0.1:8475"
+    token: str = ""
+    json: bool = False
+    command: Sequence[str] = ()
+
+
+def up_command(asked: Asked) -> int:
+    """Start, print the addresses, wait.  Returns the exit status; raises ValueError for what makes no sense."""
+    try:
+        return cancellation.run(_up(asked))
+    except (ClusterError, SetupFailed, OSError) as error:
+        print(f"seatrial: {error}", file=sys.stderr)
+        return UNKNOWN
+
+
+async def _up(asked: Asked) -> int:
+    stopped = asyncio.Event()
+    for number in (signal.SIGINT, signal.SIGTERM):
+        asyncio.get_running_loop().add_signal_handler(number, stopped.set)
+    life = asyncio.ensure_future(_live(asked, stopped))
+    interrupted = asyncio.ensure_future(stopped.wait())
+    try:
+        await asyncio.wait({life, interrupted}, return_when=asyncio.FIRST_COMPLETED)
+        if not life.done():
+            print("stopping", file=sys.stderr if asked.json else sys.stdout, flush=True)
+            done, _ = await asyncio.wait({life}, timeout=STOP_TIMEOUT_S)
+            if not done:  # interrupted before there was a leader
+                life.cancel()
+        return await life
+    except asyncio.CancelledError:
+        return 0
+    finally:
+        interrupted.cancel()
+
+
+async def _live(asked: Asked, stopped: asyncio.Event) -> int:
+    """Until `stopped`, or until a node ends by itself.  Returns the exit status."""
+    listening = listen(asked.control, asked.token, "--control")
+    async with local(
+        system=asked.system,
+        version=asked.version,
+        environment=asked.environment,
+        nodes=asked.nodes,
+        options=_options(asked),
+        directory=asked.directory,
+        # No images: nobody else would see the files of --directory, and they would be lost with this process.
+        needs=needed_at_start([need for need in NEEDS if need != "images" and machine_lacks(need) is None]),
+        well_known=True,
+    ) as cluster:
+        if cluster.driver.tells_leader:
+            await cluster.wait_for_leader(LEADER_TIMEOUT_S)
+        for topic, partitions in asked.topics.items():
+            await create_topic(
+                cluster.endpoints(),
+                topic,
+                partitions=partitions,
+                replication=min(3, asked.nodes),
+                timeout=TOPIC_TIMEOUT_S,
+            )
+        control = ControlApi(cluster, asked.token)
+        rates = asyncio.create_task(control.keep_rates())
+        async with served(control.app, listening):
+            if asked.json or not asked.command:
+                print(_told(asked, cluster, listening), flush=True)
+            command = await _started(asked, cluster, listening)
+            while not (stopped.is_set() or cluster.crashes() or (command and command.returncode is not None)):
+                await asyncio.sleep(WATCH_INTERVAL_S)
+            status = await _ended(command)
+            crashes = [str(error) for error in cluster.crashes()]
+            rates.cancel()
+            control.sending.cancel()
+            await control.faults.end_all()
+        if not crashes:
+            await cluster.terminate_all()
+    for crash in crashes:
+        print(f"seatrial: {crash}", file=sys.stderr)
+    return UNKNOWN if crashes else status
+
+
+async def _started(asked: Asked, cluster: ScenarioCluster, listening: socket.socket) -> Process | None:
+    """The command, told by its environment where the cluster is.  Raises OSError."""
+    if not asked.command:
+        return None
+    control = url_of(listening)
+    print(f"control={control}  (open it in a browser)", file=sys.stderr, flush=True)
+    told = {"SEATRIAL_CONTROL": control, "SEATRIAL_CONTROL_TOKEN": asked.token}
+    servers = _servers([describe(cluster, node) for node in cluster.nodes])
+    login = cluster.bootstrap_servers.login
+    told |= {f"SEATRIAL_KAFKA_{name.upper()}": value for name, value in _login(login).items()}
+    if login.password:
+        told["SEATRIAL_KAFKA_PASSWORD"] = login.password
+    return await asyncio.create_subprocess_exec(
+        *asked.command, env={**os.environ, **told, "BOOTSTRAP_SERVERS": servers}
+    )
+
+
+async def _ended(command: Process | None) -> int:
+    """Its exit status, as a shell has it; it is asked to end where it runs on."""
+    if command is None:
+        return 0
+    if command.returncode is None:
+        command.terminate()
+        try:
+            await asyncio.wait_for(command.wait(), STOP_TIMEOUT_S / 2)
+        except TimeoutError:
+            command.kill()
+    status = await command.wait()
+    return status if status >= 0 else 128 - status
+
+
+def _options(asked: Asked) -> dict[str, str]:
+    options = dict(asked.options)
+    if asked.tls:
+        options.setdefault("tls", "true")
+    if asked.users is not None:
+        options["users_file"] = str(asked.users)
+    return options
+
+
+def _login(login: KafkaLogin) -> dict[str, str]:
+    """What an application needs to come in, but for the password."""
+    told = {
+        "ca": login.authority,
+        "cert": login.certificate,
+        "key": login.key,
+        "sasl": login.mechanism,
+        "user": login.user,
+    }
+    return {name: value for name, value in told.items() if value}
+
+
+def _servers(nodes: Sequence[Mapping[str, Any]]) -> str:
+    return ",".join(node["kafka"] for node in nodes if "kafka" in node)
+
+
+def _told(asked: Asked, cluster: ScenarioCluster, listening: socket.socket) -> str:
+    """What a person needs, or a program."""
+    control = url_of(listening)
+    nodes = [describe(cluster, node) for node in cluster.nodes]
+    servers, login = _servers(nodes), cluster.bootstrap_servers.login
+    if asked.json:
+        told: dict[str, Any] = {"control": control, "nodes": nodes}
+        told |= {f"kafka_{name}": value for name, value in _login(login).items()}
+        return json_library.dumps({"bootstrap_servers": servers, **told} if servers else told)
+    lines = ["  ".join(f"{name} {value}" for name, value in node.items()) for node in nodes]
+    return "\n".join(
+        [*lines, "", *_hints(asked.system, servers, nodes, login), *_control_hints(control), "", "Ctrl-C ends it."]
+    )
+
+
+def _hints(system: str, servers: str, nodes: Sequence[Mapping[str, Any]], login: KafkaLogin) -> list[str]:
+    hints = [f"bootstrap.servers={servers}", f"  kcat -b {servers} -L"] if servers else []
+    if settings := for_librdkafka(replace(login, password="")):
+        shown = [f"{name}={value}" for name, value in settings.items()]
+        if login.password:
+            shown.append(f"sasl.password=  (that of {login.user} in your file)")
+        words = " ".join(f"-X {name}={value}" for name, value in settings.items())
+        hints = [f"bootstrap.servers={servers}", *shown]
+        hints.append(f"  kcat -b {servers} {words}{' -X sasl.password=…' if login.password else ''} -L")
+        if login.authority:
+            hints.append(f"for Java: ssl.truststore.type=PEM, ssl.truststore.location={login.authority}")
+    if system == "own":
+        hints += [f"  curl -X PUT --data hello {nodes[0]['http']}/api/v1/kv/greeting"]
+    return hints
+
+
+def _control_hints(control: str) -> list[str]:
+    return [
+        f"control={control}  (open it in a browser)",
+        f"""  curl {control}/faults -d '{{"fault": "kill", "target": "leader", "duration_s": 5}}'""",
+    ]

@@ -1,0 +1,241 @@
+"""What compaction keeps: of each key the last record, at its offset.
+
+A pass goes twice through a partition: first it notes where the keys of the new records are, then it takes from all
+batches what is still the latest of its key.  Records of aborted transactions go, and displace nothing.  A record
+without a value (a tombstone) deletes its key; it stays for a time itself, so that readers hear of it, and so do the
+markers that end transactions.
+Rule: records keep their bytes, and batches their offsets.  A tombstone goes only when nothing that it deletes can be
+left: not behind a batch that cannot be read.
+Knows nothing of where batches are stored; runs on any thread.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from hashlib import blake2b
+from typing import Final, NamedTuple
+
+import google_crc32c
+
+from seatrial.server.kafka.protocol.errors import ErrorCode
+from seatrial.server.kafka.protocol.primitives import MalformedMessage, Readable, read_varlong, taken
+from seatrial.server.kafka.protocol.record_contents import CODECS, XERIAL, unpacked
+from seatrial.server.kafka.protocol.records import (
+    COMPRESSION_MASK,
+    CONTROL,
+    CRC_START,
+    HEADER,
+    LENGTH_END,
+    LOG_APPEND_TIME,
+    TRANSACTIONAL,
+    InvalidRecords,
+    patched_batch,
+)
+from seatrial.server.state.compacted_log import NEVER
+from seatrial.server.state.offset_index import NO_TIMESTAMP
+from seatrial.server.state.partition_log import BATCH_BYTES_MAX
+from seatrial.server.state.partition_transactions import AbortedTransaction
+
+UNPACKED_MAX: Final = 16 << 20  # of one batch; one with more is kept as it is
+_KEY_BYTES: Final = 16  # of a key's digest, by which it is known
+_LZ4_HEAD: Final = bytes.fromhex("04224d18607073")  # blocks that stand alone, as Java wants them, of 4 MB at most
+_LZ4_BLOCK: Final = 4 << 20
+_LZ4_PLAIN: Final = 1 << 31  # in a block's length: it is not compressed
+_XERIAL_VERSIONS: Final = b"\0\0\0\1\0\0\0\1"
+
+
+class Record(NamedTuple):
+    """A record in its batch: where its bytes are, from its length on; its offset and time against the batch's."""
+
+    start: int
+    end: int
+    offset_delta: int
+    time_delta: int
+    key: bytes | None
+    has_value: bool
+
+
+class Kept(NamedTuple):
+    """What stays of a batch, ready to be read; `max_timestamp` in ms, `tombstones_until` as in `KeptBatch`."""
+
+    tombstones_until: int
+    buffers: tuple[Readable, ...]
+    max_timestamp: int
+
+
+def records_in(contents: bytes, count: int) -> Iterator[Record]:
+    """Raises MalformedMessage where they are not what the batch's header says."""
+    position = 0
+    for _ in range(count):
+        start = position
+        length, position = read_varlong(contents, position)
+        end = taken(contents, position, length)
+        time_delta, at = read_varlong(contents, position + 1)  # after the record's attributes
+        offset_delta, at = read_varlong(contents, at)
+        size, at = read_varlong(contents, at)
+        key = None if size < 0 else contents[at : at + size]
+        size, _ = read_varlong(contents, at + max(size, 0))
+        yield Record(start, end, offset_delta, time_delta, key, size >= 0)
+        position = end
+
+
+def record_places(batch: memoryview) -> list[tuple[int, int]] | None:
+    """(offset, timestamp) of each record of a batch as it is read; None where it is larger than what is looked at.
+
+    Raises MalformedMessage.
+    """
+    fields = HEADER.unpack_from(batch)
+    base_offset, attributes, base_time, latest_time, count = (fields[i] for i in (0, 5, 7, 8, 12))
+    try:
+        contents = unpacked(batch, attributes)
+    except InvalidRecords as error:
+        raise MalformedMessage(error.message) from error
+    if contents is None:
+        return None
+    is_appended = attributes & LOG_APPEND_TIME
+    return [
+        (base_offset + one.offset_delta, latest_time if is_appended else base_time + one.time_delta)
+        for one in records_in(contents, count)
+    ]
+
+
+class Compaction:
+    """One pass over a partition.
+
+    aborted: the transactions to leave out.  tombstones_ms: how long a tombstone stays after it is first met.
+    """
+
+    def __init__(self, aborted: Iterable[AbortedTransaction], *, now_ms: int, tombstones_ms: int) -> None:
+        spans: dict[int, list[tuple[int, int]]] = {}
+        for one in aborted:
+            spans.setdefault(one.producer_id, []).append((one.first_offset, one.last_offset))
+        self._aborted: Mapping[int, list[tuple[int, int]]] = spans
+        self._now_ms = now_ms
+        self._until_ms = now_ms + tombstones_ms
+        self._latest: dict[bytes, int] = {}
+        self._scratch = bytearray()
+        self._met_unreadable = False
+        self.records_seen = self.records_kept = 0
+
+    @property
+    def keys(self) -> int:
+        """How many are noted."""
+        return len(self._latest)
+
+    def note_all(self, batches: Iterable[tuple[int, memoryview]]) -> None:
+        """New batches, by their first offsets: their records displace older ones of the same keys."""
+        for base_offset, batch in batches:
+            self._note(base_offset, batch)
+
+    def _note(self, base_offset: int, batch: memoryview) -> None:
+        fields = HEADER.unpack_from(batch)
+        attributes, producer_id, count = fields[5], fields[9], fields[12]
+        if attributes & CONTROL or self._is_aborted(base_offset, attributes, producer_id):
+            return
+        records = self._records(batch, attributes, count)
+        if records is not None:
+            latest = self._latest
+            for record in records[1]:
+                if record.key is not None:
+                    latest[_digest(record.key)] = base_offset + record.offset_delta
+
+    def kept(self, base_offset: int, leader_epoch: int, batch: memoryview, until: int = NEVER) -> Kept | None:
+        """What stays of a batch; None where nothing does.  until: `tombstones_until` of one that was kept before."""
+        fields = HEADER.unpack_from(batch)
+        attributes, base_time, latest_time, producer_id, count = (fields[i] for i in (5, 7, 8, 9, 12))
+        if self._is_aborted(base_offset, attributes, producer_id):
+            return None
+        whole = patched_batch(batch, base_offset=base_offset, leader_epoch=leader_epoch)
+        if attributes & CONTROL:
+            if NEVER != until < self._now_ms:
+                return None
+            return Kept(self._until_ms if until == NEVER else until, whole, latest_time)
+        self.records_seen += count
+        found = self._records(batch, attributes, count)
+        if found is None:
+            return self._kept_whole(count, whole, latest_time)
+        contents, records = found
+        without_tombstones = NEVER != until < self._now_ms and not self._met_unreadable
+        stays = [
+            record
+            for record in records
+            if record.key is not None
+            and self._latest.get(_digest(record.key), -1) <= base_offset + record.offset_delta
+            and (record.has_value or not without_tombstones)
+        ]
+        if not stays:
+            return None
+        self.records_kept += len(stays)
+        if all(record.has_value for record in stays):
+            until = NEVER
+        elif until == NEVER:
+            until = self._until_ms
+        if len(stays) == count:
+            return Kept(until, whole, latest_time)
+        body = _packed(b"".join([contents[one.start : one.end] for one in stays]), attributes & COMPRESSION_MASK)
+        if HEADER.size + len(body) > BATCH_BYTES_MAX:  # its producer had compressed it better
+            self.records_kept -= len(stays)
+            return self._kept_whole(count, whole, latest_time)
+        if not attributes & LOG_APPEND_TIME and latest_time != NO_TIMESTAMP:
+            latest_time = base_time + max(record.time_delta for record in stays)
+        head = _head(fields, base_offset, leader_epoch, latest_time, len(stays), body)
+        return Kept(until, (head, body), latest_time)
+
+    def _kept_whole(self, count: int, buffers: tuple[Readable, ...], latest_time: int) -> Kept:
+        """With records that should go: tombstones behind it have to stay."""
+        self._met_unreadable = True
+        self.records_kept += count
+        return Kept(NEVER, buffers, latest_time)
+
+    def _is_aborted(self, offset: int, attributes: int, producer_id: int) -> bool:
+        if not attributes & TRANSACTIONAL or attributes & CONTROL:
+            return False
+        return any(first <= offset <= last for first, last in self._aborted.get(producer_id, ()))
+
+    def _records(self, batch: memoryview, attributes: int, count: int) -> tuple[bytes, list[Record]] | None:
+        """(the records' bytes, the records); None where they cannot be read."""
+        if attributes & COMPRESSION_MASK and not self._scratch:
+            self._scratch = bytearray(UNPACKED_MAX)
+        try:
+            contents = unpacked(batch, attributes, self._scratch)
+            return None if contents is None else (contents, list(records_in(contents, count)))
+        except (InvalidRecords, MalformedMessage):
+            return None
+
+
+def _digest(key: bytes) -> bytes:
+    return blake2b(key, digest_size=_KEY_BYTES).digest()
+
+
+def _head(fields: tuple[int, ...], base_offset: int, epoch: int, latest_time: int, count: int, body: bytes) -> bytes:
+    """The header of a batch from that of the one it was, with fewer records."""
+    changed = list(fields)
+    changed[0], changed[1], changed[2] = base_offset, HEADER.size - LENGTH_END + len(body), epoch
+    changed[8], changed[12] = latest_time, count
+    covered = HEADER.pack(*changed)[CRC_START:]
+    changed[4] = google_crc32c.extend(google_crc32c.value(covered), body)
+    return HEADER.pack(*changed)
+
+
+def _packed(contents: bytes, codec: int) -> bytes:
+    """Compressed in a form that all clients read."""
+    if codec == 0:
+        return contents
+    import cramjam
+
+    name = CODECS[codec]
+    if name == "snappy":
+        block = bytes(cramjam.snappy.compress_raw(contents))
+        return b"".join((XERIAL, _XERIAL_VERSIONS, len(block).to_bytes(4, "big"), block))
+    if name == "lz4":
+        parts = [_LZ4_HEAD]
+        for at in range(0, len(contents), _LZ4_BLOCK):
+            plain = contents[at : at + _LZ4_BLOCK]
+            block, flag = bytes(cramjam.lz4.compress_block(plain, store_size=False)), 0
+            if len(block) >= len(plain):
+                block, flag = plain, _LZ4_PLAIN
+            parts += ((len(block) | flag).to_bytes(4, "little"), block)
+        return b"".join((*parts, bytes(4)))
+    if name not in ("gzip", "zstd"):
+        raise InvalidRecords(ErrorCode.UNSUPPORTED_COMPRESSION_TYPE, f"there is no compression type {codec}")
+    return bytes(getattr(cramjam, name).compress(contents))

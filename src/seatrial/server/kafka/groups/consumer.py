@@ -1,0 +1,534 @@
+"""A group of the consumer protocol (KIP-848) on its coordinator, as a state machine without clock or I/O.
+
+Members send heartbeats, and learn from the answers what they may read.  A change of members, subscriptions or topics
+raises the group's epoch; for each epoch the coordinator makes a target, and every member is led to it by itself:
+
+    what the target takes from it ──▶ it gives that up, and says so ──▶ the target's epoch, with what is free by then
+
+Rule: a partition that a member has, or has not said that it gave up, is given to nobody else, whatever the target says.
+An answer that comes after a record waits for that record's commit; a heartbeat that changes nothing writes nothing.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterable, Sequence
+from hashlib import blake2b
+from typing import Any, Final, Self
+
+from msgspec.structs import replace
+
+from seatrial.marks import reached
+from seatrial.server.kafka.groups.assignors import ASSIGNORS, Subscriber
+from seatrial.server.kafka.groups.backend import ConsumersView
+from seatrial.server.kafka.groups.consumer_messages import AWAY, JOINING, Beat, TopicsSeen
+from seatrial.server.kafka.groups.messages import Answer, BeatResult, Effect, GroupState, Identity, Result
+from seatrial.server.kafka.groups.settings import GROUPS_TOPIC, TRANSACTIONS_TOPIC, ConsumerLimits, GroupLimits
+from seatrial.server.kafka.groups.timers import Timers
+from seatrial.server.kafka.groups.topic_patterns import TopicPattern
+from seatrial.server.kafka.protocol.errors import ErrorCode
+from seatrial.server.state.consumer_groups import (
+    ConsumerRecord,
+    ConsumersHead,
+    OwnedPartition,
+    SaveConsumers,
+    StoredConsumers,
+)
+
+SESSION: Final = "session"  # the timers
+REVOKING: Final = "revoking"
+CALLED: Final = "called"  # a member of the classic protocol has to join again, or to ask for its assignment
+TARGET: Final = ("target", "")
+_NOTHING: Final[frozenset[OwnedPartition]] = frozenset()
+_INTERNAL: Final = frozenset({GROUPS_TOPIC, TRANSACTIONS_TOPIC})
+
+
+class ConsumerGroup:
+    """A group; times are milliseconds of any steady clock.
+
+    `settings`: those of this group as of now.  `new_id` gives the random part of a member id.
+    `epoch`: what the group's epoch begins after.
+    """
+
+    def __init__(
+        self,
+        group_id: str,
+        limits: GroupLimits,
+        settings: Callable[[], ConsumerLimits],
+        seen: TopicsSeen,
+        new_id: Callable[[], str],
+        *,
+        epoch: int = 0,
+    ) -> None:
+        self.group_id = group_id
+        self.head = ConsumersHead(max(epoch, 1))  # the first subscription makes it 2, as in Kafka
+        self.members: dict[str, ConsumerRecord] = {}
+        self.targets: dict[str, frozenset[OwnedPartition]] = {}
+        self.effects: list[Effect] = []
+        self.is_dead = False
+        self._limits = limits
+        self._settings = settings
+        self._seen = seen
+        self._new_id = new_id
+        self._owners: dict[OwnedPartition, str] = {}
+        self._static: dict[str, str] = {}  # instance id -> member id
+        self._names: Counter[str] = Counter()  # what is subscribed to, and by how many
+        self._patterns: dict[str, TopicPattern] = {}
+        self._timers = Timers()
+        self._looked_at: tuple[int, int] | None = None  # the topics as of which index, for which subscriptions
+        self._subscriptions = 0  # how often they have changed
+        self._bytes = 0  # about, of what all members say that they read
+        self._target_after_ms = 0
+        self._saved = self.head
+        self._changed: dict[str, None] = {}  # since the last record: members, targets, who has gone
+        self._retargeted: dict[str, None] = {}
+        self._gone: dict[str, None] = {}
+
+    @classmethod
+    def restored(
+        cls,
+        group_id: str,
+        stored: StoredConsumers,
+        limits: GroupLimits,
+        settings: Callable[[], ConsumerLimits],
+        seen: TopicsSeen,
+        new_id: Callable[[], str],
+        now_ms: int,
+    ) -> Self:
+        """What a new coordinator makes of the record: every session, and every wait for a member, begins anew."""
+        group = cls(group_id, limits, settings, seen, new_id)
+        group.head = group._saved = stored.head
+        for member in stored.members.values():
+            group._keep(member)
+            group._stay(member, now_ms)
+            if member.revoking:
+                reached("a coordinator went on waiting for partitions that a member had to give up")
+                group._timers.set((REVOKING, member.member_id), now_ms + member.rebalance_timeout_ms)
+        group.targets = {member_id: frozenset(target) for member_id, target in stored.targets.items()}
+        group._changed.clear()
+        return group
+
+    # ---- how it is -------------------------------------------------------------------------------------------------
+
+    @property
+    def state(self) -> GroupState:
+        if self.is_dead:
+            return GroupState.DEAD
+        if not self.members:
+            return GroupState.EMPTY
+        if self.head.target_epoch < self.head.epoch:
+            return GroupState.ASSIGNING
+        is_there = all(self._is_settled(member) for member in self.members.values())
+        return GroupState.STABLE if is_there else GroupState.RECONCILING
+
+    def _is_settled(self, member: ConsumerRecord) -> bool:
+        """It has all of the target, and nothing else."""
+        target = self.targets.get(member.member_id, _NOTHING)
+        return (
+            member.epoch == self.head.target_epoch
+            and not member.revoking
+            and len(member.assigned) == len(target)
+            and all((topic_id, partition) in target for topic_id, partition, _ in member.assigned)
+        )
+
+    @property
+    def is_forgettable(self) -> bool:
+        """Nothing is here that its record would not give again."""
+        return not self.members
+
+    @property
+    def assignor(self) -> str:
+        """The one that most members ask for."""
+        votes = Counter(member.assignor for member in self.members.values() if member.assignor)
+        return votes.most_common(1)[0][0] if votes else next(iter(ASSIGNORS))
+
+    def view(self) -> ConsumersView:
+        """To show, and not to change."""
+        topics = set(self._names).union(*map(self.topics_of, self.members.values()))
+        return ConsumersView(
+            head=self.head, members=self.members, targets=self.targets, assignor=self.assignor, topics=topics
+        )
+
+    def topics_of(self, member: ConsumerRecord) -> list[str]:
+        """The names of all that it subscribes to."""
+        if member.pattern is None:
+            return sorted(member.topics)
+        pattern = self._patterns[member.pattern]
+        found = {name for name in self._seen.topics if name not in _INTERNAL and pattern.matches(name)}
+        return sorted(found.union(member.topics))
+
+    # ---- heartbeats ------------------------------------------------------------------------------------------------
+
+    def beat(self, ticket: object, beat: Beat, now_ms: int) -> None:
+        """Answered with a BeatResult; the group takes in who comes with epoch 0."""
+        if self._seen.applied_index < self.head.as_of:
+            reached("a coordinator waited until it knew the topics that its predecessor knew")
+            self._touch(beat.identity.member_id, now_ms)
+            self._answer(ticket, BeatResult(error=ErrorCode.COORDINATOR_LOAD_IN_PROGRESS))
+            return
+        known = self._find(beat)
+        if isinstance(known, BeatResult):
+            self._answer(ticket, known)
+            return
+        member = _described(known or _new_member(beat), beat)
+        if self._is_too_large(known, member):
+            text = f"the group's members subscribe to more than {self._limits.max_record_bytes} bytes of names"
+            self._answer(ticket, BeatResult(error=ErrorCode.GROUP_MAX_SIZE_REACHED, text=text))
+            return
+        if beat.epoch == JOINING:
+            member = self._taken_in(known, member)
+        before = {(topic_id, partition) for topic_id, partition, _ in member.assigned}
+        member = self._led_on(known, member, beat.owned, now_ms)
+        assigned = {(topic_id, partition) for topic_id, partition, _ in member.assigned}
+        self._answer(
+            ticket,
+            BeatResult(
+                member_id=member.member_id,
+                epoch=member.epoch,
+                interval_ms=self._settings().heartbeat_interval_ms,
+                assigned=assigned if beat.epoch == JOINING or beat.is_full or assigned != before else None,
+            ),
+        )
+
+    def _is_too_large(self, known: ConsumerRecord | None, member: ConsumerRecord) -> bool:
+        """Whether the group would be, with what this member says anew."""
+        if member is known:
+            return False
+        return self._bytes - _size(known) + _size(member) > self._limits.max_record_bytes
+
+    def _find(self, beat: Beat) -> ConsumerRecord | BeatResult | None:
+        """The member that this is, None for a new one, or why it is refused."""
+        (member_id, instance_id), is_joining = beat.identity, beat.epoch == JOINING
+        if self.is_dead:
+            return BeatResult(error=ErrorCode.COORDINATOR_NOT_AVAILABLE)
+        known = self.members.get(member_id)
+        holder = None if instance_id is None else self.members.get(self._static.get(instance_id, ""))
+        if holder is not None and holder.member_id != member_id:
+            if not is_joining:
+                text = f"instance {instance_id!r} is another member by now"
+                return BeatResult(error=ErrorCode.FENCED_INSTANCE_ID, text=text)
+            if holder.epoch != AWAY and not holder.is_classic:
+                text = f"instance {instance_id!r} is a member of the group, and has not left it"
+                return BeatResult(error=ErrorCode.UNRELEASED_INSTANCE_ID, text=text)
+            return holder
+        if known is None or (instance_id is not None and holder is None and not is_joining):
+            if not is_joining:
+                return BeatResult(error=ErrorCode.UNKNOWN_MEMBER_ID, text=f"{member_id!r} is no member of the group")
+            if len(self.members) >= self._limits.max_members:
+                text = f"the group has {self._limits.max_members} members, which is the most it takes"
+                return BeatResult(error=ErrorCode.GROUP_MAX_SIZE_REACHED, text=text)
+            return None
+        return known if is_joining or self._knows_its_epoch(known, beat) else self._fenced(known, beat.epoch)
+
+    def _knows_its_epoch(self, member: ConsumerRecord, beat: Beat) -> bool:
+        """The epoch before counts as well where the answer with the next one was lost, which its partitions show."""
+        if beat.epoch == member.epoch:
+            return True
+        assigned = {(topic_id, partition) for topic_id, partition, _ in member.assigned}
+        return beat.epoch == member.epoch_before and beat.owned is not None and beat.owned <= assigned
+
+    def _fenced(self, member: ConsumerRecord, epoch: int) -> BeatResult:
+        text = f"member {member.member_id!r} comes with epoch {epoch}, and has {member.epoch}: it has to join again"
+        return BeatResult(error=ErrorCode.FENCED_MEMBER_EPOCH, text=text)
+
+    def _taken_in(self, known: ConsumerRecord | None, member: ConsumerRecord) -> ConsumerRecord:
+        """Who joins has no partitions, whatever is known of it; a static member takes its own place."""
+        member_id = member.member_id
+        if known is not None and known.member_id != member_id:
+            reached("a static member came back under another id and took its own place")
+            target = self.targets.get(known.member_id, _NOTHING)
+            self._drop(known)
+            self._set_target(member_id, target)
+        return replace(member, epoch=JOINING, epoch_before=-1, assigned=(), revoking=())
+
+    def _led_on(
+        self,
+        known: ConsumerRecord | None,
+        member: ConsumerRecord,
+        owned: frozenset[OwnedPartition] | None,
+        now_ms: int,
+    ) -> ConsumerRecord:
+        """The member after its heartbeat: what it said is kept, and it is one step nearer to the target."""
+        self._keep(member)
+        before = ((), None) if known is None else (known.topics, known.pattern)
+        subscribes_anew = before != (member.topics, member.pattern)
+        if self._look_at_topics() or subscribes_anew:
+            self._raise_epoch()
+        self._aim(now_ms)
+        member = self._settled(member, owned, now_ms)
+        self._keep(member)
+        self._stay(member, now_ms)
+        self._save()
+        return member
+
+    # ---- from the target to a member's partitions ------------------------------------------------------------------
+
+    def _settled(self, member: ConsumerRecord, owned: frozenset[OwnedPartition] | None, now_ms: int) -> ConsumerRecord:
+        """The member one step nearer to the target.  `owned`: what it says that it has; None: nothing new."""
+        if member.revoking and (owned is None or not owned.isdisjoint(member.revoking)):
+            return member
+        if self._is_settled(member):
+            return member
+        target = self.targets.get(member.member_id, _NOTHING)
+        kept = [one for one in member.assigned if one[:2] in target]
+        lost = [one[:2] for one in member.assigned if one[:2] not in target]
+        if lost and (owned is None or not owned.isdisjoint(lost)):
+            self._timers.set((REVOKING, member.member_id), now_ms + member.rebalance_timeout_ms)
+            return replace(member, assigned=tuple(kept), revoking=tuple(lost), epoch_before=member.epoch)
+        self._timers.drop((REVOKING, member.member_id))
+        epoch, had = self.head.target_epoch, {one[:2] for one in kept}
+        free = [one for one in target if one not in had and self._owners.get(one, member.member_id) == member.member_id]
+        assigned = sorted([*kept, *((*one, epoch) for one in free)])
+        return replace(member, assigned=tuple(assigned), revoking=(), epoch=epoch, epoch_before=member.epoch)
+
+    def _raise_epoch(self) -> None:
+        self.head = replace(self.head, epoch=self.head.epoch + 1)
+
+    def _look_at_topics(self) -> bool:
+        """Whether what is subscribed to, is not what it was: another subscription, a topic, more partitions."""
+        looked_at = (self._seen.applied_index, self._subscriptions)
+        if looked_at == self._looked_at:
+            return False
+        self._looked_at = looked_at
+        names, topics = set(self._names), self._seen.topics
+        for pattern in self._patterns.values():
+            names.update(name for name in topics if name not in _INTERNAL and pattern.matches(name))
+        found = [topics[name] for name in sorted(names.intersection(topics))]
+        said = b"".join(topic.topic_id + len(topic.partitions).to_bytes(4, "big") for topic in found)
+        digest = blake2b(said, digest_size=8).digest() if said else b""
+        if digest == self.head.topics:
+            return False
+        self.head = replace(self.head, topics=digest, as_of=self._seen.applied_index)
+        return True
+
+    def _aim(self, now_ms: int) -> None:
+        """Make the target for the group's epoch; in large groups not for each of the members that come together."""
+        if self.head.target_epoch == self.head.epoch:
+            return
+        if now_ms < self._target_after_ms:
+            self._timers.set(TARGET, self._target_after_ms)
+            return
+        self._target_after_ms = now_ms + len(self.members) // 10
+        topics = self._seen.topics
+        subscribers = [
+            Subscriber(
+                member.member_id,
+                tuple(sorted(topics[name].topic_id for name in self.topics_of(member) if name in topics)),
+                tuple(self.targets.get(member.member_id, ())),
+                member.instance_id or "",
+            )
+            for member in self.members.values()
+        ]
+        sizes = {topics[name].topic_id: len(topics[name].partitions) for name in topics if name not in _INTERNAL}
+        for member_id, target in ASSIGNORS[self.assignor](subscribers, sizes).items():
+            self._set_target(member_id, frozenset(target))
+        self.head = replace(self.head, target_epoch=self.head.epoch)
+
+    def _set_target(self, member_id: str, target: frozenset[OwnedPartition]) -> None:
+        if self.targets.get(member_id) != target:
+            self.targets[member_id] = target
+            self._retargeted[member_id] = None
+
+    # ---- members ---------------------------------------------------------------------------------------------------
+
+    def _keep(self, member: ConsumerRecord) -> None:
+        """Take in what is known of a member now."""
+        member_id = member.member_id
+        before = self.members.get(member_id)
+        if before is member or before == member:
+            return
+        self._bytes += _size(member) - _size(before)
+        self._changed[member_id] = None
+        self._gone.pop(member_id, None)
+        self.members[member_id] = member
+        if member.instance_id is not None:
+            self._static[member.instance_id] = member_id
+        if before is None or before.owned != member.owned:
+            self._release(before)
+            self._owners.update(dict.fromkeys(member.owned, member_id))
+        if before is None or (before.topics, before.pattern) != (member.topics, member.pattern):
+            self._resubscribe(before, member)
+
+    def _release(self, member: ConsumerRecord | None) -> None:
+        if member is not None:
+            for one in member.owned:
+                if self._owners.get(one) == member.member_id:
+                    del self._owners[one]
+
+    def _resubscribe(self, before: ConsumerRecord | None, member: ConsumerRecord | None) -> None:
+        self._subscriptions += 1
+        if member is not None:
+            self._names.update(member.topics)
+            if member.pattern is not None and member.pattern not in self._patterns:
+                self._patterns[member.pattern] = TopicPattern(member.pattern)
+        if before is not None:
+            for name in before.topics:
+                self._names[name] -= 1
+                if not self._names[name]:
+                    del self._names[name]
+            if before.pattern is not None and all(one.pattern != before.pattern for one in self.members.values()):
+                self._patterns.pop(before.pattern, None)
+
+    def _drop(self, member: ConsumerRecord) -> None:
+        member_id = member.member_id
+        del self.members[member_id]
+        self.targets.pop(member_id, None)
+        self._bytes -= _size(member)
+        self._release(member)
+        self._resubscribe(member, None)
+        if member.instance_id is not None and self._static.get(member.instance_id) == member_id:
+            del self._static[member.instance_id]
+        for timer in (SESSION, REVOKING, CALLED):
+            self._timers.drop((timer, member_id))
+        self._changed.pop(member_id, None)
+        self._retargeted.pop(member_id, None)
+        self._gone[member_id] = None
+
+    def depart(self, ticket: object, identity: Identity, epoch: int) -> None:
+        """Answered with a BeatResult.  A static member that is only away keeps its place until its session ends."""
+        member_id, instance_id = identity
+        member = self.members.get(member_id)
+        if instance_id is not None:
+            holder = self._static.get(instance_id)
+            if holder is not None and holder != member_id:
+                text = f"instance {instance_id!r} is another member by now"
+                self._answer(ticket, BeatResult(error=ErrorCode.FENCED_INSTANCE_ID, text=text))
+                return
+            member = None if holder is None else member
+        if member is None or self.is_dead:
+            text = f"{member_id!r} is no member of the group"
+            self._answer(ticket, BeatResult(error=ErrorCode.UNKNOWN_MEMBER_ID, text=text))
+            return
+        if epoch == AWAY:
+            self._keep(replace(member, epoch=AWAY, revoking=()))
+        else:
+            self._drop(member)
+            self._raise_epoch()
+        self._save()
+        self._answer(ticket, BeatResult(member_id=member_id, epoch=epoch))
+
+    # ---- time ------------------------------------------------------------------------------------------------------
+
+    @property
+    def next_deadline_ms(self) -> int | None:
+        """When `expire` has something to do, at the earliest."""
+        return self._timers.next_ms
+
+    def expire(self, now_ms: int) -> None:
+        """End the sessions and the waits whose time is up."""
+        gone = []
+        for timer, member_id in self._timers.take_due(now_ms):
+            member = self.members.get(member_id)
+            if member is not None and timer == SESSION:
+                reached("a consumer's session ended without a heartbeat")
+                gone.append(member)
+            elif member is not None and (timer == CALLED or member.revoking):
+                reached("a consumer that did not give up its partitions in time was removed from the group")
+                gone.append(member)
+        for member in {member.member_id: member for member in gone}.values():
+            self._drop(member)
+        if gone:
+            self._raise_epoch()
+        if self.members:
+            self._aim(now_ms)
+        self._save()
+
+    def _stay(self, member: ConsumerRecord, now_ms: int) -> None:
+        timeout_ms = member.session_timeout_ms or self._settings().session_timeout_ms
+        self._timers.set((SESSION, member.member_id), now_ms + timeout_ms)
+
+    def _touch(self, member_id: str, now_ms: int) -> None:
+        member = self.members.get(member_id)
+        if member is not None:
+            self._stay(member, now_ms)
+
+    # ---- offsets, and the end --------------------------------------------------------------------------------------
+
+    def refuse_commit(
+        self, identity: Identity, epoch: int, partitions: Iterable[OwnedPartition], *, knows_epochs: bool
+    ) -> ErrorCode:
+        """Whether these offsets may be committed now: by a member that has had the partitions since this epoch."""
+        if self.is_dead:
+            return ErrorCode.COORDINATOR_NOT_AVAILABLE
+        if not self.members and epoch < 0:
+            return ErrorCode.NONE
+        member = self.members.get(identity.member_id)
+        if member is None:
+            return ErrorCode.UNKNOWN_MEMBER_ID
+        if not knows_epochs and not member.is_classic:
+            return ErrorCode.UNSUPPORTED_VERSION
+        if epoch == member.epoch:
+            return ErrorCode.NONE
+        since = {(topic_id, partition): since for topic_id, partition, since in member.assigned}
+        is_late = 0 <= epoch < member.epoch and all(since.get(one, epoch + 1) <= epoch for one in partitions)
+        if is_late:
+            return ErrorCode.NONE
+        return ErrorCode.ILLEGAL_GENERATION if member.is_classic else ErrorCode.STALE_MEMBER_EPOCH
+
+    def die(self) -> ErrorCode:
+        """The group is deleted, if nobody is in it."""
+        if self.members:
+            return ErrorCode.NON_EMPTY_GROUP
+        self.is_dead = True
+        return ErrorCode.NONE
+
+    # ---- effects ---------------------------------------------------------------------------------------------------
+
+    def take_effects(self) -> Sequence[Effect]:
+        effects, self.effects = self.effects, []
+        return effects
+
+    def _answer(self, ticket: object, result: Result) -> None:
+        self.effects.append(Answer(ticket, result))
+
+    def _save(self) -> None:
+        """Replicate what is new."""
+        if not (self._changed or self._retargeted or self._gone or self.head != self._saved):
+            return
+        self.effects.append(
+            SaveConsumers(
+                self.group_id,
+                self.head,
+                tuple(self.members[member_id] for member_id in self._changed),
+                tuple((member_id, tuple(sorted(self.targets[member_id]))) for member_id in self._retargeted),
+                tuple(self._gone),
+                0,
+            )
+        )
+        self._saved = self.head
+        for news in (self._changed, self._retargeted, self._gone):
+            news.clear()
+
+
+def _size(member: ConsumerRecord | None) -> int:
+    if member is None:
+        return 0
+    offered = sum(len(name) + len(metadata) for name, metadata in member.protocols)
+    return len(member.member_id) + sum(map(len, member.topics)) + len(member.pattern or "") + offered
+
+
+def _new_member(beat: Beat) -> ConsumerRecord:
+    member_id, instance_id = beat.identity
+    return ConsumerRecord(member_id, instance_id, None, "", "", 0, ())
+
+
+def _described(member: ConsumerRecord, beat: Beat) -> ConsumerRecord:
+    """With what its heartbeat says anew."""
+    is_joining, timeout_ms = beat.epoch == JOINING, beat.rebalance_timeout_ms
+    told: dict[str, Any] = {
+        "member_id": beat.identity.member_id,
+        "client_id": beat.client_id,
+        "client_host": beat.client_host,
+        "rack_id": member.rack_id if beat.rack_id is None else beat.rack_id,
+        "rebalance_timeout_ms": member.rebalance_timeout_ms if timeout_ms < 0 else timeout_ms,
+        "assignor": member.assignor if beat.assignor is None else beat.assignor,
+    }
+    if is_joining:
+        told |= {"session_timeout_ms": 0, "protocols": ()}
+    if beat.topics is not None or is_joining:
+        told["topics"] = tuple(sorted(set(beat.topics or ())))
+    if beat.pattern is not None or is_joining:
+        told["pattern"] = beat.pattern or None
+    if all(getattr(member, name) == value for name, value in told.items()):
+        return member
+    return replace(member, **told)

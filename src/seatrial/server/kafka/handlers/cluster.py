@@ -1,0 +1,208 @@
+"""Requests about the cluster itself: Metadata, DescribeCluster, InitProducerId.
+
+Rule: what is told is what this node knows now; a partition without a known leader is LEADER_NOT_AVAILABLE, so that
+clients ask again.  That is told after a moment, for there are clients that do not wait before they ask again.
+Knows nothing of how nodes find each other.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection, Coroutine, Sequence
+from typing import Any, Final
+
+from seatrial.server.kafka.auth.allowed_operations import NOT_ASKED, ON_CLUSTER, ON_TOPIC
+from seatrial.server.kafka.context import Call, CloseConnection
+from seatrial.server.kafka.controller import Refused, propose_again
+from seatrial.server.kafka.handlers.topics import INTERNAL_TOPICS, create_topic_on_use, refuse_name
+from seatrial.server.kafka.protocol.codec import message
+from seatrial.server.kafka.protocol.errors import ErrorCode
+from seatrial.server.state.metadata import AllocateProducerIds, Topic
+
+NULL_NAMES_FROM: Final = 12  # version of Metadata whose answer may leave a topic without a name
+# How long an answer waits that would help nobody: a partition without a leader, or no broker that is up.  aiokafka asks
+# again the instant it has one, over a thousand times a second while an election lasts.
+USELESS_WAIT_S: Final = 0.05
+NO_BROKER_WAIT_S: Final = 1.0
+
+
+def metadata(call: Call) -> Any:
+    """Metadata 0 to 13.  A coroutine where a topic is to be created by being asked for, or has no leader just now.
+
+    Raises CloseConnection where this node belongs to no cluster yet, or nobody has told the cluster of its address:
+    aiokafka would keep to a broker that tells it of none, and ask nobody else ever again.
+    """
+    if call.backend.is_joining:
+        raise CloseConnection("this node has not joined its cluster yet, and knows of no broker")
+    return _metadata(call) if call.backend.metadata.nodes else _metadata_of_a_cluster_that_starts(call)
+
+
+async def _metadata_of_a_cluster_that_starts(call: Call) -> Any:
+    deadline = call.backend.now_us() + NO_BROKER_WAIT_S * 1e6
+    while not call.backend.metadata.nodes:
+        if call.backend.now_us() > deadline:
+            raise CloseConnection("no broker has told this cluster of its address yet; ask again")
+        await asyncio.sleep(USELESS_WAIT_S)
+    answer = _metadata(call)
+    return await answer if isinstance(answer, Coroutine) else answer
+
+
+def _metadata(call: Call) -> Any:
+    request = call.request
+    if request.topics is None or (call.version == 0 and not request.topics):
+        topics = sorted(call.backend.metadata.topics.items())
+        everything = [_topic_metadata(call, topic) for name, topic in topics if name not in INTERNAL_TOPICS]
+        return _metadata_response(call, everything)
+    request.topics = list({(wanted.name, wanted.topic_id): wanted for wanted in request.topics}.values())
+    if call.settings.auto_create_topics and request.allow_auto_topic_creation:
+        missing = [wanted.name for wanted in request.topics if _is_missing(call, wanted)]
+        if missing:
+            return _create_then_answer(call, missing)
+    answer = _metadata_response(call, [_wanted_metadata(call, wanted) for wanted in request.topics])
+    return answer if answer.brokers and -1 not in _leaders(answer.topics) else _wait_then_answer(call)
+
+
+async def _wait_then_answer(call: Call) -> Any:
+    await asyncio.sleep(USELESS_WAIT_S)
+    return _metadata_response(call, [_wanted_metadata(call, wanted) for wanted in call.request.topics])
+
+
+def _is_missing(call: Call, wanted: Any) -> bool:
+    name = wanted.name
+    return name is not None and name not in call.backend.metadata.topics and refuse_name(name) is None
+
+
+async def _create_then_answer(call: Call, missing: Sequence[str]) -> Any:
+    failed: set[str] = set()
+    for name in missing:
+        try:
+            await create_topic_on_use(call.backend, call.settings, name, call.settings.metadata_timeout_ms / 1000)
+        except Refused:
+            failed.add(name)
+    return _metadata_response(call, [_wanted_metadata(call, wanted, failed) for wanted in call.request.topics])
+
+
+def _wanted_metadata(call: Call, wanted: Any, failed: Collection[str] = ()) -> Any:
+    """A topic by name, or by id where the name is null (version 12 and later) or, as Java clients have it, empty."""
+    result = message("MetadataResponse").structure("MetadataResponseTopic")
+    known = call.backend.metadata
+    if wanted.name is None or (not wanted.name and any(wanted.topic_id)):
+        by_id = known.topic_by_id(wanted.topic_id)
+        if by_id is None:
+            name = None if call.version >= NULL_NAMES_FROM else ""
+            return result(error_code=ErrorCode.UNKNOWN_TOPIC_ID, name=name, topic_id=wanted.topic_id)
+        return _topic_metadata(call, by_id)
+    topic = known.topics.get(wanted.name)
+    if topic is not None and topic.name not in INTERNAL_TOPICS:
+        return _topic_metadata(call, topic)
+    error = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+    if refuse_name(wanted.name) is not None:
+        error = ErrorCode.INVALID_TOPIC_EXCEPTION
+    elif wanted.name in failed:
+        # Nodes have not registered yet, or there is no controller: it passes, and this makes clients ask again.
+        error = ErrorCode.LEADER_NOT_AVAILABLE
+    return result(error_code=error, name=wanted.name)
+
+
+def _topic_metadata(call: Call, topic: Topic) -> Any:
+    result = message("MetadataResponse").structure("MetadataResponseTopic")
+    return result(
+        name=topic.name,
+        topic_id=topic.topic_id,
+        partitions=call.partition_answers.of(call, topic),
+        topic_authorized_operations=ON_TOPIC if call.request.include_topic_authorized_operations else NOT_ASKED,
+    )
+
+
+def _leaders(topics: Collection[Any]) -> set[int]:
+    """Of all partitions of these answers; -1 is among them where one has none."""
+    return {leader for topic in topics if topic.partitions for leader in topic.partitions.leaders}
+
+
+def _metadata_response(call: Call, topics: Sequence[Any]) -> Any:
+    """Brokers that are up, and those that lead a partition named here (clients must be able to look them up).
+
+    A node without a controller is cut off, and knows of nobody's being up: it names all.  A client that was told of
+    this node alone would forget the others, and ask nobody else for as long as the node is cut off.
+    """
+    codec = message("MetadataResponse")
+    broker = codec.structure("MetadataResponseBroker")
+    backend = call.backend
+    nodes = backend.metadata.nodes
+    shown = _leaders(topics)
+    shown |= {*backend.alive_nodes(), backend.controller_id} if backend.controller_id >= 0 else set(nodes)
+    return codec.new(
+        brokers=[
+            broker(node_id=node.node_id, host=node.kafka_host, port=node.kafka_port, rack=node.rack)
+            for node in (nodes[node_id] for node_id in sorted(nodes) if node_id in shown)
+        ],
+        cluster_id=backend.cluster_id,
+        controller_id=_controller(call, shown),
+        topics=topics,
+        cluster_authorized_operations=ON_CLUSTER if call.request.include_cluster_authorized_operations else NOT_ASKED,
+    )
+
+
+def _controller(call: Call, shown: Collection[int]) -> int:
+    """The node to send commands to: the leader of the metadata, where clients are told its address; else this node.
+
+    As in Kafka since KRaft, any broker takes them.  A client that is told of no controller, or of one whose address it
+    does not know, waits (librdkafka for minutes): a cluster that starts has a leader before that has registered.
+    """
+    backend = call.backend
+    told = [node_id for node_id in sorted(backend.metadata.nodes) if node_id in shown]
+    wanted = (node_id for node_id in (backend.controller_id, backend.node_id, *told) if node_id in told)
+    return next(wanted, -1)
+
+
+BROKERS: Final = 1  # endpoint types of DescribeCluster
+CONTROLLERS: Final = 2
+
+
+def describe_cluster(call: Call) -> Any:
+    """DescribeCluster 0 to 2: the brokers that are up, and in version 2 on request the others, as fenced (KIP-1073)."""
+    codec = message("DescribeClusterResponse")
+    backend, request = call.backend, call.request
+    if request.endpoint_type != BROKERS:
+        return codec.new(
+            error_code=ErrorCode.MISMATCHED_ENDPOINT_TYPE
+            if request.endpoint_type == CONTROLLERS
+            else ErrorCode.UNSUPPORTED_ENDPOINT_TYPE,
+            error_message="controllers have no endpoints of their own here: ask for the brokers",
+            endpoint_type=BROKERS,
+            cluster_id=backend.cluster_id,
+            brokers=(),
+        )
+    broker = codec.structure("DescribeClusterBroker")
+    up = {*backend.alive_nodes(), backend.controller_id}
+    nodes = backend.metadata.nodes
+    return codec.new(
+        error_message=None,
+        endpoint_type=BROKERS,
+        cluster_id=backend.cluster_id,
+        controller_id=_controller(call, up),
+        cluster_authorized_operations=ON_CLUSTER if request.include_cluster_authorized_operations else NOT_ASKED,
+        brokers=[
+            broker(broker_id=node_id, host=node.kafka_host, port=node.kafka_port, rack=node.rack, is_fenced=not is_up)
+            for node_id, node, is_up in ((n, nodes[n], n in up) for n in sorted(nodes))
+            if is_up or request.include_fenced_brokers
+        ],
+    )
+
+
+async def init_producer_id(call: Call) -> Any:
+    """InitProducerId 0 to 5: a new producer id, epoch 0, for an idempotent producer; else its coordinator's answer."""
+    codec = message("InitProducerIdResponse")
+    nothing = {"producer_id": -1, "producer_epoch": -1}
+    if call.request.transactional_id is not None:
+        from seatrial.server.kafka.handlers.transactions import init_transactional_producer  # a node should listen soon
+
+        return await init_transactional_producer(call)
+    if (call.request.producer_id < 0) != (call.request.producer_epoch < 0):
+        return codec.new(error_code=ErrorCode.INVALID_REQUEST, **nothing)
+    try:  # an id that nobody gets does no harm
+        result = await propose_again(call.backend, AllocateProducerIds(1), call.settings.metadata_timeout_ms / 1000)
+    except Refused:
+        # The one error after which every client simply asks again, without looking for a coordinator first.
+        return codec.new(error_code=ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, **nothing)
+    return codec.new(producer_id=result.first_producer_id, producer_epoch=0)

@@ -1,0 +1,93 @@
+"""A topic's partitions as Metadata tells of them, in bytes: with thousands of them they are what an answer costs.
+
+Rule: what was found is told again for a moment, and the longer the more partitions there are: clients ask again and
+again while one partition has no leader, and may take but a part of the node's time.  A topic that was changed is looked
+at anew.  Knows nothing of the rest of the answer.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from struct import Struct
+from typing import TYPE_CHECKING, Any, Final
+
+from seatrial.server.kafka.protocol.codec import Encoded, message
+from seatrial.server.kafka.protocol.errors import ErrorCode
+from seatrial.server.state.metadata import Partition, Topic
+
+if TYPE_CHECKING:
+    from seatrial.server.kafka.context import Call
+
+TOLD_AGAIN_US: Final = 100  # for each partition: some ten times what it takes to look at it
+KEPT_MIN: Final = 64  # partitions: of smaller topics nothing is kept
+_INDEX: Final = Struct(">i")
+_INDEX_AT: Final = 2  # in the bytes of a partition, behind its error code
+
+
+class TopicPartitions(Encoded):
+    """leaders: of all of them; -1 is among them where one has none."""
+
+    __slots__ = ("leaders",)
+
+    def __init__(self, count: int, data: bytes, leaders: Collection[int]) -> None:
+        super().__init__(count, data)
+        self.leaders = leaders
+
+
+class PartitionAnswers:
+    """Of one broker, for all its clients.  built: how often a topic's partitions were looked at."""
+
+    def __init__(self) -> None:
+        self._kept: dict[tuple[str, int], tuple[Topic, int, TopicPartitions]] = {}  # with until when it is told
+        self.built = 0
+
+    def of(self, call: Call, topic: Topic) -> TopicPartitions:
+        """In the version of the call's Metadata request."""
+        now_us, key = call.backend.now_us(), (topic.name, call.version)
+        kept = self._kept.get(key)
+        if kept is not None and kept[0] is topic and now_us < kept[1]:
+            return kept[2]
+        self.built += 1
+        found = _encoded(call, topic)
+        if len(found) >= KEPT_MIN:
+            self._kept = {one: known for one, known in self._kept.items() if now_us < known[1]}
+            self._kept[key] = topic, now_us + TOLD_AGAIN_US * len(found), found
+        return found
+
+
+def _encoded(call: Call, topic: Topic) -> TopicPartitions:
+    """Most differ from others only in their number: each kind is encoded once."""
+    codec, leadership = message("MetadataResponse"), call.backend.leadership
+    structure, alive = codec.structure("MetadataResponsePartition"), set(call.backend.alive_nodes())
+    kinds: dict[object, tuple[bytes, bytes]] = {}
+    parts: list[bytes] = []
+    leaders = set()
+    for partition in topic.partitions:
+        led = leadership(topic.name, partition.index)
+        kind = (led.leader_id, led.leader_epoch, tuple(led.in_sync), partition.replicas)
+        around = kinds.get(kind)
+        if around is None:
+            fields = structure(**partition_fields(call, topic.name, partition, alive))
+            data = bytes(codec.encode_structure(fields, call.version))
+            around = kinds[kind] = data[:_INDEX_AT], data[_INDEX_AT + _INDEX.size :]
+            leaders.add(led.leader_id)
+        parts += (around[0], _INDEX.pack(partition.index), around[1])
+    return TopicPartitions(len(topic.partitions), b"".join(parts), leaders)
+
+
+def partition_fields(call: Call, topic: str, partition: Partition, alive: Collection[int]) -> dict[str, Any]:
+    """What Metadata and DescribeTopicPartitions tell of a partition, by their fields' names."""
+    leadership = call.backend.leadership(topic, partition.index)
+    replicas: Sequence[int] = partition.replicas
+    in_sync = leadership.in_sync
+    if leadership.leader_id >= 0 and leadership.leader_id not in replicas:  # it is moved away, and has yet to hand over
+        replicas, in_sync = (*replicas, leadership.leader_id), [*dict.fromkeys((*in_sync, leadership.leader_id))]
+    return {
+        "error_code": ErrorCode.NONE if leadership.leader_id >= 0 else ErrorCode.LEADER_NOT_AVAILABLE,
+        "partition_index": partition.index,
+        "leader_id": leadership.leader_id,
+        "leader_epoch": leadership.leader_epoch,
+        "replica_nodes": replicas,
+        "isr_nodes": in_sync,
+        "offline_replicas": [node for node in partition.replicas if node not in alive],
+    }

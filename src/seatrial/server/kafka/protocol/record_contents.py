@@ -1,0 +1,238 @@
+"""The records inside a batch: that they are what its header says, and their times.
+
+A batch that cannot be read stops every consumer for good, so it is looked at before it is stored.  Clients are seen to
+be wrong about the latest time (sarama before 1.45.1 sends -1), by which records are found and deleted: it is computed.
+Rule: of a compressed batch no more than LOOKED_AT bytes are unpacked, and no more than COUNTED records are looked at,
+so that nobody else waits long; a batch with more is taken by its header.
+Knows nothing of requests and of offsets already given.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Iterable
+from typing import Final
+
+import google_crc32c
+
+from seatrial.server.kafka.protocol.errors import ErrorCode
+from seatrial.server.kafka.protocol.primitives import MalformedMessage, Readable, read_varlong, taken
+from seatrial.server.kafka.protocol.records import (
+    COMPRESSION_MASK,
+    CRC_AT,
+    CRC_START,
+    HEADER,
+    LOG_APPEND_TIME,
+    MAX_TIMESTAMP_AT,
+    InvalidRecords,
+)
+from seatrial.server.kafka.topic_configs import TimeRule
+from seatrial.server.state.offset_index import NO_TIMESTAMP
+
+LOOKED_AT: Final = 4 << 20
+COUNTED: Final = 50_000
+CODECS: Final = ("", "gzip", "snappy", "lz4", "zstd")
+LZ4: Final = 3
+LZ4_FLAGS_AT: Final = HEADER.size + 4
+LZ4_ALONE: Final = 0x20  # each block can be read without the one before
+XERIAL: Final = b"\x82SNAPPY\0"  # Java's snappy puts blocks behind 16 bytes of its own
+
+_ATTRIBUTES: Final = struct.Struct(">h")  # behind the checksum
+
+_scratch = bytearray()  # what is unpacked is looked at and forgotten
+
+
+def as_stored(batch: memoryview, rule: TimeRule, now_ms: int) -> tuple[Readable, int]:
+    """A checked batch with the times that its topic's rule gives it, and the latest.  Raises InvalidRecords."""
+    (attributes,) = _ATTRIBUTES.unpack_from(batch, CRC_START)
+    if attributes & LOG_APPEND_TIME:  # which only the broker can know: they have their producer's times
+        attributes &= ~LOG_APPEND_TIME
+        batch = memoryview(_changed(batch, attributes, HEADER.unpack_from(batch)[8]))
+    if attributes & COMPRESSION_MASK == LZ4:
+        (flags,) = bytes(batch[LZ4_FLAGS_AT : LZ4_FLAGS_AT + 1]) or b"\0"
+        if not flags & LZ4_ALONE:
+            text = "lz4 whose blocks need each other, which Java's consumers cannot read"
+            raise InvalidRecords(ErrorCode.INVALID_RECORD, text)
+    written, latest = with_latest_time(batch)
+    if rule.is_appended:
+        return _changed(batch, attributes | LOG_APPEND_TIME, now_ms), now_ms
+    if latest > now_ms + rule.after_ms:
+        text = f"a record is {latest - now_ms} ms ahead of this broker; message.timestamp.after.max.ms: {rule.after_ms}"
+        times = record_times(batch) or ()
+        raise InvalidRecords(ErrorCode.INVALID_TIMESTAMP, text, _first(time > now_ms + rule.after_ms for time in times))
+    if now_ms > rule.before_ms:
+        times = record_times(batch) or ()
+        late = _first(NO_TIMESTAMP != time < now_ms - rule.before_ms for time in times)
+        if late is not None:
+            text = f"a record is {now_ms - times[late]} ms old; message.timestamp.before.max.ms: {rule.before_ms}"
+            raise InvalidRecords(ErrorCode.INVALID_TIMESTAMP, text, late)
+    return written, latest
+
+
+def _first(wrong: Iterable[bool]) -> int | None:
+    """The number of the first record with which something is wrong."""
+    return next((number for number, is_wrong in enumerate(wrong) if is_wrong), None)
+
+
+def _changed(batch: memoryview, attributes: int, latest: int) -> bytearray:
+    """The batch with other attributes and another latest time, and the checksum of that."""
+    changed = bytearray(batch)
+    _ATTRIBUTES.pack_into(changed, CRC_START, attributes)
+    struct.pack_into(">q", changed, MAX_TIMESTAMP_AT, latest)
+    struct.pack_into(">I", changed, CRC_AT, google_crc32c.value(bytes(memoryview(changed)[CRC_START:])))
+    return changed
+
+
+def with_latest_time(batch: memoryview) -> tuple[Readable, int]:
+    """A checked batch, its header's latest time put right where it is wrong, and that time.  Raises InvalidRecords."""
+    fields = HEADER.unpack_from(batch)
+    attributes, base_time, told, count = fields[5], fields[7], fields[8], fields[12]
+    contents = unpacked(batch, attributes)
+    if contents is None or count > COUNTED or attributes & LOG_APPEND_TIME:
+        return batch, told
+    try:
+        latest = base_time + _latest_delta(contents, count)
+    except IndexError:
+        raise InvalidRecords(ErrorCode.INVALID_RECORD, f"the batch ends before its {count} records do") from None
+    if latest == told:
+        return batch, told
+    return _changed(batch, attributes, latest), latest
+
+
+def refuse_missing_keys(batch: memoryview) -> None:
+    """Of a topic that is compacted, where a record stands for its key.  Raises InvalidRecords."""
+    fields = HEADER.unpack_from(batch)
+    attributes, count = fields[5], fields[12]
+    contents = unpacked(batch, attributes)
+    if contents is None or count > COUNTED:
+        return
+    position = 0
+    for number in range(count):
+        length, position = read_varlong(contents, position)
+        _, at = read_varlong(contents, position + 1)  # the time, after the record's attributes
+        _, at = read_varlong(contents, at)  # its place in the batch
+        if read_varlong(contents, at)[0] < 0:
+            text = f"the topic is compacted, and record {number} of the batch has no key"
+            raise InvalidRecords(ErrorCode.INVALID_RECORD, text, number)
+        position += length
+
+
+def record_times(batch: memoryview) -> list[int] | None:
+    """Timestamp (ms) of each record of a batch, in order; None where it is larger than what is looked at.
+
+    Raises MalformedMessage where the records are not what the header says.
+    """
+    header = HEADER.unpack_from(batch)
+    attributes, base_timestamp, max_timestamp, count = header[5], header[7], header[8], header[12]
+    if attributes & LOG_APPEND_TIME:
+        return [max_timestamp] * count
+    try:
+        contents = unpacked(batch, attributes)
+    except InvalidRecords as error:
+        raise MalformedMessage(error.message) from error
+    if contents is None:
+        return None
+    times: list[int] = []
+    position = 0
+    for _ in range(count):
+        length, position = read_varlong(contents, position)
+        end = taken(contents, position, length)
+        if length < 2:
+            raise MalformedMessage(f"a record of {length} bytes")
+        delta, _ = read_varlong(contents, position + 1)  # after the record's attributes
+        times.append(base_timestamp + delta)
+        position = end
+    return times
+
+
+def unpacked(batch: memoryview, attributes: int, scratch: bytearray = _scratch) -> bytes | None:
+    """The records as they are without compression; None where they are too many to look at.
+
+    scratch: for what is unpacked; one of its own for each thread.  Raises InvalidRecords.
+    """
+    codec = attributes & COMPRESSION_MASK
+    packed = bytes(batch[HEADER.size :])
+    if codec == 0:
+        return packed
+    if codec >= len(CODECS):
+        raise InvalidRecords(ErrorCode.UNSUPPORTED_COMPRESSION_TYPE, f"there is no compression type {codec}")
+    import cramjam  # when the first client compresses: a node should listen soon
+
+    if not scratch:
+        scratch.extend(bytes(LOOKED_AT))
+    try:
+        if CODECS[codec] == "snappy":
+            size = _unpack_snappy(cramjam.snappy, packed, scratch)
+        else:
+            size = getattr(cramjam, CODECS[codec]).decompress_into(packed, scratch)
+    except cramjam.DecompressionError as error:
+        if "whole buffer" in str(error):
+            return None
+        raise InvalidRecords(ErrorCode.INVALID_RECORD, f"records that are not {CODECS[codec]}: {error}") from error
+    return None if size is None else bytes(memoryview(scratch)[:size])
+
+
+def _unpack_snappy(snappy: object, packed: bytes, scratch: bytearray) -> int | None:
+    """Into the scratch; its size, or None where that does not hold it."""
+    blocks, size = [packed], 0
+    if packed.startswith(XERIAL):
+        blocks, at = [], 2 * len(XERIAL)
+        while at < len(packed):
+            length = int.from_bytes(packed[at : at + 4], "big")
+            blocks.append(packed[at + 4 : at + 4 + length])
+            at += 4 + length
+    for block in blocks:
+        if size + snappy.decompress_raw_len(block) > len(scratch):  # type: ignore[attr-defined]
+            return None
+        size += snappy.decompress_raw_into(block, memoryview(scratch)[size:])  # type: ignore[attr-defined]
+    return size
+
+
+def _latest_delta(data: bytes, count: int) -> int:
+    """The greatest time of so many records, against the batch's first, which must fill `data`.  Raises IndexError.
+
+    Two numbers of each record are read, in line: this is done for every record that is ever written.
+    """
+    position, end = 0, len(data)
+    latest, earliest = -1, 1 << 70  # zigzag: even numbers are positive, odd ones negative
+    for _ in range(count):
+        length = data[position]
+        position += 1
+        if length >= 0x80:
+            following = data[position]
+            position += 1
+            length = length & 0x7F | following << 7
+            if following >= 0x80:
+                length, position = _rest(data, position, length & 0x3FFF, 14)
+        time = data[position + 1]  # after the record's attributes
+        if time >= 0x80:
+            following = data[position + 2]
+            time = time & 0x7F | following << 7
+            if following >= 0x80:
+                time, _ = _rest(data, position + 3, time & 0x3FFF, 14)
+        if time & 1:
+            if time < earliest:
+                earliest = time
+        elif time > latest:
+            latest = time
+        position += length >> 1
+        if length & 1 or length < 4 or position > end:
+            raise IndexError
+    if position != end:
+        raise InvalidRecords(
+            ErrorCode.INVALID_RECORD,
+            f"{end - position} bytes follow the {count} records that the batch names",
+        )
+    return latest >> 1 if latest >= 0 else -((earliest + 1) >> 1)
+
+
+def _rest(data: bytes, position: int, value: int, shift: int) -> tuple[int, int]:
+    """(number, position after it) of one that has more than two bytes."""
+    while shift < 70:
+        byte = data[position]
+        position += 1
+        value |= (byte & 0x7F) << shift
+        if byte < 0x80:
+            return value, position
+        shift += 7
+    raise IndexError

@@ -1,0 +1,143 @@
+"""Record batches: what a broker must read of them, and the 16 bytes that it writes.
+
+Rule: a batch is opaque.  It is checked when it comes in (sizes, magic, CRC32C, attributes; `record_contents`), and goes
+out with only its base offset and leader epoch changed, both outside the CRC.
+Format: Kafka protocol guide, "Record Batch", magic 2.
+Knows nothing of requests and of offsets already given.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Iterator
+from typing import Final, NamedTuple
+
+import google_crc32c
+
+from seatrial.server.kafka.protocol.errors import ErrorCode
+from seatrial.server.kafka.protocol.primitives import Readable
+
+# base offset, batch length, leader epoch, magic, crc, attributes, last offset delta, base timestamp, max timestamp,
+# producer id, producer epoch, base sequence, record count
+HEADER: Final = struct.Struct(">qiibIhiqqqhii")
+HEAD: Final = struct.Struct(">qii")  # what is written when a batch goes out
+LENGTH_END: Final = 12  # `batch length` counts the bytes from here on
+CRC_AT: Final = 17
+CRC_START: Final = 21  # the CRC covers the bytes from here on
+MAX_TIMESTAMP_AT: Final = 35
+MAGIC_AT: Final = 16
+MAGIC: Final = 2
+_COVERED: Final = struct.Struct(">hiqqqhii")  # of the header, from the attributes on
+# attributes, time and offset delta; length and version of the key, 0 abort or 1 commit; length and version of the
+# value, the coordinator's epoch; no headers.  Lengths are varints of one byte
+_MARKER: Final = struct.Struct(">bbbbhhbhib")
+
+COMPRESSION_MASK: Final = 0x07
+LOG_APPEND_TIME: Final = 0x08
+TRANSACTIONAL: Final = 0x10
+CONTROL: Final = 0x20
+
+
+class InvalidRecords(Exception):
+    """Records that cannot be appended: the answer's error code and message, and the number of the record if it is one's
+    fault alone."""
+
+    def __init__(self, error: ErrorCode, message: str, record: int | None = None) -> None:
+        super().__init__(message)
+        self.error = error
+        self.message = message
+        self.record = record
+
+
+class BatchInfo(NamedTuple):
+    """What the broker wants to know of one batch.  Times in milliseconds since 1970; ids -1 where not idempotent."""
+
+    size: int  # in bytes, with its head
+    record_count: int
+    attributes: int
+    base_timestamp: int
+    max_timestamp: int
+    producer_id: int
+    producer_epoch: int
+    base_sequence: int
+
+
+def check_batch(records: Readable, max_message_bytes: int) -> BatchInfo:
+    """Check the one batch that a Produce request carries for a partition.  Raises InvalidRecords.
+
+    As Kafka since Produce version 3, exactly one batch of magic 2.
+    """
+    if len(records) == 0:
+        raise InvalidRecords(ErrorCode.INVALID_RECORD, "the request holds no record batch for this partition")
+    info = _check(records, max_message_bytes)
+    if info.size != len(records):
+        raise InvalidRecords(
+            ErrorCode.INVALID_RECORD,
+            f"a Produce request may hold one record batch a partition: {len(records) - info.size} bytes follow it",
+        )
+    if info.attributes & CONTROL:
+        raise InvalidRecords(ErrorCode.INVALID_RECORD, "clients may not write control batches")
+    return info
+
+
+def batches(records: Readable) -> Iterator[tuple[BatchInfo, memoryview]]:
+    """Each batch of a records field, as in a Fetch response, checked.  Raises InvalidRecords."""
+    rest = memoryview(records)
+    while rest:
+        info = _check(rest, len(rest))
+        yield info, rest[: info.size]
+        rest = rest[info.size :]
+
+
+def _check(records: Readable, max_message_bytes: int) -> BatchInfo:
+    """The first batch of `records`: sizes, magic, CRC and counts agree."""
+    length = len(records)
+    if length > MAGIC_AT and records[MAGIC_AT] != MAGIC:
+        raise InvalidRecords(
+            ErrorCode.INVALID_RECORD if records[MAGIC_AT] < MAGIC else ErrorCode.CORRUPT_MESSAGE,
+            f"record format {records[MAGIC_AT]} is not supported, only format 2 (Kafka 0.11 and later)",
+        )
+    if length < HEADER.size:
+        raise InvalidRecords(ErrorCode.INVALID_RECORD, f"{length} bytes are too few for a record batch")
+    (_, batch_length, _, _, crc, attributes, last_delta, base_time, max_time, producer_id, epoch, sequence, count) = (
+        HEADER.unpack_from(records)
+    )
+    size = batch_length + LENGTH_END
+    if size < HEADER.size or size > length:
+        raise InvalidRecords(ErrorCode.INVALID_RECORD, f"a record batch claims {size} bytes, but {length} are there")
+    if size > max_message_bytes:
+        raise InvalidRecords(
+            ErrorCode.MESSAGE_TOO_LARGE,
+            f"a record batch of {size} bytes; this topic takes at most {max_message_bytes} (max.message.bytes, and in "
+            "any case less than 64 MiB)",
+        )
+    # google-crc32c takes bytes alone; the copy costs less than a slower CRC would.
+    if google_crc32c.value(bytes(records[CRC_START:size])) != crc:
+        raise InvalidRecords(ErrorCode.CORRUPT_MESSAGE, "the record batch does not match its CRC32C")
+    if count < 1 or last_delta != count - 1:
+        raise InvalidRecords(
+            ErrorCode.INVALID_RECORD, f"a record batch of {count} records ends at offset delta {last_delta}"
+        )
+    if producer_id >= 0 and (epoch < 0 or sequence < 0) and not attributes & CONTROL:
+        raise InvalidRecords(
+            ErrorCode.INVALID_RECORD, f"an idempotent batch has producer epoch {epoch} and sequence {sequence}"
+        )
+    return BatchInfo(size, count, attributes, base_time, max_time, producer_id, epoch, sequence)
+
+
+def marker(*, producer_id: int, producer_epoch: int, commits: bool, coordinator_epoch: int, timestamp: int) -> bytes:
+    """The control batch that ends a producer's transaction in one partition: a batch of one record."""
+    record = _MARKER.pack(0, 0, 0, 8, 0, int(commits), 12, 0, coordinator_epoch, 0)
+    covered = (
+        _COVERED.pack(TRANSACTIONAL | CONTROL, 0, timestamp, timestamp, producer_id, producer_epoch, -1, 1)
+        + bytes([2 * len(record)])
+        + record
+    )
+    crc = google_crc32c.value(covered)
+    return struct.pack(">qiibI", 0, CRC_START + len(covered) - LENGTH_END, -1, MAGIC, crc) + covered
+
+
+def patched_batch(batch: memoryview, *, base_offset: int, leader_epoch: int) -> tuple[bytes, memoryview]:
+    """A stored batch as it goes out: 16 new bytes, then the rest without a copy."""
+    (batch_length,) = struct.unpack_from(">i", batch, 8)
+    return HEAD.pack(base_offset, batch_length, leader_epoch), batch[HEAD.size :]

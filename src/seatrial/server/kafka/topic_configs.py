@@ -1,0 +1,436 @@
+"""The settings of topics and brokers by Kafka's names: which are known, and what this broker does about them.
+
+Rule: a name that Kafka lacks, or a value that would promise what this broker does not do, is refused; a setting that is
+safe to keep without effect is kept, and shown as it was given.  What a topic does not say, the broker's own dynamic
+settings say, then those of all brokers, then what the broker was started with.
+Effective are max.message.bytes, retention.ms and retention.bytes, of a topic and (as message.max.bytes,
+log.retention.ms, log.retention.bytes) of brokers, and a topic's message.timestamp.*.
+Knows nothing of requests.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+from enum import IntEnum
+from typing import Final, NamedTuple
+
+from seatrial.server.kafka.backend import Backend, BrokerSettings
+from seatrial.server.state.metadata import Topic
+from seatrial.server.state.partition_log import BATCH_BYTES_MAX
+
+
+class ConfigType(IntEnum):
+    """`config_type` of a DescribeConfigs response."""
+
+    BOOLEAN = 1
+    STRING = 2
+    INT = 3
+    LONG = 5
+    DOUBLE = 6
+    LIST = 7
+
+
+class ConfigSource(IntEnum):
+    """`config_source` of a DescribeConfigs response, those that weigh more first."""
+
+    DYNAMIC_TOPIC_CONFIG = 1
+    DYNAMIC_BROKER_CONFIG = 2
+    DYNAMIC_DEFAULT_BROKER_CONFIG = 3
+    STATIC_BROKER_CONFIG = 4
+    DEFAULT_CONFIG = 5
+    GROUP_CONFIG = 8
+
+
+class Known(NamedTuple):
+    """A setting.  `only` and `form`: the values that are accepted, where not all are (of a list, each of its items)."""
+
+    kind: ConfigType
+    default: str
+    only: tuple[str, ...] = ()
+    low: float | None = None
+    high: float | None = None
+    form: re.Pattern[str] | None = None
+
+
+MAX_MESSAGE_BYTES: Final = "max.message.bytes"
+RETENTION_MS: Final = "retention.ms"
+RETENTION_BYTES: Final = "retention.bytes"
+CLEANUP_POLICY: Final = "cleanup.policy"
+CLEANER_BACKOFF_MS: Final = "log.cleaner.backoff.ms"
+DIRTY_RATIO: Final = "min.cleanable.dirty.ratio"
+DELETE_RETENTION_MS: Final = "delete.retention.ms"
+SEGMENT_BYTES: Final = "segment.bytes"
+SEGMENT_MS: Final = "segment.ms"
+MAX_COMPACTION_LAG_MS: Final = "max.compaction.lag.ms"
+MIN_COMPACTION_LAG_MS: Final = "min.compaction.lag.ms"
+MIN_INSYNC_REPLICAS: Final = "min.insync.replicas"
+FLUSH_MESSAGES: Final = "flush.messages"
+TIMESTAMP_AFTER_MS: Final = "message.timestamp.after.max.ms"
+TIMESTAMP_BEFORE_MS: Final = "message.timestamp.before.max.ms"
+TIMESTAMP_TYPE: Final = "message.timestamp.type"
+NEVER: Final = "9223372036854775807"
+# A number as Java reads it: no underscores, and no word but its own.
+_INTEGER: Final = re.compile(r"[+-]?[0-9]+")
+_FRACTION: Final = re.compile(r"[+-]?([0-9]+\.?[0-9]*|\.[0-9]+)([eE][+-]?[0-9]+)?")
+_LEAST: Final = {ConfigType.INT: -(2**31), ConfigType.LONG: -(2**63)}
+_GREATEST: Final = {ConfigType.INT: 2**31 - 1, ConfigType.LONG: 2**63 - 1}
+EVERYWHERE: Final = ""  # the name of the settings that all brokers have
+
+_CODECS: Final = ("producer", "uncompressed", "gzip", "lz4", "snappy", "zstd")
+_REPLICAS: Final = Known(ConfigType.LIST, "", form=re.compile(r"\*|([0-9]+:[0-9]+)?"))
+_NO: Final = Known(ConfigType.BOOLEAN, "false", ("false",))
+_YES_OR_NO: Final = Known(ConfigType.BOOLEAN, "false", ("false", "true"))
+
+TOPIC_CONFIGS: Final[Mapping[str, Known]] = {
+    CLEANUP_POLICY: Known(ConfigType.LIST, "delete", ("delete", "compact")),
+    "compression.gzip.level": Known(ConfigType.INT, "-1", ("-1", *"123456789")),
+    "compression.lz4.level": Known(ConfigType.INT, "9", low=1, high=17),
+    "compression.type": Known(ConfigType.STRING, "producer", _CODECS),
+    "compression.zstd.level": Known(ConfigType.INT, "3", low=-131072, high=22),
+    DELETE_RETENTION_MS: Known(ConfigType.LONG, "86400000", low=0),
+    "file.delete.delay.ms": Known(ConfigType.LONG, "60000", low=0),
+    FLUSH_MESSAGES: Known(ConfigType.LONG, "1", low=1),
+    "flush.ms": Known(ConfigType.LONG, NEVER, low=0),
+    "follower.replication.throttled.replicas": _REPLICAS,
+    "index.interval.bytes": Known(ConfigType.INT, "4096", low=0),
+    "leader.replication.throttled.replicas": _REPLICAS,
+    "local.retention.bytes": Known(ConfigType.LONG, "-2", low=-2),
+    "local.retention.ms": Known(ConfigType.LONG, "-2", low=-2),
+    MAX_COMPACTION_LAG_MS: Known(ConfigType.LONG, NEVER, low=1),
+    MAX_MESSAGE_BYTES: Known(ConfigType.INT, "", low=0),
+    TIMESTAMP_AFTER_MS: Known(ConfigType.LONG, "3600000", low=0),
+    TIMESTAMP_BEFORE_MS: Known(ConfigType.LONG, NEVER, low=0),
+    TIMESTAMP_TYPE: Known(ConfigType.STRING, "CreateTime", ("CreateTime", "LogAppendTime")),
+    DIRTY_RATIO: Known(ConfigType.DOUBLE, "0.5", low=0, high=1),
+    MIN_COMPACTION_LAG_MS: Known(ConfigType.LONG, "0", low=0),
+    MIN_INSYNC_REPLICAS: Known(ConfigType.INT, "1", low=1),
+    "preallocate": _YES_OR_NO,
+    "remote.log.copy.disable": _YES_OR_NO,
+    "remote.log.delete.on.disable": _YES_OR_NO,
+    "remote.storage.enable": _NO,
+    RETENTION_BYTES: Known(ConfigType.LONG, "-1"),  # any negative one: all of them
+    RETENTION_MS: Known(ConfigType.LONG, "-1", low=-1),
+    SEGMENT_BYTES: Known(ConfigType.INT, "1073741824", low=1 << 20),
+    "segment.index.bytes": Known(ConfigType.INT, "10485760", low=4),
+    "segment.jitter.ms": Known(ConfigType.LONG, "0", low=0),
+    SEGMENT_MS: Known(ConfigType.LONG, "604800000", low=1),
+    "unclean.leader.election.enable": _NO,
+}
+
+# Where a topic does not say, brokers may: by these names, which can be changed while they run.
+_BROKER_NAMES: Final[Mapping[str, str]] = {
+    CLEANUP_POLICY: "log.cleanup.policy",
+    "compression.gzip.level": "compression.gzip.level",
+    "compression.lz4.level": "compression.lz4.level",
+    "compression.type": "compression.type",
+    "compression.zstd.level": "compression.zstd.level",
+    DELETE_RETENTION_MS: "log.cleaner.delete.retention.ms",
+    "file.delete.delay.ms": "log.segment.delete.delay.ms",
+    FLUSH_MESSAGES: "log.flush.interval.messages",
+    "flush.ms": "log.flush.interval.ms",
+    "index.interval.bytes": "log.index.interval.bytes",
+    "local.retention.bytes": "log.local.retention.bytes",
+    "local.retention.ms": "log.local.retention.ms",
+    MAX_COMPACTION_LAG_MS: "log.cleaner.max.compaction.lag.ms",
+    MAX_MESSAGE_BYTES: "message.max.bytes",
+    TIMESTAMP_AFTER_MS: "log.message.timestamp.after.max.ms",
+    TIMESTAMP_BEFORE_MS: "log.message.timestamp.before.max.ms",
+    TIMESTAMP_TYPE: "log.message.timestamp.type",
+    DIRTY_RATIO: "log.cleaner.min.cleanable.ratio",
+    MIN_COMPACTION_LAG_MS: "log.cleaner.min.compaction.lag.ms",
+    MIN_INSYNC_REPLICAS: MIN_INSYNC_REPLICAS,
+    "preallocate": "log.preallocate",
+    RETENTION_BYTES: "log.retention.bytes",
+    RETENTION_MS: "log.retention.ms",
+    SEGMENT_BYTES: "log.segment.bytes",
+    "segment.index.bytes": "log.index.size.max.bytes",
+    "segment.jitter.ms": "log.roll.jitter.ms",
+    SEGMENT_MS: "log.roll.ms",
+    "unclean.leader.election.enable": "unclean.leader.election.enable",
+}
+DYNAMIC_BROKER_CONFIGS: Final[Mapping[str, Known]] = {
+    **{broker: TOPIC_CONFIGS[topic] for topic, broker in _BROKER_NAMES.items()},
+    CLEANER_BACKOFF_MS: Known(ConfigType.LONG, "1000", low=0),
+    # Of Kafka's own cleaner: without effect.
+    "log.cleaner.dedupe.buffer.size": Known(ConfigType.LONG, "134217728"),
+    "log.cleaner.io.buffer.load.factor": Known(ConfigType.DOUBLE, "0.9"),
+    "log.cleaner.io.buffer.size": Known(ConfigType.INT, "524288", low=0),
+    "log.cleaner.io.max.bytes.per.second": Known(ConfigType.DOUBLE, "1.7976931348623157E308"),
+    "log.cleaner.threads": Known(ConfigType.INT, "1", low=0),
+    # Of how Kafka divides its work, and of what is always so here: without effect.
+    "background.threads": Known(ConfigType.INT, "10", low=1),
+    "num.io.threads": Known(ConfigType.INT, "8", low=1),
+    "num.network.threads": Known(ConfigType.INT, "3", low=1),
+    "num.recovery.threads.per.data.dir": Known(ConfigType.INT, "2", low=1),
+    "num.replica.fetchers": Known(ConfigType.INT, "1", low=1),
+    "producer.id.expiration.ms": Known(ConfigType.INT, "86400000", low=1),
+    "transaction.partition.verification.enable": Known(ConfigType.BOOLEAN, "true", ("true",)),
+    # Of kafka-reassign-partitions, which takes them away at its end whether it had set them or not: without effect.
+    "follower.replication.throttled.rate": Known(ConfigType.LONG, NEVER, low=0),
+    "leader.replication.throttled.rate": Known(ConfigType.LONG, NEVER, low=0),
+    "replica.alter.log.dirs.io.max.bytes.per.second": Known(ConfigType.LONG, NEVER, low=0),
+}
+
+
+class Synonym(NamedTuple):
+    """One place that says what a setting is."""
+
+    name: str
+    value: str
+    source: ConfigSource
+
+
+class ConfigEntry(NamedTuple):
+    """One setting as it is shown; `synonyms`: all places that say what it is, the one that counts first."""
+
+    name: str
+    kind: ConfigType
+    synonyms: Sequence[Synonym]
+
+    @property
+    def value(self) -> str:
+        return self.synonyms[0].value
+
+    @property
+    def source(self) -> ConfigSource:
+        return self.synonyms[0].source
+
+
+class Inherited(NamedTuple):
+    """What one broker's topics have where they do not say otherwise.
+
+    brokers: settings by broker id as text, EVERYWHERE for all (`MetadataMachine.broker_configs`).
+    """
+
+    settings: BrokerSettings
+    node_id: int
+    brokers: Mapping[str, Mapping[str, str]]
+
+    def of_broker(self, name: str) -> list[Synonym]:
+        """What was set while the brokers run, by a broker's name of the setting."""
+        found = []
+        own, everywhere = ConfigSource.DYNAMIC_BROKER_CONFIG, ConfigSource.DYNAMIC_DEFAULT_BROKER_CONFIG
+        for broker, source in ((str(self.node_id), own), (EVERYWHERE, everywhere)):
+            value = self.brokers.get(broker, {}).get(name)
+            if value is not None:
+                found.append(Synonym(name, value, source))
+        return found
+
+    def of_topic(self, name: str, configs: Mapping[str, str]) -> list[Synonym]:
+        """All that is said of a topic's setting; never empty."""
+        found = []
+        if name in configs:
+            found.append(Synonym(name, configs[name], ConfigSource.DYNAMIC_TOPIC_CONFIG))
+        broker_name = _BROKER_NAMES.get(name)
+        if broker_name is not None:
+            found += self.of_broker(broker_name)
+        return [*found, Synonym(broker_name or name, self._default(name), ConfigSource.DEFAULT_CONFIG)]
+
+    def with_brokers(self, configs: Mapping[str, str]) -> Mapping[str, str]:
+        """A topic's settings, and for what it does not say those that were set while the brokers run."""
+        if not self.brokers:
+            return configs
+        found = {}
+        for broker in (EVERYWHERE, str(self.node_id)):
+            changed = self.brokers.get(broker, {})
+            found.update({topic: changed[name] for topic, name in _BROKER_NAMES.items() if name in changed})
+        return {**found, **configs}
+
+    def _default(self, name: str) -> str:
+        if name == MAX_MESSAGE_BYTES:
+            return str(self.settings.max_message_bytes)
+        if name == FLUSH_MESSAGES and not self.settings.syncs:
+            return NEVER
+        return TOPIC_CONFIGS[name].default
+
+
+class Retention(NamedTuple):
+    """How long records stay, and how many bytes of them; -1: for ever, and all."""
+
+    ms: int
+    bytes: int
+
+
+class CompactionRule(NamedTuple):
+    """When a compacted topic's records are compacted, and how long tombstones stay.  Times in ms.
+
+    dirty_ratio: how much of a partition must be new; min_lag_ms: records younger than this stay; max_lag_ms: older ones
+    do not wait for the ratio; segment_bytes, segment_ms: of the newest records so many, or of so long, stay.
+    """
+
+    dirty_ratio: float
+    tombstones_ms: int
+    min_lag_ms: int
+    max_lag_ms: int
+    segment_bytes: int
+    segment_ms: int
+
+
+class TimeRule(NamedTuple):
+    """is_appended: records have the time at which they are appended; else how far theirs may be from that, in ms."""
+
+    is_appended: bool
+    before_ms: int
+    after_ms: int
+
+
+def inherited(backend: Backend, settings: BrokerSettings) -> Inherited:
+    return Inherited(settings, backend.node_id, backend.metadata.broker_configs)
+
+
+def refuse_config(name: str, value: str | None, known: Mapping[str, Known] = TOPIC_CONFIGS) -> str | None:
+    """Why there cannot be this setting, or None."""
+    setting = known.get(name)
+    if setting is None:
+        of = "topic" if known is TOPIC_CONFIGS else "dynamic broker" if known is DYNAMIC_BROKER_CONFIGS else "group"
+        return f"unknown {of} config name: {name}"
+    if value is None:
+        return f"the value of {name} must not be null"
+    items = [value.strip().lower() if setting.kind == ConfigType.BOOLEAN else value.strip()]
+    if setting.kind == ConfigType.LIST:
+        items = [item.strip() for item in value.split(",") if value.strip()]
+    if setting.only and not set(items) <= set(setting.only):
+        return f"{name} can only be {' or '.join(setting.only)} in this broker, not {value!r}"
+    if setting.form is not None and not all(map(setting.form.fullmatch, items)):
+        return f"{name} is '*', or partition:broker,partition:broker,…, not {value!r}"
+    if setting.kind in (ConfigType.INT, ConfigType.LONG, ConfigType.DOUBLE):
+        return _refuse_number(name, setting, value)
+    return None
+
+
+def _refuse_number(name: str, setting: Known, value: str) -> str | None:
+    text = value.strip()
+    is_fraction = setting.kind == ConfigType.DOUBLE
+    if not (_FRACTION if is_fraction else _INTEGER).fullmatch(text):
+        return f"the value of {name} must be a number, not {value!r}"
+    number = float(text) if is_fraction else int(text)
+    low = setting.low if setting.low is not None else _LEAST.get(setting.kind)
+    high = setting.high if setting.high is not None else _GREATEST.get(setting.kind)
+    if low is not None and number < low:
+        return f"{name} must be at least {low}, not {value}"
+    if high is not None and number > high:
+        return f"{name} can be at most {high}, not {value}"
+    return None
+
+
+def refuse_promise(configs: Mapping[str, str], factor: int, settings: BrokerSettings) -> str | None:
+    """What a topic with so many replicas, on brokers started so, would be promised by its settings and not get."""
+    least, most = (
+        int(configs.get(name, TOPIC_CONFIGS[name].default)) for name in (MIN_COMPACTION_LAG_MS, MAX_COMPACTION_LAG_MS)
+    )
+    if least > most:
+        return f"{MIN_COMPACTION_LAG_MS} ({least}) is more than {MAX_COMPACTION_LAG_MS} ({most})"
+    majority = factor // 2 + 1
+    wanted = int(configs.get(MIN_INSYNC_REPLICAS, "1"))
+    if wanted > majority:
+        return (
+            f"{MIN_INSYNC_REPLICAS} can be at most {majority} of {factor} replicas: a record is acknowledged as soon "
+            f"as a majority has it, not when {wanted} replicas have"
+        )
+    if not settings.syncs and {
+        configs.get(name, NEVER) for name in (FLUSH_MESSAGES, _BROKER_NAMES[FLUSH_MESSAGES])
+    } != {NEVER}:
+        return f"{FLUSH_MESSAGES} has no effect with --durability os: start the brokers with --durability fsync"
+    return None
+
+
+def max_message_bytes(topic: Topic | None, backend: Backend, settings: BrokerSettings) -> int:
+    """The largest record batch that a topic takes: as it is set, and never more than can be replicated."""
+    configs = topic.configs if topic is not None else {}
+    own = configs.get(MAX_MESSAGE_BYTES)
+    if own is None and backend.metadata.broker_configs:
+        own = inherited(backend, settings).of_topic(MAX_MESSAGE_BYTES, configs)[0].value
+    return min(settings.max_message_bytes if own is None else int(own), BATCH_BYTES_MAX)
+
+
+def is_compacted(configs: Mapping[str, str]) -> bool:
+    """Whether the latest record of each key is what counts, in a topic with these settings (`with_brokers`)."""
+    return "compact" in configs.get(CLEANUP_POLICY, "")
+
+
+def is_deleted_from(configs: Mapping[str, str]) -> bool:
+    """Whether old records are deleted, and too many."""
+    return "delete" in configs.get(CLEANUP_POLICY, TOPIC_CONFIGS[CLEANUP_POLICY].default)
+
+
+def time_rule(configs: Mapping[str, str]) -> TimeRule:
+    """What holds for the times of records, in a topic with these settings (`with_brokers`)."""
+    before, after = (
+        int(configs.get(name, TOPIC_CONFIGS[name].default)) for name in (TIMESTAMP_BEFORE_MS, TIMESTAMP_AFTER_MS)
+    )
+    return TimeRule(configs.get(TIMESTAMP_TYPE) == "LogAppendTime", before, after)
+
+
+def retention(configs: Mapping[str, str], defaults: Inherited) -> Retention:
+    """Of a topic with these settings."""
+    ms, size = (int(defaults.of_topic(name, configs)[0].value) for name in (RETENTION_MS, RETENTION_BYTES))
+    return Retention(ms, size)
+
+
+def compaction_rule(configs: Mapping[str, str], defaults: Inherited) -> CompactionRule:
+    """Of a topic with these settings."""
+
+    def number(name: str) -> int:
+        return int(defaults.of_topic(name, configs)[0].value)
+
+    return CompactionRule(
+        dirty_ratio=float(defaults.of_topic(DIRTY_RATIO, configs)[0].value),
+        tombstones_ms=number(DELETE_RETENTION_MS),
+        min_lag_ms=number(MIN_COMPACTION_LAG_MS),
+        max_lag_ms=number(MAX_COMPACTION_LAG_MS),
+        segment_bytes=number(SEGMENT_BYTES),
+        segment_ms=number(SEGMENT_MS),
+    )
+
+
+def topic_entries(configs: Mapping[str, str], defaults: Inherited) -> list[ConfigEntry]:
+    """All settings of a topic, by name."""
+    return [ConfigEntry(name, known.kind, defaults.of_topic(name, configs)) for name, known in TOPIC_CONFIGS.items()]
+
+
+def default_broker_entries(brokers: Mapping[str, Mapping[str, str]]) -> list[ConfigEntry]:
+    """The dynamic settings that all brokers have."""
+    source = ConfigSource.DYNAMIC_DEFAULT_BROKER_CONFIG
+    return [
+        ConfigEntry(name, DYNAMIC_BROKER_CONFIGS[name].kind, [Synonym(name, value, source)])
+        for name, value in sorted(brokers.get(EVERYWHERE, {}).items())
+    ]
+
+
+def broker_entries(defaults: Inherited, backend: Backend) -> list[ConfigEntry]:
+    """The settings of this broker that have a name in Kafka."""
+    settings, nodes = defaults.settings, backend.metadata.nodes.values()
+    node = next((node for node in nodes if node.node_id == defaults.node_id), None)
+    limits, groups = settings.groups.limits, settings.groups
+    protocol, told = settings.security_protocol, "" if node is None else f"{node.kafka_host}:{node.kafka_port}"
+    static: dict[str, tuple[str, ConfigType]] = {
+        "advertised.listeners": (f"{protocol}://{told}", ConfigType.LIST),
+        "auto.create.topics.enable": (str(settings.auto_create_topics).lower(), ConfigType.BOOLEAN),
+        "broker.id": (str(defaults.node_id), ConfigType.INT),
+        "broker.rack": ((node.rack if node is not None else None) or "", ConfigType.STRING),
+        "default.replication.factor": (str(settings.default_replication_factor), ConfigType.INT),
+        "delete.topic.enable": ("true", ConfigType.BOOLEAN),
+        "fetch.max.bytes": (str(settings.fetch_max_bytes), ConfigType.INT),
+        "group.initial.rebalance.delay.ms": (str(limits.initial_rebalance_delay_ms), ConfigType.INT),
+        "group.max.session.timeout.ms": (str(limits.max_session_timeout_ms), ConfigType.INT),
+        "group.min.session.timeout.ms": (str(limits.min_session_timeout_ms), ConfigType.INT),
+        "listeners": (f"{protocol}://{settings.listens_at}", ConfigType.LIST),
+        "log.dirs": (backend.log_directory, ConfigType.LIST),
+        "message.max.bytes": (str(settings.max_message_bytes), ConfigType.INT),
+        "node.id": (str(defaults.node_id), ConfigType.INT),
+        "num.partitions": (str(settings.default_partitions), ConfigType.INT),
+        "offsets.retention.minutes": (str(groups.offsets_retention_ms // 60_000), ConfigType.INT),
+        "offsets.topic.num.partitions": (str(groups.coordinators), ConfigType.INT),
+    }
+    entries = []
+    for name in sorted({*static, *DYNAMIC_BROKER_CONFIGS}):
+        synonyms = defaults.of_broker(name)
+        if name in static:
+            value, kind = static[name]
+            synonyms.append(Synonym(name, value, ConfigSource.STATIC_BROKER_CONFIG))
+        else:
+            kind = DYNAMIC_BROKER_CONFIGS[name].kind
+            synonyms.append(Synonym(name, DYNAMIC_BROKER_CONFIGS[name].default, ConfigSource.DEFAULT_CONFIG))
+        entries.append(ConfigEntry(name, kind, synonyms))
+    return entries

@@ -1,0 +1,121 @@
+"""What a transaction's coordinator decides, as pure functions of the transaction as it is (KIP-98, 360, 890).
+
+Rule: whoever changes a transaction is asked in this order: is the id known, is an end still under way, is it this
+producer, is it its present epoch, does the state allow it.  An older epoch never changes anything but is told again
+what its owner was told before.
+Knows nothing of what is replicated, of timers and of requests.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from seatrial.server.kafka.protocol.errors import ErrorCode
+from seatrial.server.state.transactions import Pair, Participant, Transaction, TransactionState
+
+S = TransactionState
+EPOCH_MAX: Final = 32_766  # that a producer is given; one more may end its last transaction
+UNDER_WAY: Final = (S.COMMITTING, S.ABORTING)
+ENDED: Final = {S.COMMITTING: S.COMMITTED, S.ABORTING: S.ABORTED}
+
+
+class Decision(NamedTuple):
+    """The answer, and what has to be replicated before it is given; None: nothing new."""
+
+    error: ErrorCode
+    changed: Transaction | None = None
+
+
+def needs_new_id(known: Transaction | None) -> bool:
+    """Whether the next pair has to have a new producer id."""
+    return known is None or known.producer.epoch >= EPOCH_MAX
+
+
+def _next_pair(known: Transaction, new_id: int) -> Pair:
+    if needs_new_id(known):
+        return Pair(new_id, 0)
+    return Pair(known.producer.producer_id, known.producer.epoch + 1)
+
+
+def begin_producer(known: Transaction | None, own: Pair | None, timeout_ms: int, new_id: int) -> Decision:
+    """InitProducerId.  `own`: what the producer has already, if it does (KIP-360); `new_id` for where one is needed."""
+    if known is None:
+        return Decision(ErrorCode.NONE, Transaction(Pair(new_id, 0), timeout_ms))
+    if known.state in UNDER_WAY:
+        return Decision(ErrorCode.CONCURRENT_TRANSACTIONS)
+    if own is not None and own != known.producer:
+        # Nobody with an older epoch can own what is open now; Kafka 4.3 aborts it all the same.
+        is_repeat = own == known.before and known.state != S.OPEN
+        return Decision(ErrorCode.NONE if is_repeat else ErrorCode.PRODUCER_FENCED)
+    if known.state == S.OPEN:
+        return Decision(ErrorCode.CONCURRENT_TRANSACTIONS, aborted(known, before=own))
+    producer = _next_pair(known, new_id)
+    begun = replace(known, producer=producer, timeout_ms=timeout_ms, state=S.EMPTY, before=own, markers=None)
+    return Decision(ErrorCode.NONE, begun)
+
+
+def aborted(known: Transaction, *, before: Pair | None) -> Transaction:
+    """An open transaction that somebody else than its producer ends: what that still sends is fenced.
+
+    before: the producer's pair, if it may go on with the next one.
+    """
+    fenced = Pair(known.producer.producer_id, known.producer.epoch + 1)
+    return replace(known, state=S.ABORTING, producer=fenced, markers=fenced, before=before)
+
+
+def _refuse(known: Transaction, producer: Pair) -> ErrorCode:
+    if known.state in UNDER_WAY:
+        return ErrorCode.CONCURRENT_TRANSACTIONS
+    if producer.producer_id != known.producer.producer_id:
+        return ErrorCode.INVALID_PRODUCER_ID_MAPPING
+    return ErrorCode.NONE if producer.epoch == known.producer.epoch else ErrorCode.PRODUCER_FENCED
+
+
+def join(known: Transaction | None, producer: Pair, wanted: Collection[Participant], *, may_add: bool) -> Decision:
+    """Partitions and groups are to take part.  Without `may_add` it is only looked whether they do."""
+    if known is None:
+        return Decision(ErrorCode.INVALID_PRODUCER_ID_MAPPING)
+    error = _refuse(known, producer)
+    if error:
+        return Decision(error)
+    present = known.participants if known.state == S.OPEN else ()
+    new = sorted(set(wanted).difference(present))
+    if not new:
+        return Decision(ErrorCode.NONE if present else ErrorCode.INVALID_TXN_STATE)
+    if not may_add:
+        return Decision(ErrorCode.INVALID_TXN_STATE)
+    number = known.number if present else known.number + 1
+    return Decision(ErrorCode.NONE, replace(known, state=S.OPEN, number=number, participants=(*present, *new)))
+
+
+def end(known: Transaction | None, producer: Pair, *, commits: bool, renews: bool, new_id: int) -> Decision:
+    """EndTxn.  `renews`: the producer gets a new epoch with each end (transaction.version 2)."""
+    if known is None:
+        return Decision(ErrorCode.INVALID_PRODUCER_ID_MAPPING)
+    if renews and producer == known.before and known.state in (S.COMMITTED, S.ABORTED):
+        if commits == (known.state == S.COMMITTED):
+            return Decision(ErrorCode.NONE)  # the answer was lost
+        return Decision(ErrorCode.PRODUCER_FENCED if commits else ErrorCode.INVALID_TXN_STATE)
+    error = _refuse(known, producer)
+    if error:
+        return Decision(error)
+    if known.state == S.OPEN:
+        state = S.COMMITTING if commits else S.ABORTING
+        if not renews:
+            return Decision(ErrorCode.NONE, replace(known, state=state, markers=producer, before=None))
+        markers = Pair(producer.producer_id, producer.epoch + 1)  # so late data is fenced, also with the last epoch
+        after = _next_pair(known, new_id)
+        return Decision(ErrorCode.NONE, replace(known, state=state, producer=after, markers=markers, before=producer))
+    if renews and not commits:
+        after = _next_pair(known, new_id)
+        return Decision(ErrorCode.NONE, replace(known, state=S.ABORTED, producer=after, before=producer))
+    is_repeat = not renews and known.state == (S.COMMITTED if commits else S.ABORTED)
+    return Decision(ErrorCode.NONE if is_repeat else ErrorCode.INVALID_TXN_STATE)
+
+
+def done(known: Transaction) -> Transaction:
+    """All that took part know how it ended."""
+    return replace(known, state=ENDED[known.state], participants=())

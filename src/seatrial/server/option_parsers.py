@@ -1,0 +1,134 @@
+"""How the text of an option is read: each reader gives its value, or raises ValueError with what would be right.
+
+Rule: imports as little as it can, for the listening sockets wait for it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, NamedTuple
+
+from seatrial.inputs import suggestions
+
+if TYPE_CHECKING:
+    from seatrial.server.raft.ids import NodeId  # a type only: its package's import would triple this module's
+
+UNSAFE_SWITCHES = frozenset({"ack-before-commit", "forget-vote", "stale-reads"})
+MECHANISMS = ("PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512")
+JOIN_WAIT = "wait"  # --join wait: an operator adds the node
+PEERS_EXAMPLE = "--peers 1@127.0.0.1:7101,2@127.0.0.1:7102,3@127.0.0.1:7103"
+
+
+class Address(NamedTuple):
+    """Where to listen or what to tell others; an empty host means every interface."""
+
+    host: str
+    port: int
+
+    def __str__(self) -> str:
+        host = f"[{self.host}]" if ":" in self.host else self.host
+        return f"{host}:{self.port}"
+
+    @property
+    def is_loopback(self) -> bool:
+        return self.host == "localhost" or self.host == "::1" or self.host.startswith("127.")
+
+
+def read_address(text: str) -> Address:
+    host, colon, port = text.rpartition(":")
+    if not colon or not port.isdigit() or int(port) > 65535:
+        raise ValueError(f"{text!r} is not host:port (for example 127.0.0.1:9092)")
+    return Address(host.strip("[]"), int(port))
+
+
+def read_integer(low: int, high: int) -> Callable[[str], int]:
+    def read(text: str) -> int:
+        try:
+            value = int(text)
+        except ValueError:
+            raise ValueError(f"{text!r} is not a whole number") from None
+        if not low <= value <= high:
+            raise ValueError(f"{value} is not between {low} and {high}")
+        return value
+
+    return read
+
+
+def read_boolean(text: str) -> bool:
+    lowered = text.strip().lower()
+    if lowered in ("true", "yes", "on", "1"):
+        return True
+    if lowered in ("false", "no", "off", "0"):
+        return False
+    raise ValueError(f"{text!r} is neither true nor false")
+
+
+def read_choice(*choices: str) -> Callable[[str], str]:
+    def read(text: str) -> str:
+        if text not in choices:
+            raise ValueError(suggestions.none_of(text, choices))
+        return text
+
+    return read
+
+
+def read_name(text: str) -> str:
+    if not text or len(text) > 200 or not all(c.isalnum() or c in "._-" for c in text):
+        raise ValueError(f"{text!r} is not a name of letters, digits, '.', '_' and '-'")
+    return text
+
+
+def read_peers(text: str) -> dict[NodeId, str]:
+    """`1@host:port,2@host:port` as {1: "host:port", …}; the node's own entry may be there or not."""
+    peers: dict[NodeId, str] = {}
+    for item in filter(None, (part.strip() for part in text.split(","))):
+        number, at, address = item.partition("@")
+        if not at or not number.isdigit() or not 1 <= int(number) <= 0xFFFF:
+            raise ValueError(f"{item!r} is not NODE@host:port; write for example {PEERS_EXAMPLE}")
+        try:
+            parsed = read_address(address)
+        except ValueError as error:
+            raise ValueError(f"{item!r}: {error}; write for example {PEERS_EXAMPLE}") from None
+        if not parsed.host or not parsed.port:
+            raise ValueError(f"{item!r} needs a host and a port other than 0")
+        node_id: NodeId = int(number)  # type: ignore[assignment]
+        if node_id in peers:
+            raise ValueError(f"node {number} is named twice; each node once, for example {PEERS_EXAMPLE}")
+        peers[node_id] = str(parsed)
+    return peers
+
+
+def read_join(text: str) -> tuple[str, ...]:
+    """`http://host:port,…` as a tuple; `wait` as none."""
+    if text == JOIN_WAIT:
+        return ()
+    urls = tuple(filter(None, (part.strip().rstrip("/") for part in text.split(","))))
+    for url in urls:
+        scheme, separator, address = url.partition("://")
+        if scheme not in ("http", "https") or not separator:
+            raise ValueError(f"{url!r} is not http://host:port of a member's HTTP API, nor the word {JOIN_WAIT}")
+        read_address(address)
+    if not urls:
+        raise ValueError(f"give the HTTP address of a member, such as http://127.0.0.1:9644, or the word {JOIN_WAIT}")
+    return urls
+
+
+def read_mechanisms(text: str) -> tuple[str, ...]:
+    mechanisms = tuple(filter(None, (part.strip().upper() for part in text.split(","))))
+    for mechanism in mechanisms:
+        if mechanism not in MECHANISMS:
+            raise ValueError(suggestions.none_of(mechanism, MECHANISMS))
+    return mechanisms
+
+
+def read_principals(text: str) -> frozenset[str]:
+    """`alice;User:bob` as Kafka writes them; semicolons, for a certificate's name has commas."""
+    users = filter(None, (part.strip().removeprefix("User:") for part in text.split(";")))
+    return frozenset(f"User:{user}" for user in users)
+
+
+def read_unsafe(text: str) -> frozenset[str]:
+    switches = frozenset(filter(None, (part.strip() for part in text.split(","))))
+    for switch in switches - UNSAFE_SWITCHES:
+        raise ValueError(suggestions.none_of(switch, sorted(UNSAFE_SWITCHES)))
+    return switches

@@ -1,0 +1,163 @@
+"""One compaction of one partition: what is to stay is written into its log anew, and then takes the old records' place.
+
+Rule: all of it is of one term, so that the pieces of two leaders are never taken for one; until the last entry is
+committed nothing has changed, so it may break off anywhere.  Each step waits for the one before to be committed, so
+that clients' records need not wait for more than one piece.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Any, Final, NamedTuple
+
+from seatrial.marks import reached
+from seatrial.server.kafka.compaction import Compaction, Kept
+from seatrial.server.kafka.protocol.records import HEAD
+from seatrial.server.partitions.log_iterator import LogMoved, LogWalk, PlacedEntry
+from seatrial.server.partitions.partition import HostedPartition
+from seatrial.server.raft.ids import Index, Term
+from seatrial.server.state.compacted_log import NEVER, encode_piece, encode_switch, kept_batches
+from seatrial.server.state.partition_log import batch_view
+
+STEP_BYTES: Final = 256 << 10  # read and looked at in one go
+PIECE_BYTES: Final = 256 << 10
+PAUSE_S_MAX: Final = 0.1
+KEYS_MAX: Final = 500_000  # noted in one run, which then ends earlier: about 100 MB
+
+
+class Interrupted(Exception):
+    """This node does not lead the partition any more, or not in the same term, or others began meanwhile."""
+
+
+class Done(NamedTuple):
+    """What a run did; `end`: the first offset that it left alone."""
+
+    end: int
+    records: int
+    records_kept: int
+    bytes_kept: int
+
+
+class _Batch(NamedTuple):
+    """What `Compaction.kept` wants to know of one."""
+
+    base_offset: int
+    leader_epoch: int
+    batch: memoryview
+    tombstones_until: int
+
+
+class CompactionRun:
+    """work: runs a job on a thread, and gives its result."""
+
+    def __init__(
+        self,
+        hosted: HostedPartition,
+        *,
+        term: Term,
+        end: int,
+        now_ms: int,
+        tombstones_ms: int,
+        work: Callable[[Callable[[], Any]], Awaitable[Any]],
+    ) -> None:
+        self._hosted = hosted
+        self._term = term
+        self._end = end
+        self._work = work
+        machine = hosted.machine
+        aborted = machine.transactions.aborted(machine.log_start_offset, end)
+        self._compaction = Compaction(aborted, now_ms=now_ms, tombstones_ms=tombstones_ms)
+        self._kept: list[tuple[int, Kept]] = []  # by first offset; not written yet
+        self._kept_bytes = self._written_bytes = 0
+        self._pieces = 0
+
+    async def carry_out(self) -> Done:
+        """Raises Interrupted, LogMoved, BackendError and StorageError where it breaks off."""
+        machine, compaction = self._hosted.machine, self._compaction
+        before = [piece.entry_index for piece in machine.compacted.pieces()]
+        first_new = machine.uncompacted_from
+        await self._note_keys(first_new)
+        for index in before:
+            await self._keep(self._compacted(index))
+        walk = self._walk(first_new)
+        while placed := walk.take(STEP_BYTES, self._end):
+            await self._keep(list(map(_as_stored, placed)))
+        await self._write_piece()
+        await self._put(encode_switch(run=self._term, pieces=self._pieces, end=self._end))
+        if machine.compacted.end < self._end:
+            raise Interrupted("the log went on otherwise")
+        reached("a partition was compacted")
+        return Done(self._end, compaction.records_seen, compaction.records_kept, self._written_bytes)
+
+    async def _note_keys(self, first: int) -> None:
+        """Of all new records, or of as many as can be noted."""
+        walk, compaction = self._walk(first), self._compaction
+        while placed := walk.take(STEP_BYTES, self._end):
+            await self._work(partial(compaction.note_all, [(at, batch_view(entry)) for entry, at in placed]))
+            self._check()
+            if compaction.keys > KEYS_MAX:
+                reached("a compaction ended early, because it had met as many keys as it may note")
+                self._end = min(walk.offset, self._end)
+
+    def _walk(self, first: int) -> LogWalk:
+        return LogWalk(self._hosted.machine, self._hosted.replica.storage, first)
+
+    def _compacted(self, index: Index) -> list[_Batch]:
+        """What an earlier run left in one piece."""
+        storage = self._hosted.replica.storage
+        if index < storage.first_index:
+            raise LogMoved(f"entry {index} is not kept any more")
+        (entry,) = storage.entries(index, index, 0)
+        found = []
+        for until, batch in kept_batches(entry):
+            base_offset, _, epoch = HEAD.unpack_from(batch)
+            found.append(_Batch(base_offset, epoch, batch, until))
+        return found
+
+    async def _keep(self, batches: list[_Batch]) -> None:
+        """What stays of them, in order; written as soon as it is a piece."""
+        compaction = self._compaction
+        found = await self._work(lambda: [(one.base_offset, compaction.kept(*one)) for one in batches])
+        self._check()
+        for base_offset, kept in found:
+            if kept is None:
+                continue
+            size = sum(map(len, kept.buffers))
+            if self._kept_bytes + size > PIECE_BYTES:
+                await self._write_piece()  # before it, for a batch may be as large as an entry can be
+            self._kept.append((base_offset, kept))
+            self._kept_bytes += size
+
+    async def _write_piece(self) -> None:
+        if not self._kept:
+            return
+        command = encode_piece(
+            [(kept.tombstones_until, kept.buffers) for _, kept in self._kept],
+            run=self._term,
+            number=self._pieces,
+            base_offset=self._kept[0][0],
+            max_timestamp=max(kept.max_timestamp for _, kept in self._kept),
+        )
+        self._written_bytes += len(command)
+        self._pieces += 1
+        self._kept, self._kept_bytes = [], 0
+        await self._put(command)
+
+    async def _put(self, command: bytes) -> None:
+        """Replicate it, and then leave disks and network to clients for as long as that took."""
+        self._check()
+        loop = self._hosted.replica.host.loop
+        begun_s = loop.time()
+        await self._hosted.rewrite(command)
+        await asyncio.sleep(min(loop.time() - begun_s, PAUSE_S_MAX))
+
+    def _check(self) -> None:
+        replica = self._hosted.replica
+        if replica.closed or not replica.node.is_leader or replica.node.term != self._term:
+            raise Interrupted("another leader may have begun")
+
+
+def _as_stored(placed: PlacedEntry) -> _Batch:
+    return _Batch(placed.base_offset, placed.entry.term, batch_view(placed.entry), NEVER)

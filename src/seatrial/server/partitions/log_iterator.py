@@ -1,0 +1,53 @@
+"""Goes through a partition's records from an offset on, some at a time, while the log lives on.
+
+Knows nothing of what they are looked at for.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from seatrial.server.raft.ids import Index
+from seatrial.server.raft.messages import Entry
+from seatrial.server.state.partition_log import PartitionLog
+from seatrial.server.storage.base import GroupStorage
+
+
+class LogMoved(Exception):
+    """Entries that are still to be looked at were given up meanwhile."""
+
+
+class PlacedEntry(NamedTuple):
+    """An entry with records, and the offset of the first."""
+
+    entry: Entry
+    base_offset: int
+
+
+class LogWalk:
+    """offset: of the next record.  What is before the first that is not compacted is not met."""
+
+    def __init__(self, machine: PartitionLog, storage: GroupStorage, offset: int) -> None:
+        self._machine = machine
+        self._storage = storage
+        self._index, self.offset = machine.locate(offset)
+        self._first = offset
+
+    def take(self, max_bytes: int, end: int) -> list[PlacedEntry]:
+        """The next entries with records before `end`, as many as fit so many bytes.
+
+        Empty only where there is none.  Raises LogMoved, and StorageError where they cannot be read.
+        """
+        machine, found = self._machine, list[PlacedEntry]()
+        while not found and self.offset < end and self._index <= machine.applied_index:
+            if self._index < self._storage.first_index:
+                raise LogMoved(f"entry {self._index} is not kept any more")
+            for entry in self._storage.entries(self._index, machine.applied_index, max_bytes):
+                count = machine.records_of(entry)
+                if count and self.offset >= end:
+                    return found
+                if count and self.offset + count > self._first:
+                    found.append(PlacedEntry(entry, self.offset))
+                self.offset += count
+                self._index = Index(entry.index + 1)
+        return found

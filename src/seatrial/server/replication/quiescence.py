@@ -1,0 +1,342 @@
+"""One beat a node stands for the heartbeats of its groups: it says which of them the node leads, busy or idle.
+
+    leader's host                           follower's host
+    a group that is led here: listed  ────▶ its election timer rests while beats with its (group, term) come;
+                                            one watch a host looks whether they still do
+    idle for a moment: falls quiet          (no heartbeats of its own; whatever happens to it wakes it)
+    led no more: unlisted             ────▶ its own timers count again
+      (only what changed is told; all of it at times, and to a host that missed a change)
+    beats unanswered by a majority:
+      quiet groups wake, and check their quorum
+
+Heartbeats of 1,000 idle groups cost 40 % of a core a node; this costs one small message a beat.  Safety does not rest
+on it: Raft is safe whatever the timers do, and a group is told only what its host knows first hand (a leader, that its
+followers' hosts answered just now; a follower, that the leader's host still names this group and term).
+Groups are listed only where there are many (`GROUPS_MIN`).  Knows nothing of what groups are for.
+"""
+
+from __future__ import annotations
+
+from array import array
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from struct import Struct
+from typing import Final
+
+from seatrial.marks import reached
+from seatrial.server.members.next_step import takes_part
+from seatrial.server.raft.ids import GroupId, Index, NodeId, Term
+from seatrial.server.raft.messages import ForwardProposal, Heartbeat, HeartbeatResponse, Message
+from seatrial.server.replication.delay_estimator import Lateness
+from seatrial.server.replication.replica import Replica
+
+HOST_GROUP: Final = GroupId(2)  # not a Raft group: what hosts say to each other travels under this id
+GROUPS_MIN: Final = 64
+IDLE_BEATS: Final = 1  # a group that had nothing to do for so many heartbeats falls quiet
+# So many election timeouts without a beat are silence.  With hundreds of groups a loop turn may take one of them; and
+# what silence does, to all of them at once, would make a node that is late later still.  Of a host that is late all the
+# time, more are.
+SILENCE_TIMEOUTS: Final = 3
+SILENCE_TIMEOUTS_MAX: Final = 10
+# The whole list is repeated, for hosts that missed it: after so many beats, or one for so many groups in it.
+LIST_EVERY_BEATS: Final = 10
+GROUPS_A_BEAT: Final = 32
+_HEAD: Final = Struct(">BQ")  # kind, epoch of the list
+_BASE: Final = Struct(">Q")  # with changes: the epoch of the list that they change
+BEAT, BEAT_WITH_LIST, ANSWER, BEAT_WITH_CHANGES, ANSWER_LOST = range(5)  # the last: the list is not known here
+_LINE_BYTES: Final = 24  # of a list: group, term, commit index
+_UNLISTED: Final = 0  # as a term among the changes: the group is in the list no more
+
+
+class Heard:
+    """What another node's host said last, the groups that it leads, and when; and how long it is silent in between."""
+
+    __slots__ = ("at_us", "came_us", "epoch", "pauses", "terms")
+
+    def __init__(self, silence_max_us: int) -> None:
+        self.epoch = -1
+        self.at_us = -(1 << 62)
+        self.terms: dict[int, int] = {}
+        self.came_us = 0  # the last beat or answer, of whatever list
+        self.pauses = Lateness(silence_max_us)
+
+
+class QuietGroups:
+    """Both sides of it, for one host.  groups_min, idle_beats: as the constants; a simulation makes them smaller."""
+
+    def __init__(
+        self,
+        node_id: NodeId,
+        peers: Callable[[], Iterable[NodeId]],
+        replicas: Mapping[GroupId, Replica],
+        send: Callable[[GroupId, Sequence[Message]], None],
+        *,
+        election_timeout_us: int,
+    ) -> None:
+        self._node_id = node_id
+        self._peers = peers
+        self._replicas = replicas
+        self._send = send
+        self._silence_us = SILENCE_TIMEOUTS * election_timeout_us
+        self._silence_max_us = SILENCE_TIMEOUTS_MAX * election_timeout_us
+        self._timeout_us = election_timeout_us
+        self.groups_min = GROUPS_MIN
+        self.idle_beats = IDLE_BEATS
+        self._led: dict[GroupId, Replica] = {}  # groups that this node leads, as it says
+        self._quiet: dict[GroupId, Replica] = {}  # of these, the ones that have nothing to say themselves
+        self._epoch = 0
+        self._listed_epoch = 0
+        self._changed: dict[GroupId, None] = {}  # listed or unlisted since the last beat
+        self._lost: set[NodeId] = set()  # peers that do not know the list
+        self._beats_to_list = 0  # so many more until the whole list is sent
+        self._beat_us = 0
+        self._answered_us: dict[NodeId, int] = {}
+        self._heard: defaultdict[NodeId, Heard] = defaultdict(lambda: Heard(self._silence_max_us))
+        self._resting: dict[NodeId, dict[GroupId, Replica]] = {}  # followers, by leader
+        self._unnamed: list[Replica] = []  # that rested, and that their leader's host names no more
+
+    def __len__(self) -> int:
+        """How many groups are quiet."""
+        return len(self._quiet)
+
+    def _is_silent(self, peer: NodeId, since_us: int, now_us: int) -> bool:
+        """Whether its host, heard last then, was silent for longer than it ever is."""
+        silent_us = now_us - since_us
+        return silent_us >= self._silence_us and silent_us >= self._heard[peer].pauses.bound_us
+
+    def _came(self, peer: NodeId, now_us: int) -> Heard:
+        heard = self._heard[peer]
+        if heard.came_us and now_us - heard.came_us < self._silence_max_us:  # else it was gone, and not late
+            heard.pauses.note(now_us - heard.came_us)
+        heard.came_us = now_us
+        return heard
+
+    # ---- a leader's side -------------------------------------------------------------------------------------------
+
+    @property
+    def names_any(self) -> bool:
+        """Whether there is anything to beat for."""
+        return bool(self._led)
+
+    def name(self, replica: Replica) -> bool:
+        """Asked when a leader's heartbeat is due: whether the beat of the host says from now on that it leads."""
+        if len(self._replicas) < self.groups_min:
+            return False
+        if replica.group not in self._led:
+            self._led[replica.group] = replica
+            self._list_changed(replica.group)
+        return True
+
+    def role_changed(self, replica: Replica) -> None:
+        """A group that is led in another term, or by somebody else, is not the one that was named."""
+        if replica.group in self._led:
+            self.closed(replica.group)
+
+    def may_rest(self, replica: Replica) -> bool:
+        """Asked then, too: whether the beat of the host is all that the group has to say from now on."""
+        if not self.name(replica) or replica.idle_beats < self.idle_beats:
+            return False
+        node = replica.node
+        last_index = node.last_index
+        if node.commit_index != last_index or node.is_occupied:
+            return False
+        if any(follower.match_index != last_index for follower in node.followers()):
+            return False
+        self._quiet[replica.group] = replica
+        self._list_changed(replica.group)  # with what is committed, for who missed it
+        return True
+
+    def _list_changed(self, group: GroupId) -> None:
+        self._epoch += 1
+        self._changed[group] = None
+
+    def wake(self, replica: Replica, now_us: int) -> None:
+        """Something happens to a quiet group: what its host knows of its followers' nodes, it may know."""
+        if self._quiet.pop(replica.group, None) is None:
+            return
+        replica.idle_beats = 0
+        for peer in self._answering(replica, now_us):
+            replica.node.step(HeartbeatResponse(peer, self._node_id, replica.node.term, 0), now_us)
+
+    def bear_with(self, replica: Replica, now_us: int) -> None:
+        """Before a busy leader checks its quorum: where its followers' answers are late, their hosts may be there."""
+        late_us = now_us - self._timeout_us * 3 // 4
+        if any(last_response_us < late_us for _, _, last_response_us, _ in replica.node.followers()):
+            for peer in self._answering(replica, now_us):
+                replica.node.vouch(peer, now_us)
+
+    def _answering(self, replica: Replica, now_us: int) -> list[NodeId]:
+        """Members whose hosts answer beats."""
+        configuration = replica.node.configuration
+        answered = sorted(self._answered_us.items())
+        return [p for p, at_us in answered if not self._is_silent(p, at_us, now_us) and takes_part(configuration, p)]
+
+    def answered_us(self, replica: Replica, peer: NodeId) -> int:
+        """When the peer's host last answered a beat that stood for this group's; 0 where none does."""
+        return self._answered_us.get(peer, 0) if replica.group in self._quiet else 0
+
+    def closed(self, group: GroupId) -> None:
+        """The group is not led here any more, nor in this term: nobody must take it for that."""
+        self._quiet.pop(group, None)
+        if self._led.pop(group, None) is not None:
+            self._list_changed(group)
+
+    def beat(self, now_us: int) -> list[Replica]:
+        """Send this host's beat; returns the groups to wake because a majority of their nodes is silent."""
+        if not self._led:
+            return []
+        if now_us - self._beat_us >= self._silence_us:
+            self._answered_us.clear()  # nothing was asked for a while: an old answer is not silence
+        self._beat_us = now_us
+        self._beats_to_list -= 1
+        to_most = self._changes() if self._beats_to_list > 0 else self._whole_list()
+        if self._beats_to_list <= 0:
+            self._beats_to_list = max(LIST_EVERY_BEATS, len(self._led) // GROUPS_A_BEAT)
+        self._listed_epoch = self._epoch
+        self._changed.clear()
+        silent: set[NodeId] = set()
+        for peer in self._peers():
+            data = self._whole_list() if peer in self._lost else to_most
+            self._send(HOST_GROUP, [ForwardProposal(self._node_id, peer, Term(0), data)])
+            # The first beat of all: count the silence from here.
+            if self._is_silent(peer, self._answered_us.setdefault(peer, now_us), now_us):
+                silent.add(peer)
+        self._lost.clear()
+        if not silent:
+            return []
+        woken = [replica for replica in self._quiet.values() if self._lacks_quorum(replica, silent)]
+        if woken:
+            reached("quiet groups woke because a majority of their nodes was silent")
+        return woken
+
+    def _lacks_quorum(self, replica: Replica, silent: set[NodeId]) -> bool:
+        voters = replica.node.configuration.voters
+        return 2 * sum(voter not in silent for voter in voters) <= len(voters)
+
+    def _whole_list(self) -> bytes:
+        return _HEAD.pack(BEAT_WITH_LIST, self._epoch) + self._lines(self._led)
+
+    def _changes(self) -> bytes:
+        """A beat for those that know the list of the last one."""
+        if not self._changed:
+            return _HEAD.pack(BEAT, self._epoch)
+        head = _HEAD.pack(BEAT_WITH_CHANGES, self._epoch) + _BASE.pack(self._listed_epoch)
+        return head + self._lines(self._changed)
+
+    def _lines(self, groups: Iterable[GroupId]) -> bytes:
+        flat = array("Q")
+        for group in groups:
+            replica = self._led.get(group)
+            if replica is None:
+                flat.extend((group, _UNLISTED, 0))
+            else:
+                flat.extend((group, replica.node.term, replica.node.commit_index))
+        return flat.tobytes()
+
+    # ---- a follower's side -----------------------------------------------------------------------------------------
+
+    def receive(self, message: Message, now_us: int) -> list[tuple[Replica, Message]]:
+        """A beat or an answer from another host; returns messages that groups here have missed."""
+        if not isinstance(message, ForwardProposal) or len(message.data) < _HEAD.size:
+            return []
+        kind, epoch = _HEAD.unpack_from(message.data)
+        heard = self._came(message.sender, now_us)
+        if kind in (ANSWER, ANSWER_LOST):
+            self._answered_us[message.sender] = now_us
+            if kind == ANSWER_LOST:
+                self._lost.add(message.sender)
+            return []
+        missed: list[tuple[Replica, Message]] = []
+        if kind == BEAT_WITH_LIST:
+            heard.terms.clear()
+            missed = self._listed(message.sender, heard, epoch, message.data[_HEAD.size :])
+            self._let_go(message.sender, heard, list(self._resting.get(message.sender, ())))
+        elif kind == BEAT_WITH_CHANGES and len(message.data) >= _HEAD.size + _BASE.size:
+            (base,) = _BASE.unpack_from(message.data, _HEAD.size)
+            if base == heard.epoch:
+                missed = self._listed(message.sender, heard, epoch, message.data[_HEAD.size + _BASE.size :])
+        is_known = heard.epoch == epoch
+        if is_known:
+            heard.at_us = now_us
+        answer = _HEAD.pack(ANSWER if is_known else ANSWER_LOST, epoch)
+        self._send(HOST_GROUP, [ForwardProposal(self._node_id, message.sender, Term(0), answer)])
+        return missed
+
+    def _listed(self, leader: NodeId, heard: Heard, epoch: int, lines: bytes) -> list[tuple[Replica, Message]]:
+        """Take lines into the leader's list, which is that of `epoch` then; returns what groups here have missed."""
+        flat = array("Q")
+        flat.frombytes(lines[: len(lines) - len(lines) % _LINE_BYTES])
+        heard.epoch = epoch
+        for group, term in zip(flat[0::3], flat[1::3], strict=True):
+            if term == _UNLISTED:
+                heard.terms.pop(group, None)
+            else:
+                heard.terms[group] = term
+        self._let_go(leader, heard, flat[0::3])
+        return self._behind(leader, flat)
+
+    def _behind(self, leader: NodeId, flat: array[int]) -> list[tuple[Replica, Message]]:
+        """Groups that did not hear of their last commit before the leader fell quiet.
+
+        Beyond what a follower acknowledged it may hold entries that conflict with what is committed.  An entry of the
+        leader's own term shows that there are none up to it (§5.3, log matching).
+        """
+        behind: list[tuple[Replica, Message]] = []
+        for group, term, commit in zip(flat[0::3], flat[1::3], flat[2::3], strict=True):
+            replica = self._replicas.get(GroupId(group))
+            if (
+                replica is not None
+                and replica.node.commit_index < commit
+                and self._follows(replica, leader, term)
+                and replica.node.entry_term(Index(commit)) == term
+            ):
+                beat = Heartbeat(leader, self._node_id, Term(term), Index(commit), 0)
+                reached("a quiet group's follower was told of a commit that it had missed")
+                behind.append((replica, beat))
+        return behind
+
+    def _let_go(self, leader: NodeId, heard: Heard, among: Iterable[int]) -> None:
+        resting = self._resting.get(leader, {})
+        for group in map(GroupId, among):
+            replica = resting.get(group)
+            if replica is not None and heard.terms.get(group) != replica.node.term:
+                self._unnamed.append(resting.pop(group))
+
+    def rest(self, replica: Replica) -> None:
+        """This follower, led quietly, needs no timer of its own until `roused` names it."""
+        assert replica.node.leader is not None
+        self._resting.setdefault(replica.node.leader, {})[replica.group] = replica
+
+    @property
+    def has_resting(self) -> bool:
+        return bool(self._unnamed) or any(self._resting.values())
+
+    def roused(self, now_us: int) -> list[tuple[Replica, int]]:
+        """Followers that rested and need their timers again, and when: their leader's host is silent, or woke them."""
+        roused = [(replica, now_us + self._timeout_us) for replica in self._unnamed]
+        self._unnamed.clear()
+        for leader, resting in self._resting.items():
+            if self._is_silent(leader, self._heard[leader].at_us, now_us):
+                roused += [(replica, now_us) for replica in resting.values()]
+                resting.clear()
+        return roused
+
+    def _follows(self, replica: Replica, leader: NodeId, term: int) -> bool:
+        return replica.node.leader == leader and replica.node.term == term
+
+    def is_led_quietly(self, replica: Replica, now_us: int) -> bool:
+        """Whether this follower's leader was vouched for by its host a moment ago."""
+        node = replica.node
+        leader = node.leader
+        if leader is None or leader == self._node_id:
+            return False
+        heard = self._heard[leader]
+        return heard.terms.get(replica.group) == node.term and not self._is_silent(leader, heard.at_us, now_us)
+
+    def remind(self, replica: Replica, now_us: int) -> None:
+        """Before a vote is asked of a quiet follower: its leader is as alive as if it had sent a heartbeat."""
+        node = replica.node
+        if self.is_led_quietly(replica, now_us):
+            assert node.leader is not None
+            reached("a quiet follower was reminded of its leader before it was asked for a vote")
+            node.step(Heartbeat(node.leader, self._node_id, node.term, node.commit_index, 0), now_us)

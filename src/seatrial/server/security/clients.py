@@ -1,0 +1,117 @@
+"""Who a node's clients are, and what they may do: certificates, users, ACLs, as its settings say.
+
+Rule: all files are read before anything of the node is opened.  A node without such settings never imports this.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, Any, Final
+
+from seatrial.env import Files, secret_bytes
+from seatrial.server.config import ServerConfig
+from seatrial.server.json_logging import Logger
+from seatrial.server.kafka.auth.acls import ANONYMOUS, Access
+from seatrial.server.kafka.auth.sasl import SaslSession, SaslSettings
+from seatrial.server.kafka.context import ClientContext
+from seatrial.server.net.kafka_listener import KafkaListener
+from seatrial.server.security.tls import client_tls
+from seatrial.server.security.users import users_of
+from seatrial.server.state.metadata import MetadataMachine
+from seatrial.server.transport.tls import TlsFiles
+
+if TYPE_CHECKING:
+    from starlette.types import ASGIApp
+
+# What RFC 2253 calls the parts of a name, by OpenSSL's words for them.
+_ATTRIBUTES: Final = {
+    "commonName": "CN",
+    "countryName": "C",
+    "domainComponent": "DC",
+    "localityName": "L",
+    "organizationName": "O",
+    "organizationalUnitName": "OU",
+    "stateOrProvinceName": "ST",
+    "streetAddress": "STREET",
+    "userId": "UID",
+}
+_ESCAPED: Final = frozenset(',+"\\<>;')
+
+
+class ClientSecurity:
+    """Of one node."""
+
+    def __init__(
+        self, config: ServerConfig, files: Files, logger: Logger, metadata: Callable[[], MetadataMachine]
+    ) -> None:
+        """metadata: where ACLs and users are once the node runs.  Raises StartError."""
+        self._config = config
+        self._metadata = metadata
+        kafka = TlsFiles(
+            certificate=config.kafka_tls_cert,
+            key=config.kafka_tls_key,
+            authority=config.kafka_tls_ca or None,
+            options="--kafka-tls",
+        )
+        http = TlsFiles(certificate=config.http_tls_cert, key=config.http_tls_key, options="--http-tls")
+        self._tls, self._https = client_tls(kafka, files, logger), client_tls(http, files, logger)
+        self.users = users_of(config.users_file, files, metadata, logger)
+        self._sasl: SaslSettings | None = None
+
+    def guard(self, listener: KafkaListener) -> dict[str, Any]:
+        """Have its clients say who they are; what the loop's `create_server` needs for that."""
+        config = self._config
+        listener.beside += [watched.look for watched in (self.users, self._tls, self._https) if watched is not None]
+        listener.greet = self._greet
+        if config.kafka_sasl:
+            self._sasl = SaslSettings(
+                mechanisms=config.kafka_sasl,
+                users=self.users,
+                session_s=config.kafka_sasl_session_ms / 1000,
+                nonce=lambda: secret_bytes(18).hex(),
+                now=listener.now,
+                admit=self._admit,
+            )
+        return {} if self._tls is None else self._tls.listening
+
+    @property
+    def http_listening(self) -> dict[str, Any]:
+        """What the loop's `create_server` needs for the HTTP API."""
+        return {} if self._https is None else self._https.listening
+
+    def known_callers(self, app: ASGIApp) -> ASGIApp:
+        """The HTTP API for the same users."""
+        from seatrial.server.http.auth import KnownCallers
+
+        return KnownCallers(app, self._config.http_token, self.users, self.access)
+
+    def access(self, principal: str, host: str) -> Access | None:
+        """What somebody may do; None: everything."""
+        if not self._config.acls:
+            return None
+        return Access(principal, host, self._metadata(), self._config.super_users)
+
+    def _greet(self, client: ClientContext, transport: asyncio.BaseTransport) -> None:
+        certificate = transport.get_extra_info("peercert")
+        subject = certificate.get("subject") if certificate else None
+        self._admit(client, f"User:{distinguished_name(subject)}" if subject else ANONYMOUS)
+        if self._sasl is not None:
+            client.sasl = SaslSession(self._sasl)
+
+    def _admit(self, client: ClientContext, principal: str) -> None:
+        client.access = self.access(principal, client.peer.rpartition(":")[0])
+
+
+def distinguished_name(subject: Sequence[Sequence[tuple[str, str]]]) -> str:
+    """A certificate's subject as Kafka names its owner: the last part first (RFC 2253)."""
+    return ",".join(
+        "+".join(f"{_ATTRIBUTES.get(name, name)}={_escaped(value)}" for name, value in part) for part in subject[::-1]
+    )
+
+
+def _escaped(value: str) -> str:
+    text = "".join(f"\\{letter}" if letter in _ESCAPED else letter for letter in value)
+    if text[:1] in ("#", " "):
+        text = f"\\{text}"
+    return f"{text[:-1]}\\ " if text.endswith(" ") and len(text) > 2 else text

@@ -1,0 +1,147 @@
+"""Who may do what in the cluster: users' SCRAM credentials and ACLs, as part of its metadata.
+
+Rule: passwords never come here, only what SCRAM derives from them (RFC 5802).  Numbers of resources, patterns,
+operations and permissions are Kafka's own.  ACLs are one immutable value, replaced by each change, so that whoever
+remembers what follows from them sees by its identity that they are others.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final, NamedTuple, TypeAlias
+
+import msgspec
+
+from seatrial.server.state.cluster_model import MetadataError
+
+ANY: Final = 1  # in a filter, of everything that has a number
+MATCH: Final = 2  # in a filter, of patterns: all that hold for this name
+LITERAL: Final = 3
+PREFIXED: Final = 4
+EVERYTHING: Final = "*"  # as a literal name
+
+
+class Acl(msgspec.Struct, frozen=True, order=True):
+    """Somebody is allowed, or denied, an operation on what a pattern names."""
+
+    resource: int
+    pattern: int
+    name: str
+    principal: str
+    host: str
+    operation: int
+    permission: int
+
+    def covers(self, name: str) -> bool:
+        """Whether it is about what has this name."""
+        if self.pattern == PREFIXED:
+            return name.startswith(self.name)
+        return self.name in (name, EVERYTHING)
+
+
+class AclFilter(msgspec.Struct, frozen=True):
+    """Which ACLs are meant; None: whatever it is."""
+
+    resource: int = ANY
+    pattern: int = ANY
+    name: str | None = None
+    principal: str | None = None
+    host: str | None = None
+    operation: int = ANY
+    permission: int = ANY
+
+    def takes(self, acl: Acl) -> bool:
+        """Whether this one is meant."""
+        return (
+            self.resource in (ANY, acl.resource)
+            and self._takes_pattern(acl)
+            and self.principal in (None, acl.principal)
+            and self.host in (None, acl.host)
+            and self.operation in (ANY, acl.operation)
+            and self.permission in (ANY, acl.permission)
+        )
+
+    def _takes_pattern(self, acl: Acl) -> bool:
+        if self.pattern == MATCH:
+            return self.name is None or acl.covers(self.name)
+        return self.pattern in (ANY, acl.pattern) and self.name in (None, acl.name)
+
+
+class Credential(msgspec.Struct, frozen=True, order=True):
+    """What a server must know to let a user in by SCRAM.  mechanism: 1: SHA-256, 2: SHA-512."""
+
+    user: str
+    mechanism: int
+    iterations: int
+    salt: bytes
+    stored_key: bytes
+    server_key: bytes
+
+
+class AddAcls(msgspec.Struct, frozen=True, tag=True):
+    """Those that are there already stay."""
+
+    acls: list[Acl]
+
+
+class RemoveAcls(msgspec.Struct, frozen=True, tag=True):
+    filters: list[AclFilter]
+
+
+class SetCredentials(msgspec.Struct, frozen=True, tag=True):
+    """Of one user, all or none: `removed` are mechanisms, of which it must have a credential."""
+
+    user: str
+    credentials: list[Credential]
+    removed: list[int]
+
+
+SecurityCommand: TypeAlias = AddAcls | RemoveAcls | SetCredentials
+
+
+class SecurityOutcome(NamedTuple):
+    """removed: for each filter, the ACLs that it took away."""
+
+    error: MetadataError = MetadataError.NONE
+    message: str = ""
+    removed: tuple[tuple[Acl, ...], ...] = ()
+
+
+class Security:
+    """The part of the metadata's state."""
+
+    def __init__(self, acls: list[Acl] | None = None, credentials: list[Credential] | None = None) -> None:
+        self.acls: tuple[Acl, ...] = tuple(acls or ())  # sorted
+        self._credentials = {(one.user, one.mechanism): one for one in credentials or ()}
+
+    @property
+    def credentials(self) -> Mapping[tuple[str, int], Credential]:
+        """By user and mechanism."""
+        return self._credentials
+
+    @property
+    def is_used(self) -> bool:
+        return bool(self.acls or self._credentials)
+
+    def apply(self, command: SecurityCommand) -> SecurityOutcome:
+        match command:
+            case AddAcls():
+                self.acls = tuple(sorted({*self.acls, *command.acls}))
+                return SecurityOutcome()
+            case RemoveAcls():
+                removed = tuple(tuple(acl for acl in self.acls if wanted.takes(acl)) for wanted in command.filters)
+                gone = {acl for found in removed for acl in found}
+                self.acls = tuple(acl for acl in self.acls if acl not in gone)
+                return SecurityOutcome(removed=removed)
+            case SetCredentials():
+                return self._set_credentials(command)
+
+    def _set_credentials(self, command: SetCredentials) -> SecurityOutcome:
+        if any((command.user, mechanism) not in self._credentials for mechanism in command.removed):
+            message = "Attempt to delete a user credential that does not exist"
+            return SecurityOutcome(MetadataError.UNKNOWN_CREDENTIAL, message)
+        for mechanism in command.removed:
+            self._credentials.pop((command.user, mechanism), None)
+        for credential in command.credentials:
+            self._credentials[command.user, credential.mechanism] = credential
+        return SecurityOutcome()

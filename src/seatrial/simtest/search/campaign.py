@@ -1,0 +1,275 @@
+"""The hunt: many seeds, several processes, what broke and how to see it again, and what all of it came to.
+
+    report = hunt(range(1_000), Draw(level="core"), jobs=2)
+
+Core cases run in batches in worker processes; full cases each in a process forked from a warmed one (`zygote`), because
+third-party clients leave traces in their process.
+Rule: a failing seed is run once more, in another process where there are several and with its trace on, and its digest
+must be the same; so must one in a hundred of those that pass.  About the real process: it starts processes and measures
+wall time.
+"""
+
+from __future__ import annotations
+
+import signal
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import partial, reduce
+from itertools import starmap, takewhile
+from types import FrameType
+from typing import Any, Final
+
+import msgspec
+
+from seatrial.env import RealClock
+from seatrial.harness.trial.process_pool import in_batches
+from seatrial.sim.case import Case, Level, Outcome, Violation
+from seatrial.sim.source_check import SourcesChanged, fingerprint
+from seatrial.simtest.search.batches import outcomes_on
+from seatrial.simtest.search.corpus import Corpus, Line, child_of
+from seatrial.simtest.search.swarm import DURATION_US, draw_case
+
+CASE_SECONDS_MAX: Final = 120
+REPLAY_ONE_IN: Final = 100
+# Violations that prove nothing of a cluster.
+OF_THE_SIMULATOR: Final = frozenset({"simulator-crash", "not-deterministic"})
+Run = Callable[[Case], Outcome]
+Trace = Callable[[str], None]
+
+
+class Draw(msgspec.Struct, frozen=True, kw_only=True):
+    """How seeds become cases; `command` is how a user sees one of them again."""
+
+    level: Level
+    duration_us: int | None = None
+    nodes: int | None = None
+
+    def case(self, seed: int, bred_from: Line = ()) -> Case:
+        drawn = partial(draw_case, level=self.level, duration_us=self.duration_us, nodes=self.nodes)
+        return reduce(child_of, map(drawn, (*bred_from, seed)))
+
+    def command(self, seed: int, *options: str, bred_from: Line = ()) -> str:
+        words = ["seatrial", "sim", "--seed", str(seed)]
+        if bred_from:
+            words += ["--bred-from", ",".join(map(str, bred_from))]
+        if self.level != "full":
+            words += ["--level", self.level]
+        if self.duration_us not in (None, DURATION_US):
+            words += ["--duration", f"{(self.duration_us or 0) / 1e6:g}s"]
+        if self.nodes is not None:
+            words += ["--nodes", str(self.nodes)]
+        return " ".join([*words, *options])
+
+
+class Failing(msgspec.Struct, frozen=True, kw_only=True):
+    """A seed that broke a promise, and the command that shows it again."""
+
+    seed: int
+    violation: Violation
+    digest: str
+    replay: str
+    bred_from: Line = ()
+
+
+class Report(msgspec.Struct, kw_only=True):
+    """What a hunt came to so far.
+
+    operations, bit, marks: sums over all cases, as in `Outcome`.  replayed: how many were run twice to compare digests.
+    next_seed: all before it were run.  seconds_max: how long it looks; how many seeds that are is not known before.
+    """
+
+    level: Level
+    first_seed: int
+    seeds: int
+    done: int = 0
+    next_seed: int = 0
+    seconds: float = 0.0
+    seconds_max: float | None = None
+    virtual_us: int = 0
+    events: int = 0
+    replayed: int = 0
+    operations: dict[str, int] = {}
+    bit: dict[str, tuple[int, int]] = {}
+    marks: dict[str, int] = {}
+    failing: list[Failing] = []
+
+    def add(self, outcome: Outcome) -> None:
+        self.done += 1
+        self.virtual_us += outcome.virtual_us
+        self.events += outcome.events
+        for name, count in outcome.operations.items():
+            self.operations[name] = self.operations.get(name, 0) + count
+        for name, count in outcome.marks.items():
+            self.marks[name] = self.marks.get(name, 0) + count
+        for kind, (carried_out, bit) in outcome.bit.items():
+            before = self.bit.get(kind, (0, 0))
+            self.bit[kind] = (before[0] + carried_out, before[1] + bit)
+
+
+def validity_of(violations: Iterable[Violation]) -> str:
+    """What these come to: a simulator that breaks accuses nobody."""
+    names = {violation.name for violation in violations}
+    return "INVALID" if names - OF_THE_SIMULATOR else "UNKNOWN" if names else "VALID"
+
+
+def run_case_of(level: Level) -> Callable[..., Outcome]:
+    """The level's `run_case(case, *, trace=None)`; imported only now, because the full level is heavy."""
+    if level == "core":
+        from seatrial.simtest import core
+
+        return core.run_case
+    from seatrial.simtest import full
+
+    run_case: Callable[..., Outcome] = full.run_case
+    return run_case
+
+
+def run_quietly(case: Case) -> Outcome:
+    return run_case_of(case.level)(case)
+
+
+def run_to_first_violation(case: Case) -> Outcome:
+    """As `run_quietly` for who asks for the first violation alone: a full case ends when it has one."""
+    if case.level == "core":
+        return run_quietly(case)
+    return run_case_of(case.level)(case, stops_at_first=True)
+
+
+def run_with_trace(case: Case) -> Outcome:
+    """As `run_quietly`, with the trace on and thrown away: it must make no difference."""
+    return run_case_of(case.level)(case, trace=lambda line: None)
+
+
+def hunt(
+    seeds: Sequence[int],
+    draw: Draw,
+    *,
+    jobs: int = 1,
+    on: str | None = None,
+    seconds_max: float | None = None,
+    corpus: Corpus | None = None,
+    on_progress: Callable[[Report], None] = lambda report: None,
+) -> Report:
+    """Run every seed, or what fits into `seconds_max`; `on_progress` is called with the report after each.
+
+    on: the scheduler of a Dask cluster, in place of so many processes here.  corpus: to breed from; it grows.
+
+    Failing seeds come sorted.  Raises OSError where processes cannot be started, and SourcesChanged where a replay
+    differs after an edit.
+    """
+    clock = RealClock()
+    began_us = clock.now_us()
+    sources = fingerprint()
+    first = seeds[0] if seeds else 0
+    report = Report(level=draw.level, first_seed=first, next_seed=first, seeds=len(seeds), seconds_max=seconds_max)
+    ahead: set[int] = set()
+    again: dict[int, Outcome] = {}
+    parents: dict[int, Line] = {}  # of the seeds that are under way, or will be run again
+
+    def with_parent(seed: int) -> tuple[int, Line]:
+        if seed not in parents:
+            parents[seed] = () if corpus is None else corpus.parent_for(seed)
+        return seed, parents[seed]
+
+    def in_time(seed: int) -> bool:
+        return seconds_max is None or clock.now_us() - began_us < seconds_max * 1e6
+
+    def carried_out(chosen: Iterable[int], run: Run) -> Iterator[tuple[int, Outcome]]:
+        bred = map(with_parent, chosen)
+        return outcomes_here(bred, draw, run, jobs) if on is None else outcomes_on(on, bred, draw, run)
+
+    for seed, outcome in carried_out(takewhile(in_time, seeds), run_quietly):
+        report.add(outcome)
+        ahead.add(seed)
+        while report.next_seed in ahead:
+            ahead.remove(report.next_seed)
+            report.next_seed += 1
+        if outcome.violations:
+            report.failing.append(_failing(draw, seed, parents[seed], outcome, outcome.violations[0]))
+        elif corpus is not None:  # the children of a failing case would show the same bug again and again
+            corpus.note((*parents[seed], seed), outcome.marks)
+        if outcome.violations or seed % REPLAY_ONE_IN == 0:
+            again[seed] = outcome
+        else:
+            del parents[seed]
+        report.seconds = (clock.now_us() - began_us) / 1e6
+        on_progress(report)
+    report.seeds = report.done
+    for seed, outcome in carried_out(sorted(again), run_with_trace):
+        report.replayed += 1
+        if outcome.digest != again[seed].digest:
+            differs = _not_deterministic(again[seed], outcome, sources)
+            report.failing.append(_failing(draw, seed, parents[seed], outcome, differs))
+            on_progress(report)
+    report.failing.sort(key=lambda failing: failing.seed)
+    report.seconds = (clock.now_us() - began_us) / 1e6
+    on_progress(report)
+    return report
+
+
+def _failing(draw: Draw, seed: int, parent: Line, outcome: Outcome, violation: Violation) -> Failing:
+    replay = draw.command(seed, bred_from=parent)
+    return Failing(seed=seed, violation=violation, digest=outcome.digest, replay=replay, bred_from=parent)
+
+
+def _not_deterministic(first: Outcome, second: Outcome, sources: object) -> Violation:
+    """sources: their fingerprint before the first run.  Raises SourcesChanged."""
+    if fingerprint() != sources:
+        raise SourcesChanged("the sources were edited while the seeds ran, so replays prove nothing; run it again")
+    said = "; ".join(
+        f"the {word} time {outcome.violations[0].name if outcome.violations else 'VALID'}, digest {outcome.digest}"
+        for word, outcome in (("first", first), ("second", second))
+    )
+    return Violation(
+        name="not-deterministic",
+        message=f"two runs of this case differ: {said}",
+        at_us=0,
+        detail={"first": first.digest},
+    )
+
+
+def outcomes_here(seeds: Iterable[tuple[int, Line]], draw: Draw, run: Run, jobs: int) -> Iterator[tuple[int, Outcome]]:
+    """Each seed with its outcome, as they end; it is given with what it is bred from."""
+    for case, outcome in outcomes(starmap(draw.case, seeds), draw.level, run, jobs):
+        yield case.seed, outcome
+
+
+def outcomes(cases: Iterable[Case], level: Level, run: Run, jobs: int) -> Iterator[tuple[Case, Outcome]]:
+    """Each case with its outcome, as they end."""
+    run_case_of(level)  # imported before anything is forked
+    if level == "full":
+        from seatrial.sim.zygote import run_many
+
+        yield from run_many(cases, run, jobs, timeout_s=CASE_SECONDS_MAX, warm=[run_case_of(level)])
+        return
+    for case, outcome in in_batches(cases, _Watched(run), jobs):
+        yield case, outcome if isinstance(outcome, Outcome) else _died(outcome)
+
+
+def _died(reason: str) -> Outcome:
+    violation = Violation(name="simulator-crash", message=reason, at_us=0)
+    return Outcome(violations=(violation,), digest="", events=0, virtual_us=0, operations={}, bit={}, marks={})
+
+
+class Hangs(BaseException):
+    """A case took far longer than any should; not an Exception, so that no level takes it for its own."""
+
+
+class _Watched:
+    """A run in a worker process, under an alarm: a loop without end is seen by no cap on events."""
+
+    def __init__(self, run: Run) -> None:
+        self._run = run
+
+    def __call__(self, case: Case) -> Outcome:
+        signal.signal(signal.SIGALRM, _on_alarm)
+        signal.alarm(CASE_SECONDS_MAX)
+        try:
+            return self._run(case)
+        except Hangs:
+            return _died(f"it did not end within {CASE_SECONDS_MAX} s of real time")
+        finally:
+            signal.alarm(0)
+
+
+def _on_alarm(signum: int, frame: FrameType | None) -> Any:
+    raise Hangs

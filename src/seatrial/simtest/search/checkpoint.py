@@ -1,0 +1,79 @@
+"""What a search over many nights remembers, in a directory: where the next one goes on, and a case for each failure.
+
+Rule: what is written is whole at any moment; after an interruption the few seeds that were under way are run again.
+Knows nothing of how seeds are run.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Final, TypeVar
+
+import msgspec
+
+from seatrial.env import Clock, RealClock
+from seatrial.harness.rundir import write_whole
+from seatrial.simtest.search.campaign import Draw, Report
+from seatrial.simtest.search.corpus import Corpus
+from seatrial.simtest.search.regression import save
+
+T = TypeVar("T")
+NAME: Final = "next-seeds.json"
+CORPUS_NAME: Final = "corpus.json"
+WRITE_EVERY_US: Final = 5_000_000
+
+
+class Unreadable(ValueError):
+    """The directory's file is not what was written there; the message says what to do."""
+
+
+class Notebook:
+    """Of one way to draw cases: each has seeds of its own."""
+
+    def __init__(self, directory: Path, draw: Draw, *, clock: Clock | None = None) -> None:
+        self._path = directory / NAME
+        self._corpora = directory / CORPUS_NAME
+        self._corpus: Corpus | None = None
+        self._draw = draw
+        self._key = draw.command(0).replace(" --seed 0", "")
+        self._clock = clock or RealClock()
+        self._written_us = 0
+        self._kept: set[tuple[int, str]] = set()
+        self.saved: list[str] = []
+        directory.mkdir(parents=True, exist_ok=True)
+
+    def next_seed(self) -> int:
+        """The first that was never run.  Raises Unreadable."""
+        return _read(self._path, dict[str, int]).get(self._key, 0)
+
+    def corpus(self) -> Corpus:
+        """What earlier searches left to breed from; it is kept from now on as it grows.  Raises Unreadable."""
+        self._corpus = _read(self._corpora, dict[str, Corpus]).get(self._key, Corpus())
+        return self._corpus
+
+    def note(self, report: Report, *, last: bool = False) -> None:
+        """Keep what is new: each failing seed at once, the place every few seconds and when it is the last."""
+        for failing in report.failing if len(report.failing) > len(self._kept) else ():
+            if (failing.seed, failing.violation.name) not in self._kept:
+                self._kept.add((failing.seed, failing.violation.name))
+                case = self._draw.case(failing.seed, failing.bred_from)
+                self.saved.append(str(save(case, failing.violation, self._path.parent, found_by=failing.replay)))
+        now_us = self._clock.now_us()
+        if last or now_us - self._written_us >= WRITE_EVERY_US:
+            self._written_us = now_us
+            _write(self._path, {**_read(self._path, dict[str, int]), self._key: report.next_seed})
+            if self._corpus is not None:
+                _write(self._corpora, {**_read(self._corpora, dict[str, Corpus]), self._key: self._corpus})
+
+
+def _read(path: Path, kind: type[dict[str, T]]) -> dict[str, T]:
+    try:
+        return msgspec.json.decode(path.read_bytes(), type=kind)
+    except FileNotFoundError:
+        return {}
+    except msgspec.DecodeError as error:
+        raise Unreadable(f"{path}: {error}; remove it to begin anew") from error
+
+
+def _write(path: Path, content: object) -> None:
+    write_whole(path, msgspec.json.format(msgspec.json.encode(content)).decode() + "\n")

@@ -1,0 +1,303 @@
+"""`seatrial sim`: from options to an exit status.
+
+Rule: 0 VALID, 1 INVALID, 2 UNKNOWN or could not run; with --json stdout carries one object and nothing else, and
+whatever people may want to read meanwhile goes to stderr.  A trace goes to stdout, line by line, before the verdict.
+"""
+
+from __future__ import annotations
+
+import json as json_library
+import shlex
+import sys
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Final
+
+import msgspec
+
+from seatrial.exit_status import EXIT_STATUS, UNKNOWN, complain
+from seatrial.harness.simulated.budget import malformed, over_budget
+from seatrial.inputs.suggestions import unknown
+from seatrial.sim.case import Case, Level, Violation
+from seatrial.sim.source_check import SourcesChanged
+from seatrial.sim.zygote import ZygoteFailed
+from seatrial.simtest.search.campaign import OF_THE_SIMULATOR, Draw, Failing, Report, hunt, validity_of
+from seatrial.simtest.search.checkpoint import Notebook, Unreadable
+from seatrial.simtest.search.console import Console, describe_outcome, describe_report, describe_shrinking
+from seatrial.simtest.search.corpus import Corpus, Line
+from seatrial.simtest.search.coverage import never_reached
+from seatrial.simtest.search.regression import pasteable_test, save
+from seatrial.simtest.search.run_one import Runner, single_runner
+from seatrial.simtest.search.shrink import Progress, shrink
+
+SEEDS: Final = 1_000
+SEEDS_OF_A_BUDGET: Final = 1 << 40  # more than anybody has time for
+
+
+class BadCase(ValueError):
+    """What was asked for makes no sense; the message says what to write instead."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Asked:
+    """The options of `seatrial sim`.
+
+    case_file or seed: that one case; else `seeds` from `first_seed` on; or as many as fit into budget_s, from where the
+    last such search into `save` stopped.  duration_s, nodes: None for what is drawn.  on: the Dask scheduler to do it.
+    mutant: planted bugs by name, or "all"; `save` is then the page that lists them (`docs/mutants.md`).
+    """
+
+    case_file: Path | None = None
+    seed: int | None = None
+    bred_from: Line = ()
+    breed: bool = False
+    seeds: int = SEEDS
+    first_seed: int = 0
+    budget_s: float | None = None
+    level: Level = "full"
+    duration_s: float | None = None
+    nodes: int | None = None
+    jobs: int = 2
+    on: str | None = None
+    trace: bool = False
+    shrink: bool = False
+    save: Path | None = None
+    mutant: str | None = None
+    coverage: bool = False
+    json: bool = False
+
+    def draw(self) -> Draw:
+        duration_us = None if self.duration_s is None else round(self.duration_s * 1e6)
+        return Draw(level=self.level, duration_us=duration_us, nodes=self.nodes)
+
+
+def sim_command(asked: Asked) -> int:
+    """Do what was asked for.  Raises BadCase for what makes no sense.  Returns the exit status."""
+    _refuse_nonsense(asked)
+    console = Console(sys.stderr, quiet=asked.json and not sys.stderr.isatty())
+    try:
+        if asked.mutant is not None:
+            return _mutants(asked, console)
+        if asked.case_file is not None or asked.seed is not None:
+            return _one_case(asked, console)
+        return _hunt(asked, console)
+    except (OSError, ImportError, ZygoteFailed, SourcesChanged) as error:
+        if isinstance(error, OSError) and error.filename is not None:
+            raise  # the file says enough, or it is standard output
+        return _could_not_run(f"could not run at level {asked.level}: {error}", json=asked.json)
+    finally:
+        console.close()
+
+
+def _refuse_nonsense(asked: Asked) -> None:
+    one = asked.case_file is not None or asked.seed is not None
+    if asked.case_file is not None and asked.seed is not None:
+        raise BadCase("a case file holds its seed; give the file or --seed, not both")
+    if asked.level not in ("core", "full"):
+        raise BadCase(unknown("level", asked.level, ("core", "full")))
+    if asked.trace and not one:
+        raise BadCase("--trace shows one run; give --seed N or a case file")
+    if asked.bred_from and asked.seed is None:
+        raise BadCase("--bred-from replays one case that --breed made; give its --seed N too")
+    if asked.breed and (one or asked.mutant):
+        raise BadCase("--breed is for a search over many seeds; leave out --seed, the case file and --mutant")
+    if asked.coverage and (one or asked.mutant):
+        raise BadCase("--coverage asks what many seeds reached; leave out --seed, the case file and --mutant")
+    if asked.budget_s is not None and (one or asked.mutant):
+        raise BadCase("--budget is for a search over many seeds; leave out --seed, the case file and --mutant")
+    if asked.budget_s is not None and asked.budget_s <= 0:
+        raise BadCase("--budget has to be more than 0: write for example 30m")
+    if asked.save is not None and not (asked.shrink or one or asked.mutant or asked.budget_s):
+        raise BadCase("--save keeps one case, with --seed N, a case file or --shrink, or all with --budget 30m")
+    if asked.mutant is not None and (one or asked.shrink):
+        raise BadCase("--mutant plants bugs and hunts for them; it goes with --seeds, --first-seed, --jobs and --json")
+    if asked.on is not None and (one or asked.mutant):
+        raise BadCase("--on is for a search over many seeds; leave out --seed, the case file and --mutant")
+    if asked.seeds < 1 or asked.jobs < 1 or asked.first_seed < 0:
+        raise BadCase("--seeds and --jobs must be 1 or more, --first-seed 0 or more")
+    if asked.nodes is not None and not 1 <= asked.nodes <= 9:
+        raise BadCase(f"--nodes {asked.nodes}: a cluster has 1 to 9 nodes")
+    if asked.duration_s is not None and not 0 < asked.duration_s <= 3600:
+        raise BadCase(f"--duration {asked.duration_s:g}s: more than 0 and at most an hour of virtual time")
+
+
+def load_case(path: Path) -> Case:
+    """Read a case file.  Raises BadCase that names the file and what is wrong with it."""
+    try:
+        case = Case.load_file(path)
+    except OSError as error:
+        raise BadCase(f"cannot read {path}: {error.strerror}") from error
+    except ValueError as error:
+        raise BadCase(f"{path}: {error}") from error
+    complaint = malformed(case)
+    if complaint is not None:
+        raise BadCase(f"{path}: {complaint}")
+    return case
+
+
+def _one_case(asked: Asked, console: Console) -> int:
+    if asked.case_file is not None:
+        case, replay = load_case(asked.case_file), f"seatrial sim {shlex.quote(str(asked.case_file))}"
+    else:
+        assert asked.seed is not None
+        case = asked.draw().case(asked.seed, asked.bred_from)
+        replay = asked.draw().command(asked.seed, bred_from=asked.bred_from)
+    if (outside := over_budget(case)) is not None:
+        console.say(f"beyond what Raft claims to survive, so a violation need not be a bug: {outside}")
+    with single_runner(case.level) as runner:
+        outcome = runner.run(case, trace_to=(sys.stderr if asked.json else sys.stdout) if asked.trace else None)
+        validity = validity_of(outcome.violations)
+        result: dict[str, Any] = {
+            "validity": validity,
+            "replay": replay,
+            "case": msgspec.to_builtins(case),
+            "outcome": msgspec.to_builtins(outcome),
+        }
+        if not asked.json:
+            print(describe_outcome(case, outcome))
+        if outcome.violations and asked.shrink:
+            case, violation = _shrunk(runner, case, asked, console)
+            result["shrunk"] = {"case": msgspec.to_builtins(case), "violation": msgspec.to_builtins(violation)}
+        elif outcome.violations:
+            violation = outcome.violations[0]
+        if outcome.violations and asked.save is not None:
+            result["saved"] = _saved(case, violation, asked, replay)
+    if asked.json:
+        print(json_library.dumps(result))
+    return EXIT_STATUS[validity]
+
+
+def _shrunk(runner: Runner, case: Case, asked: Asked, console: Console) -> tuple[Case, Violation]:
+    """The smaller case; it and a test to paste are printed."""
+    last: list[Progress] = []
+
+    def on_progress(progress: Progress) -> None:
+        last[:] = [progress]
+        console.shrinking(progress)
+
+    smaller, violation = shrink(
+        case, runner.first_violation, on_progress=on_progress, find_each=runner.first_violations, jobs=asked.jobs
+    )
+    console.close()
+    if not asked.json:
+        print(f"\nthe smallest case found that breaks {violation.name} ({violation.message}):")
+        print(describe_shrinking(last[0], case) + "\n")
+        print(smaller.to_toml())
+        print("as a test:\n")
+        print(pasteable_test(smaller, violation))
+    return smaller, violation
+
+
+def _saved(case: Case, violation: Violation, asked: Asked, replay: str) -> str:
+    assert asked.save is not None
+    path = save(case, violation, asked.save, found_by=replay)
+    if not asked.json:
+        print(f"saved {path}")
+    return str(path)
+
+
+def _hunt(asked: Asked, console: Console) -> int:
+    draw = asked.draw()
+    notebook = Notebook(asked.save, draw) if asked.save is not None and asked.budget_s is not None else None
+    try:
+        first = max(asked.first_seed, notebook.next_seed() if notebook is not None else 0)
+        corpus = (notebook.corpus() if notebook is not None else Corpus()) if asked.breed else None
+    except Unreadable as error:
+        raise BadCase(str(error)) from error
+    seeds = range(first, first + (asked.seeds if asked.budget_s is None else SEEDS_OF_A_BUDGET))
+    so_far: list[Report] = []
+
+    def on_progress(report: Report) -> None:
+        so_far[:] = [report]
+        console.hunting(report)
+        if notebook is not None:
+            notebook.note(report)
+
+    try:
+        report = hunt(
+            seeds,
+            draw,
+            jobs=asked.jobs,
+            on=asked.on,
+            seconds_max=asked.budget_s,
+            corpus=corpus,
+            on_progress=on_progress,
+        )
+    except KeyboardInterrupt:
+        console.close()
+        for unfinished in so_far:
+            print(describe_report(unfinished), file=sys.stderr)
+        raise
+    finally:
+        if notebook is not None and so_far:
+            notebook.note(so_far[0], last=True)
+    console.close()
+    missed = never_reached(report.level, report.marks) if asked.coverage else []
+    result = _as_json(report) | ({"never_reached": missed} if asked.coverage else {})
+    if notebook is not None:
+        result["saved"] = notebook.saved
+    if not asked.json:
+        print(describe_report(report))
+        if notebook is not None:
+            print("".join(f"saved {path}\n" for path in notebook.saved), end="")
+        if asked.coverage:
+            print(f"marks never reached at level {report.level}: {len(missed)}")
+            print("".join(f"  {name}\n" for name in missed), end="")
+    if report.failing and asked.shrink:
+        result["shrunk"] = [_shrink_found(one, draw, asked, console) for one in _one_of_each(report.failing)]
+    if asked.json:
+        print(json_library.dumps(result))
+    return EXIT_STATUS["INVALID" if missed else result["validity"]]
+
+
+def _one_of_each(failing: list[Failing]) -> list[Failing]:
+    """The first seed of each violation by name."""
+    first: dict[str, Failing] = {}
+    for one in failing:
+        if one.violation.name not in OF_THE_SIMULATOR:
+            first.setdefault(one.violation.name, one)
+    return list(first.values())
+
+
+def _shrink_found(failing: Failing, draw: Draw, asked: Asked, console: Console) -> dict[str, Any]:
+    case = draw.case(failing.seed, failing.bred_from)
+    with single_runner(case.level) as runner:
+        smaller, violation = _shrunk(runner, case, asked, console)
+    result = {"seed": failing.seed, "case": msgspec.to_builtins(smaller), "violation": msgspec.to_builtins(violation)}
+    if asked.save is not None:
+        result["saved"] = _saved(smaller, violation, asked, failing.replay)
+    return result
+
+
+def _as_json(report: Report) -> dict[str, Any]:
+    return {"validity": validity_of(one.violation for one in report.failing), **msgspec.to_builtins(report)}
+
+
+def _mutants(asked: Asked, console: Console) -> int:
+    from seatrial.simtest.mutants.campaign import hunt_mutants
+    from seatrial.simtest.mutants.registry import UnknownMutant
+    from seatrial.simtest.mutants.results import describe_results, result_line, save_page
+
+    assert asked.mutant is not None
+    names = "all" if asked.mutant == "all" else asked.mutant.split(",")
+    try:
+        results = hunt_mutants(
+            names,
+            seeds_max=asked.seeds,
+            first_seed=asked.first_seed,
+            jobs=asked.jobs,
+            progress=lambda result: console.say(result_line(result)),
+        )
+    except UnknownMutant as error:
+        raise BadCase(str(error)) from error
+    print(describe_results(results, json=asked.json))
+    if asked.save is not None:
+        save_page(results, asked.save)
+    return EXIT_STATUS["VALID" if all(result.found for result in results) else "INVALID"]
+
+
+def _could_not_run(reason: str, *, json: bool) -> int:
+    complain(reason)
+    if json:
+        print(json_library.dumps({"validity": "UNKNOWN", "reason": reason}))
+    return UNKNOWN

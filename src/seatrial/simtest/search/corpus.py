@@ -1,0 +1,94 @@
+"""Cases bred from those that reached rare marks, beside those that are drawn afresh: `seatrial sim --breed`.  PURE.
+
+A bred case is told by its line: the seed of a drawn case, and a seed for each change to it since.  So it is replayed
+from a few numbers, whatever the search that led to it.
+Rule: a child is within the budget as its parent is, so that a violation is a bug.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final, TypeAlias
+
+import msgspec
+from msgspec.structs import replace
+
+from seatrial.env import Rng
+from seatrial.harness.simulated.budget import over_budget
+from seatrial.sim.case import Case, Fault
+from seatrial.simtest.search.fault_generator import weighted
+from seatrial.simtest.search.swarm import FAULTS_MAX, PACE, SECOND_US
+
+Line: TypeAlias = tuple[int, ...]
+
+FRESH_ONE_IN: Final = 4
+PARENTS_A_MARK: Final = 4
+CHILDREN_MAX: Final = 24  # then a parent makes room: it may have been lucky, and no better
+LINE_MAX: Final = 12
+DENSEST: Final = 2  # times as many faults as the swarm draws at most
+
+
+def child_of(parent: Case, fresh: Case) -> Case:
+    """The parent with the seed of a freshly drawn case, perhaps with one of its settings, and with other faults."""
+    rng = Rng(fresh.seed).child("child")
+    child = replace(parent, seed=fresh.seed, faults=_faults(rng, parent))
+    part = rng.choice(("network", "disk", "raft", "load"))
+    # At the full level settings depend on one another in more ways than the budget tells.
+    if rng.chance(0.4) and (parent.level == "core" or part in ("network", "disk")):
+        crossed = replace(child, **{part: getattr(fresh, part)})
+        if over_budget(crossed) is None:
+            return crossed
+    return child
+
+
+def _faults(rng: Rng, parent: Case) -> tuple[Fault, ...]:
+    """One kind may go, and some faults strike once more at another time: all of a kind, or those of a stretch."""
+    faults, duration_us = list(parent.faults), parent.duration_us
+    if len({fault.kind for fault in faults}) > 1 and rng.chance(0.4):
+        gone = rng.choice(faults).kind
+        faults = [fault for fault in faults if fault.kind != gone]
+    if faults:
+        one, shift_us = rng.choice(faults), rng.integer(0, duration_us)
+        if rng.chance(0.5):
+            again = [fault for fault in faults if fault.kind == one.kind]
+        else:
+            again = [fault for fault in faults if abs(fault.at_us - one.at_us) < duration_us / 4]
+        faults += [replace(fault, at_us=(fault.at_us + shift_us) % duration_us) for fault in again]
+    most = min(FAULTS_MAX, 1 + int(DENSEST * PACE[parent.level][1] * duration_us / SECOND_US))
+    return tuple(sorted(rng.sample(faults, min(most, len(faults))), key=lambda fault: fault.at_us))
+
+
+class Parent(msgspec.Struct):
+    """A case that reached a mark so many times."""
+
+    line: Line
+    times: int
+    children: int = 0
+
+
+class Corpus(msgspec.Struct):
+    """By mark: how many cases reached it, and those that did so most often."""
+
+    cases: dict[str, int] = {}
+    parents: dict[str, list[Parent]] = {}
+
+    def note(self, line: Line, marks: Mapping[str, int]) -> None:
+        """Take in what a case reached."""
+        for mark, times in marks.items():
+            self.cases[mark] = self.cases.get(mark, 0) + 1
+            if len(line) < LINE_MAX:
+                parents = [Parent(line, times), *self.parents.get(mark, ())]
+                self.parents[mark] = sorted(parents, key=lambda parent: -parent.times)[:PARENTS_A_MARK]
+
+    def parent_for(self, seed: int) -> Line:
+        """The line that this seed goes on with; empty where it is drawn afresh.  The rarer a mark, the likelier."""
+        marks = sorted(mark for mark, parents in self.parents.items() if parents)
+        if seed % FRESH_ONE_IN == 0 or not marks:
+            return ()
+        rng = Rng(seed).child("parent")
+        parents = self.parents[weighted(rng, {mark: 1 / max(1, self.cases.get(mark, 0)) for mark in marks})]
+        parent = rng.choice(parents)
+        parent.children += 1
+        if parent.children >= CHILDREN_MAX:
+            parents.remove(parent)
+        return parent.line

@@ -1,0 +1,95 @@
+"""Clocks of real processes that are wrong: of one node alone, as long as it lasts."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import shutil
+import subprocess
+import sys
+import time
+from collections import Counter
+from pathlib import Path
+
+import httpx
+import pytest
+
+from seatrial.harness.cluster.spec import ClusterSpec
+from seatrial.harness.local.cluster import ProcessCluster
+from seatrial.harness.local.linux import clock_patch
+from seatrial.harness.local.spawn import spawn_cluster
+
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.skipif(clock_patch.unavailable() is not None, reason=str(clock_patch.unavailable())),
+]
+NOTEBOOK = Path(__file__).parent / "testdata" / "notebook.py"
+HOUR_S = 3600
+
+
+async def read(cluster: ProcessCluster, node: int) -> tuple[float, float]:
+    """Its wall clock and its monotonic clock, at one instant."""
+    async with httpx.AsyncClient(trust_env=False, timeout=20) as http:
+        answer = await http.get(f"http://{cluster.addresses(node).peer}/clock")
+    wall, monotonic = map(float, answer.text.split())
+    return wall, monotonic
+
+
+async def clocks(cluster: ProcessCluster, node: int = 1) -> tuple[float, float]:
+    """By how many seconds they are ahead of ours."""
+    wall, monotonic = await read(cluster, node)
+    return wall - time.time(), monotonic - time.monotonic()
+
+
+def test_a_clock_is_off_for_its_node_alone_and_then_right_again() -> None:
+    async def run() -> None:
+        spec = ClusterSpec(system=f"{NOTEBOOK}:Careful", nodes=2, links=False)
+        off: Counter[str] = Counter()
+        async with spawn_cluster(spec) as cluster:
+            async with cluster.machines.skewed_clock(1, off, offset_ms=HOUR_S * 1000, drift_ppm=0):
+                assert await clocks(cluster) == (pytest.approx(HOUR_S, abs=30), pytest.approx(0, abs=30))
+                assert await clocks(cluster, 2) == (pytest.approx(0, abs=30), pytest.approx(0, abs=30))
+                await cluster.restart(1)
+                async with asyncio.timeout(20):  # a process that begins meanwhile is reached within a moment
+                    while (await clocks(cluster))[0] < HOUR_S - 30:
+                        await asyncio.sleep(0.02)
+            assert await clocks(cluster) == (pytest.approx(0, abs=30), pytest.approx(0, abs=30))
+            assert off == {"wall_clock_off_us": HOUR_S * 1_000_000}
+
+    asyncio.run(run())
+
+
+def test_a_clock_that_drifts_runs_too_slow() -> None:
+    async def run() -> None:
+        async with (
+            spawn_cluster(ClusterSpec(system=f"{NOTEBOOK}:Careful", nodes=1, links=False)) as cluster,
+            cluster.machines.skewed_clock(1, Counter(), offset_ms=0, drift_ppm=-500_000),
+        ):
+            wall, monotonic = await read(cluster, 1)
+            await asyncio.sleep(1)
+            later, elapsed = await read(cluster, 1)
+            assert (later - wall) / (elapsed - monotonic) == pytest.approx(0.5, abs=0.05)
+
+    asyncio.run(run())
+
+
+@pytest.mark.skipif(shutil.which("gcc") is None, reason="needs gcc")
+def test_the_code_is_its_source_assembled(tmp_path: Path) -> None:
+    source = Path(clock_patch.__file__).with_suffix(".S")
+    subprocess.run(["gcc", "-c", source, "-o", "patch.o"], cwd=tmp_path, check=True)
+    subprocess.run(["objcopy", "-O", "binary", "-j", ".text", "patch.o", "patch.bin"], cwd=tmp_path, check=True)
+    assert (tmp_path / "patch.bin").read_bytes() == clock_patch.CODE
+
+
+@pytest.mark.parametrize(
+    "fault", ['"clock-skew"\nsettings = { offset_ms = -3_600_000 }', '"clock-jump"\nsettings = { every_ms = 50 }']
+)
+@pytest.mark.parametrize(("manner", "verdict"), [("Careful", "VALID"), ("Latest", "INVALID")])
+def test_who_trusts_the_clock_to_order_writes_is_caught(fault: str, manner: str, verdict: str, tmp_path: Path) -> None:
+    plan = tmp_path / "plan.toml"
+    plan.write_text(f"[[plan]]\ntarget = [1]\nat_us = 1_000_000\nduration_us = 2_000_000\nkind = {fault}\n")
+    words = [sys.executable, "-m", "seatrial", "run", "--json", "--nodes", "1", "--duration", "4s", "--seed", "1"]
+    words += ["--system", f"{NOTEBOOK}:{manner}", "--workload", "kv", "--client", f"{NOTEBOOK}:Notes"]
+    words += ["--plan", str(plan), "--out", str(tmp_path / "run")]
+    done = subprocess.run(words, capture_output=True, text=True, timeout=120)
+    assert json.loads(done.stdout)["validity"] == verdict, done.stderr

@@ -1,0 +1,209 @@
+"""What users bring is taken wherever a name is accepted, judged as what is built in, and blamed by its own lines."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import re
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from seatrial.env import Rng
+from seatrial.harness.faults.plan import parse_kinds
+from seatrial.harness.trial.run import plan_of
+from seatrial.harness.trial.run_command import build_trial
+from seatrial.harness.workloads.base import Endpoint, Request
+from seatrial.harness.workloads.user_client import Session
+from seatrial.harness.workloads.user_workload import RegistersOnClient
+from seatrial.history import OpType
+from seatrial.inputs import plugins
+
+BROUGHT = Path(__file__).with_name("brought.py")
+LAUNCH = [sys.executable, "-c", "from seatrial.launcher import main; main()"]
+
+
+def ran(directory: Path, *words: str) -> tuple[int, dict[str, Any], str]:
+    """Exit status, verdict, and what was said, of `seatrial run` in the simulator."""
+    command = [*LAUNCH, "run", "--env", "sim", "--duration", "5s", "--seed", "4", "--json", "--out", "run", *words]
+    done = subprocess.run(command, cwd=directory, capture_output=True, text=True, timeout=110)
+    return done.returncode, json.loads(done.stdout or "{}"), done.stderr
+
+
+def judged(verdict: dict[str, Any]) -> dict[str, str]:
+    return {checker["checker"]: checker["validity"] for checker in verdict["checkers"]}
+
+
+@pytest.mark.slow
+def test_a_users_workload_and_fault_are_run_judged_and_kept_for_a_replay(tmp_path: Path) -> None:
+    status, verdict, said = ran(
+        tmp_path, "--workload", f"{BROUGHT}:Sets", "--faults", f"{BROUGHT}:Snapshots:leader,kill"
+    )
+    assert status == 0, said
+    assert judged(verdict)["nothing-lost (sets)"] == judged(verdict)["led-all-along (sets)"] == "VALID"
+    assert verdict["faults"]["bit"]["snapshots"] >= 1
+    # From its own files, in another place.
+    moved = (tmp_path / "run").rename(tmp_path / "moved")
+    again = subprocess.run(
+        [*LAUNCH, "run", "moved/trial.toml", "--json", "--out", "again"], cwd=tmp_path, capture_output=True, timeout=110
+    )
+    assert again.returncode == 0, again.stderr
+    assert (tmp_path / "again" / "history.jsonl").read_bytes() == (moved / "history.jsonl").read_bytes()
+
+
+@pytest.mark.slow
+def test_what_a_users_client_loses_its_checker_finds(tmp_path: Path) -> None:
+    status, verdict, said = ran(tmp_path, "--workload", f"{BROUGHT}:Sets", "--client", f"{BROUGHT}:Losing")
+    assert status == 1, said
+    assert judged(verdict)["nothing-lost (sets)"] == "INVALID"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("workload", "checker"),
+    [("txn", "list-append (txn)"), ("queue", "total-queue (queue)"), ("stream", "partition-log (stream)")],
+)
+def test_transactions_queues_and_streams_are_lost_where_writers_do_not_compare(
+    workload: str, checker: str, tmp_path: Path
+) -> None:
+    words = ("--workload", workload, "--faults", "kill", "--client")
+    status, verdict, said = ran(tmp_path, *words, f"{BROUGHT}:Documents")
+    assert status == 0, said
+    assert judged(verdict)[checker] == "VALID"
+    status, verdict, said = ran(tmp_path, *words, f"{BROUGHT}:CarelessDocuments", "--out", "careless")
+    assert status == 1, said
+    assert judged(verdict)[checker] == "INVALID"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("words", "reason"),
+    [
+        (("--workload", f"{BROUGHT}:Counting"), "brought.py:.*: LookupError: out of numbers"),
+        (("--workload", f"{BROUGHT}:Sets", "--faults", f"{BROUGHT}:DoesNothing"), "no does-nothing left evidence"),
+        (("--workload", f"{BROUGHT}:Sets", "--faults", f"{BROUGHT}:Mistyped"), "brought.py:.*no_such_thing"),
+        (("--workload", "kv", "--checker", f"{BROUGHT}:broken_checker"), "KeyError: 'x'"),
+    ],
+)
+def test_what_goes_wrong_in_a_users_file_is_unknown_and_names_its_line(
+    tmp_path: Path, words: tuple[str, ...], reason: str
+) -> None:
+    status, verdict, said = ran(tmp_path, *words)
+    assert status == 2, said
+    reasons = " ".join(checker["reason"] for checker in verdict["checkers"])
+    assert re.search(reason, reasons, flags=re.DOTALL), reasons
+
+
+@pytest.mark.slow
+def test_the_workload_kv_drives_a_users_blocking_client_on_real_processes(tmp_path: Path) -> None:
+    words = ["--workload", "kv", "--client", f"{BROUGHT}:Registers", "--duration", "2s", "--seed", "1", "--out", "run"]
+    done = subprocess.run([*LAUNCH, "run", *words], cwd=tmp_path, capture_output=True, text=True, timeout=110)
+    assert done.returncode == 0, done.stderr
+
+
+def test_a_system_is_tried_with_its_own_workload_and_client() -> None:
+    system = f"{BROUGHT}:Store"
+    for named, expected in ({}, "set"), ({"workloads": ("kv",)}, "kv"):
+        trial = build_trial(None, {"system": system, "seed": 1, **named})
+        (workload,), _ = plan_of(trial)
+        assert isinstance(workload, RegistersOnClient) and workload.name == expected
+
+
+@pytest.mark.slow
+def test_the_workload_kv_judges_a_users_client(tmp_path: Path) -> None:
+    status, verdict, said = ran(tmp_path, "--workload", "kv", "--client", f"{BROUGHT}:Forgetful")
+    assert status == 1, said
+    assert judged(verdict)["linearizability (kv)"] == "INVALID"
+
+
+@pytest.mark.slow
+def test_a_blocking_client_is_refused_in_the_simulator_with_the_reason(tmp_path: Path) -> None:
+    status, _, said = ran(tmp_path, "--workload", "kv", "--client", f"{BROUGHT}:Registers")
+    assert status == 2
+    assert "Registers.read blocks: the simulator runs `async def` alone" in said
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("words", "message"),
+    [
+        (("--workload", "nowhere.py:Sets"), "there is no file"),
+        (("--workload", f"{BROUGHT}:Setz"), "did you mean 'Sets'"),
+        (("--workload", f"{BROUGHT}:Elements"), "extend seatrial.api.Workload"),
+        (("--faults", f"{BROUGHT}:Sets"), "extend seatrial.api.Fault"),
+        (("--system", f"{BROUGHT}:Sets"), "extend seatrial.api.Driver"),
+        (("--workload", "kv", "--client", "Registers"), "write FILE.py:NAME"),
+        (("--workload", "log", "--client", f"{BROUGHT}:Registers"), "--client is for the workloads kv, set, "),
+        (("--env", "sim", "--faults", "memory"), "takes real processes"),
+    ],
+)
+def test_a_wrong_name_is_refused_before_anything_is_started(words: tuple[str, ...], message: str) -> None:
+    done = subprocess.run([*LAUNCH, "run", *words], capture_output=True, text=True, timeout=60)
+    assert done.returncode == 64
+    assert message in done.stderr
+
+
+def test_a_file_that_cannot_be_loaded_is_blamed_with_its_line(tmp_path: Path) -> None:
+    (tmp_path / "wrong.py").write_text("import os\nimport no_such_module\n")
+    with pytest.raises(plugins.BadExtension, match=r"wrong\.py:2: ModuleNotFoundError: No module named"):
+        plugins.find(f"{tmp_path}/wrong.py:Name")
+
+
+def test_a_file_may_import_what_lies_beside_it(tmp_path: Path) -> None:
+    (tmp_path / "beside_mine.py").write_text("value = 5\n")
+    (tmp_path / "mine_too.py").write_text("from beside_mine import value as Name\n")
+    assert plugins.find(f"{tmp_path}/mine_too.py:Name") == 5
+
+
+def test_a_target_is_no_reference() -> None:
+    assert parse_kinds("kill:leader")[0].kind == "kill"
+    for word, message in (("mine.py:X", "there is no file"), ("package.module:X", "cannot be imported")):
+        with pytest.raises(ValueError, match=message):
+            parse_kinds(word)
+
+
+def test_a_read_that_failed_changed_nothing() -> None:
+    client: Any = plugins.find(f"{BROUGHT}:Registers")
+
+    async def call() -> OpType:
+        session = Session(client, [Endpoint(node=1, http="http://127.0.0.1:1")], Rng(1))
+        try:
+            return (await session.perform(Request("read", "x"))).type
+        finally:
+            await session.close()
+
+    assert asyncio.run(call()) is OpType.FAIL
+
+
+@pytest.mark.slow
+def test_a_users_system_is_configured_started_joined_and_asked(tmp_path: Path) -> None:
+    from seatrial.harness.cluster.spec import ClusterSpec
+    from seatrial.harness.local.spawn import spawn_cluster
+
+    async def scenario() -> None:
+        async with spawn_cluster(ClusterSpec(system=f"{BROUGHT}:Dummy", directory=tmp_path)) as cluster:
+            assert await cluster.wait_for_leader(10) == 1
+            assert (cluster.data_directory(2) / "configured").read_text() == "2 of 3"
+            assert (cluster.data_directory(1) / "formed").read_text() == "xxx"
+            await cluster.kill(2)
+            await cluster.wipe(2)
+            await cluster.start(2)
+            assert (cluster.data_directory(2) / "configured").exists()
+
+    asyncio.run(scenario())
+
+
+def test_a_driver_that_fails_is_blamed_with_its_line(tmp_path: Path) -> None:
+    from seatrial.harness.cluster.errors import Unavailable
+    from seatrial.harness.cluster.spec import ClusterSpec
+    from seatrial.harness.local.spawn import spawn_cluster
+
+    async def scenario() -> None:
+        async with spawn_cluster(ClusterSpec(system=f"{BROUGHT}:Broken", directory=tmp_path, links=False)):
+            pytest.fail("it cannot have started")
+
+    with pytest.raises(Unavailable, match=r"brought\.py:\d+: AttributeError: .*no_such_thing"):
+        asyncio.run(scenario())

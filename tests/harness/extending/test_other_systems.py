@@ -1,0 +1,74 @@
+"""Systems that are not ours, each put on trial by one short file of a user's."""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import subprocess
+import sys
+from importlib.util import find_spec
+from pathlib import Path
+
+import pytest
+
+ROOT = Path(__file__).parents[3]
+LAUNCH = [sys.executable, "-c", "from seatrial.launcher import main; main()"]
+PATH = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
+
+pytestmark = [pytest.mark.slow, pytest.mark.external]
+
+
+def needs(library: str, *programs: str) -> pytest.MarkDecorator:
+    missing = [library] if find_spec(library) is None else []
+    missing += [program for program in programs if shutil.which(program, path=PATH) is None]
+    return pytest.mark.skipif(bool(missing), reason=f"not installed: {', '.join(missing)}")
+
+
+def verdict(
+    directory: Path, system: str, client: str, *words: str, workload: str = "kv"
+) -> subprocess.CompletedProcess[str]:
+    command = [*LAUNCH, "run", "--system", system, "--workload", workload, "--client", client, "--seed", "1", *words]
+    environment = {**os.environ, "PATH": PATH}
+    return subprocess.run(command, cwd=directory, env=environment, capture_output=True, text=True, timeout=110)
+
+
+@needs("redis", "redis-server", "redis-sentinel")
+@pytest.mark.parametrize(("words", "status"), [([], 0), (["--faults", "partition:leader"], 1)])
+def test_redis_loses_what_a_primary_acknowledged_that_was_cut_off(
+    words: list[str], status: int, tmp_path: Path
+) -> None:
+    page = (ROOT / "docs/extending.md").read_text()
+    match = re.search(r"# file: redis_sentinel.py\n(.*?)```", page, flags=re.DOTALL)
+    assert match is not None
+    (tmp_path / "redis_sentinel.py").write_text(match[1])
+    done = verdict(
+        tmp_path, "redis_sentinel.py:RedisSentinel", "redis_sentinel.py:Registers", "--duration", "20s", *words
+    )
+    assert done.returncode == status, done.stdout + done.stderr
+
+
+@needs("nats", "nats-server")
+@pytest.mark.parametrize(("workload", "client"), [("stream", "Stream"), ("queue", "Queue")])
+def test_nats_keeps_what_it_acknowledged(workload: str, client: str, tmp_path: Path) -> None:
+    for file in ("nats_jetstream.py", "nats_streams.py"):
+        shutil.copy(ROOT / "examples" / file, tmp_path)
+    words = ("--faults", "kill,partition", "--duration", "10s")
+    done = verdict(tmp_path, "nats_jetstream.py:Nats", f"nats_streams.py:{client}", *words, workload=workload)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+@needs("redis", "redis-server", "redis-sentinel")
+@pytest.mark.parametrize(
+    ("workload", "client", "checker"),
+    [("txn", "Lists", "list-append"), ("queue", "Queue", "total-queue"), ("stream", "Stream", "partition-log")],
+)
+def test_what_redis_loses_is_found_in_every_kind_of_data(
+    workload: str, client: str, checker: str, tmp_path: Path
+) -> None:
+    file = "redis_with_sentinel.py"
+    shutil.copy(ROOT / "examples" / file, tmp_path)
+    words = ("--faults", "isolate:leader", "--duration", "10s")
+    done = verdict(tmp_path, f"{file}:Redis", f"{file}:{client}", *words, workload=workload)
+    assert done.returncode == 1, done.stdout + done.stderr
+    assert f"INVALID  {checker} ({workload})" in done.stdout

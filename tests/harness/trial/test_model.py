@@ -1,0 +1,162 @@
+"""A trial is complete data: it survives its file, and nonsense is refused with what to write instead."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from seatrial.harness.trial.model import BadTrial, Trial, parse_duration
+from seatrial.harness.trial.run import plan_of
+from seatrial.harness.trial.run_command import build_trial
+
+WORDS = st.text("abcdefgh-", min_size=1, max_size=8)
+TRIALS = st.builds(
+    Trial,
+    system=WORDS,
+    version=st.none() | WORDS,
+    nodes=st.integers(1, 9),
+    workloads=st.lists(WORDS, min_size=1, max_size=3).map(tuple),
+    faults=st.lists(WORDS, max_size=3).map(tuple),
+    duration_s=st.floats(0.1, 3600),
+    seed=st.integers(0, 2**32),
+    unavailability_max_s=st.none() | st.floats(0.1, 10),
+    read_from=st.sampled_from(("leader", "followers")),
+    options=st.dictionaries(WORDS, st.text(max_size=10), max_size=3),
+)
+
+
+@given(trial=TRIALS)
+def test_a_trial_survives_its_file(trial: Trial, tmp_path_factory: pytest.TempPathFactory) -> None:
+    path = tmp_path_factory.mktemp("trial") / "trial.toml"
+    trial.save(path)
+    assert Trial.load(path) == trial
+
+
+@pytest.mark.slow
+@given(seed=st.integers(0, 2**32), nodes=st.integers(3, 9))
+def test_a_seed_has_one_plan_on_loopback_and_in_network_namespaces(seed: int, nodes: int) -> None:
+    plans = [
+        plan_of(build_trial(None, {"environment": environment, "faults": ("all",), "seed": seed, "nodes": nodes}))[1]
+        for environment in ("local", "netns")
+    ]
+    assert plans[0] == plans[1] and plans[0].faults
+
+
+@pytest.mark.parametrize(
+    ("text", "seconds"), [("30s", 30), ("2m", 120), ("500ms", 0.5), ("1h", 3600), ("7", 7), (" 1.5 s ", 1.5)]
+)
+def test_durations_are_read(text: str, seconds: float) -> None:
+    assert parse_duration(text) == seconds
+
+
+@pytest.mark.parametrize("text", ["", "s", "-3s", "3 days", "1e3s", "half"])
+def test_a_bad_duration_is_refused_with_an_example(text: str) -> None:
+    with pytest.raises(BadTrial, match="write for example 30s"):
+        parse_duration(text)
+
+
+def test_a_trial_file_may_be_written_as_the_command_line_is(tmp_path: Path) -> None:
+    path = tmp_path / "trial.toml"
+    path.write_text(
+        'workloads = "log, kv"\nfaults = "kill"\nduration_s = "1m30s"\nunavailability_max_s = "500ms"\nseed = "7"\n'
+        "[options]\nheartbeat_ms = 20\nlease_reads = true\n"
+    )
+    assert Trial.load(path) == Trial(
+        workloads=("log", "kv"), faults=("kill",), duration_s=90, unavailability_max_s=0.5, seed=7,
+        options={"heartbeat_ms": "20", "lease_reads": "true"},
+    )  # fmt: skip
+
+
+@pytest.mark.parametrize("written", ["systems/own.toml", "../trials/systems/own.toml"])
+def test_a_system_s_file_is_found_beside_the_trial_file(written: str, tmp_path: Path) -> None:
+    file = tmp_path / "trials" / "systems" / "own.toml"
+    file.parent.mkdir(parents=True)
+    file.write_text("")
+    path = tmp_path / "trials" / "trial.toml"
+    path.write_text(f'system = "{written}"')
+    assert Path(Trial.load(path).system).resolve() == file
+
+
+def test_a_stored_trial_and_its_command_mean_the_same_file_in_any_directory(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "mine.toml").write_text("name = 'mine'\ncommand = ['mine']\n[ports]\npeer = 7000\n")
+    monkeypatch.chdir(tmp_path)
+    trial = build_trial(None, {"system": "mine.toml", "seed": 1})
+    assert trial.system == str(tmp_path / "mine.toml")
+    assert f"--system {tmp_path}/mine.toml" in trial.command(tmp_path / "trial.toml")
+    trial.save(tmp_path / "trial.toml")
+    monkeypatch.chdir("/")
+    assert build_trial(Trial.load(tmp_path / "trial.toml"), {}) == trial
+
+
+@pytest.mark.parametrize(
+    ("content", "said"),
+    [
+        ("nodes = 0", "1 to 9 nodes"),
+        ("nodes = 'three'", "nodes"),
+        ("duration_s = 0", "duration"),
+        ("nodez = 3", "did you mean 'nodes'"),
+        ("duration = 3", "did you mean 'duration_s'"),
+        ("env = 'sim'", "did you mean 'environment'"),
+        ("duration_s = 'soon'", "write for example 30s"),
+        ("environment = 'moon'", "one of local"),
+        ("workloads = []", "seatrial list workloads"),
+        ("not toml", "trial.toml"),
+    ],
+)
+def test_a_bad_trial_file_is_refused_with_its_name_and_the_field(content: str, said: str, tmp_path: Path) -> None:
+    path = tmp_path / "trial.toml"
+    path.write_text(content)
+    with pytest.raises(BadTrial, match=said) as caught:
+        Trial.load(path)
+    assert "trial.toml" in str(caught.value)
+
+
+def test_a_missing_trial_file_is_refused(tmp_path: Path) -> None:
+    with pytest.raises(BadTrial, match="cannot read"):
+        Trial.load(tmp_path / "none.toml")
+
+
+def test_options_override_the_file_and_the_rest_stays() -> None:
+    base = Trial(seed=7, faults=("kill",), workloads=("kv",))
+    changed = build_trial(base, {"duration_s": 5.0, "seed": 8})
+    assert changed == Trial(seed=8, faults=("kill",), workloads=("kv",), duration_s=5.0)
+
+
+@pytest.mark.parametrize("written", ['"none"', '["none"]', "[]"])
+def test_no_faults_may_be_called_none(written: str, tmp_path: Path) -> None:
+    (tmp_path / "trial.toml").write_text(f"faults = {written}")
+    assert build_trial(Trial.load(tmp_path / "trial.toml"), {}) == Trial()
+    assert build_trial(Trial(faults=("kill",)), {"faults": ("none",)}) == Trial()
+    with pytest.raises(BadTrial, match="none stands alone"):
+        build_trial(Trial(), {"faults": ("none", "kill")})
+
+
+def test_the_replay_command_names_everything_that_differs_from_the_defaults() -> None:
+    trial = Trial(
+        system="etcd", version="3.5.1", nodes=5, workloads=("kv-txn",), faults=("kill",), duration_s=60, seed=3,
+        unavailability_max_s=3, read_from="followers", options={"b": "2", "a": "x y"},
+    )  # fmt: skip
+    assert trial.command(Path("trial.toml")) == (
+        "seatrial run --system etcd --etcd-version 3.5.1 --nodes 5 --workload kv-txn --read-from followers "
+        "--faults kill --duration 60s --seed 3 --unavailability-max 3s --option 'a=x y' --option b=2"
+    )
+
+
+def test_a_known_store_is_tried_with_keys_that_are_written_once_too() -> None:
+    tried = {system: build_trial(None, {"system": system}).workloads for system in ("own", "etcd", "hashicorp-raft")}
+    assert tried == {"own": ("log", "kv"), "etcd": ("kv", "set", "kv-txn"), "hashicorp-raft": ("kv", "set")}
+
+
+@pytest.mark.parametrize("node", [0, 4])
+def test_a_plan_that_names_a_node_which_is_not_there_is_refused_before_anything_starts(node: int) -> None:
+    def trial(target: int) -> Trial:
+        return build_trial(None, {"plan": ({"at_us": 1, "duration_us": 1, "kind": "kill", "target": [target]},)})
+
+    assert plan_of(trial(3))[1].faults[0].target == (3,)
+    with pytest.raises(BadTrial, match=f"kill: there is no node {node}; the cluster has 1 to 3"):
+        plan_of(trial(node))

@@ -1,0 +1,21 @@
+"""A trial on any number of nodes can end VALID: a partition has its replicas on some of them only."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from seatrial.harness.rundir import RunDirectory
+from seatrial.harness.trial.model import Trial
+from seatrial.harness.trial.simulated import run_simulated
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("nodes", [1, 2, 4, 5, 7])
+def test_a_sound_cluster_of_any_size_is_valid(nodes: int, tmp_path: Path) -> None:
+    faults = ("kill", "partition") if nodes > 2 else ("pause",)
+    trial = Trial(environment="sim", nodes=nodes, faults=faults, duration_s=8.0, seed=nodes)
+    verdict = run_simulated(trial, RunDirectory(tmp_path / "run"), quiet=True)
+    assert verdict["validity"] == "VALID", [c for c in verdict["checkers"] if c["validity"] != "VALID"]
+    assert verdict["stats"]["acknowledged"]["append"] > 0

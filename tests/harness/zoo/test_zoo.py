@@ -1,0 +1,76 @@
+"""Known bugs: each entry makes sense and stands on the page; two of them are found again here."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import pytest
+
+from seatrial.cli import run_arguments
+from seatrial.harness.faults.plan import FaultPlan, parse_kinds
+from seatrial.harness.local.linux.disk_faults import unavailable
+from seatrial.harness.systems.installer import CannotInstall, Packages, environment
+from seatrial.harness.zoo.entry import Entry, entries
+from seatrial.harness.zoo.page import ROW, Figures, write
+
+PAGE = Path(__file__).parents[3] / "docs" / "zoo.md"
+
+
+@pytest.mark.parametrize("entry", entries().values(), ids=lambda entry: entry.name)
+def test_the_control_differs_from_the_trial_and_both_can_be_built(entry: Entry) -> None:
+    (bug, packages), (control, others) = entry.trials().values()
+    assert (bug, packages) != (control, others)
+    for trial in (bug, control):
+        parse_kinds(",".join(trial.faults))
+        FaultPlan.from_data(trial.plan)
+
+
+def test_the_page_has_a_row_of_each_bug_that_was_found_in_four_of_five_runs_and_no_control_accused() -> None:
+    rows = {row[1]: row[0].split(" | ") for row in ROW.finditer(PAGE.read_text())}
+    assert rows.keys() == entries().keys()
+    for name, (_, _, found, seconds, _, clean) in rows.items():
+        assert found in ("4 of 5", "5 of 5") and int(seconds) <= 120 and clean == "5 of 5 |", name
+
+
+def test_a_row_is_replaced_when_its_bug_is_measured_again(tmp_path: Path) -> None:
+    page, both = tmp_path / "zoo.md", list(entries().values())[:2]
+    figures = Figures(found=4, of=5, seconds=9, clean=5, of_controls=5)
+    write(page, both, {both[0].name: figures, both[1].name: figures})
+    before = page.read_text()
+    write(page, both, {both[1].name: Figures(found=1, of=5, seconds=9, clean=5, of_controls=5)})
+    assert page.read_text() == before[::-1].replace("4 of 5"[::-1], "1 of 5"[::-1], 1)[::-1]
+
+
+@pytest.mark.slow
+def test_a_package_that_does_not_exist_is_told_and_leaves_nothing(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
+    with pytest.raises(CannotInstall, match="pip install"):
+        environment(Packages(pip=(str(tmp_path / "no-such-package"),)), print)
+    assert list((tmp_path / "seatrial" / "zoo").iterdir()) == []
+
+
+def test_an_unknown_bug_is_refused_with_those_that_there_are(capsys: pytest.CaptureFixture[str]) -> None:
+    assert run_arguments(["zoo", "etcd-14730"]) == 64
+    assert "did you mean 'etcd-14370'" in capsys.readouterr().err
+
+
+def test_no_seeds_are_refused(capsys: pytest.CaptureFixture[str]) -> None:
+    assert run_arguments(["zoo", "etcd-14370", "--seeds", "0"]) == 64
+    assert "--seeds has to be 1 or more" in capsys.readouterr().err
+
+
+@pytest.mark.slow
+@pytest.mark.external
+@pytest.mark.timeout(400)
+@pytest.mark.skipif(unavailable() is not None, reason=str(unavailable()))
+@pytest.mark.parametrize("name", ["etcd-14370", "redis-everysec"])
+def test_a_known_bug_is_found_again_and_its_control_is_clean(
+    name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    assert run_arguments(["zoo", name, "--json"]) == 0
+    told = json.loads(capsys.readouterr().out)
+    assert told["found"] == 1 and told["clean"] == told["of_controls"] == 1

@@ -1,0 +1,100 @@
+"""`seatrial run --repeat` and `--budget`, and the workflow for GitHub Actions that uses them."""
+
+import json
+import os
+import re
+import signal
+import subprocess
+import sys
+import textwrap
+import time
+from pathlib import Path
+from xml.etree import ElementTree
+
+import psutil
+import pytest
+
+from seatrial.cli import run_arguments
+
+ROOT = Path(__file__).parents[4]
+RUN = [sys.executable, "-m", "seatrial", "run", "--nodes", "1", "--workload", "kv", "--seed", "4", "--out", "runs"]
+BY_SEED = """
+import os, sys
+from seatrial.api import Anomaly
+
+def judge(run):
+    if "--seed=5" in sys.argv:
+        yield Anomaly(name="mine", message="five")
+    if "--seed=6" in sys.argv:
+        os._exit(9)
+"""
+
+
+@pytest.mark.slow
+def test_the_worst_verdict_counts_and_only_what_is_not_valid_is_kept(tmp_path):
+    (tmp_path / "mine.py").write_text(BY_SEED)
+    words = ["--checker", "mine.py:judge", "--duration", "1s", "--repeat", "3", "--jobs", "2", "--junit", "j.xml"]
+    done = subprocess.run([*RUN, *words, "--json"], cwd=tmp_path, capture_output=True, text=True, timeout=110)
+    assert done.returncode == 1, done.stderr
+    runs = json.loads(done.stdout)["runs"]
+    assert [(run["seed"], run["validity"]) for run in runs] == [(4, "VALID"), (5, "INVALID"), (6, "UNKNOWN")]
+    assert "status 9" in runs[2]["reason"]
+    assert sorted(path.name for path in (tmp_path / "runs").iterdir()) == ["seed-5", "seed-6", "trial.toml"]
+    suite = ElementTree.parse(tmp_path / "j.xml").getroot()
+    assert [suite.get(name) for name in ("tests", "failures", "errors")] == ["3", "1", "1"]
+    assert "--seed 5" in suite.find("testcase/failure").text
+
+
+@pytest.mark.slow
+def test_a_system_that_does_not_start_is_not_tried_with_every_seed(tmp_path):
+    words = ["--option", "users_file=missing.toml", "--repeat", "500", "--json"]
+    done = subprocess.run([*RUN, *words], cwd=tmp_path, capture_output=True, text=True, timeout=110)
+    told = json.loads(done.stdout)
+    assert (done.returncode, len(told["runs"])) == (2, 3)
+    assert "no more are tried" in told["reason"] and "missing.toml" in told["runs"][0]["reason"]
+
+
+@pytest.mark.slow
+def test_the_workflow_fails_with_the_command_of_the_seed_in_its_summary(tmp_path):
+    (tmp_path / "mine.py").write_text(BY_SEED)
+    script = re.search(r"run: \|\n((?: {10}.*\n)+)", (ROOT / "examples/github-actions.yml").read_text())[1]
+    trial = "--nodes 1 --workload kv --checker mine.py:judge --duration 1s --seed 5"
+    path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
+    told = {"TRIAL": trial, "SEARCH": "--budget 1s", "GITHUB_STEP_SUMMARY": "summary.md", "PATH": path}
+    words = ["bash", "-eo", "pipefail", "-c", textwrap.dedent(script)]
+    assert subprocess.run(words, cwd=tmp_path, env=os.environ | told, timeout=110).returncode == 1
+    assert f"replay  seatrial run --system own {trial}" in (tmp_path / "summary.md").read_text()
+    assert (tmp_path / "trial/seed-5/report.html").exists()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("number", "status"), [(signal.SIGTERM, 2), (signal.SIGKILL, -9)])
+def test_no_run_outlives_the_search(tmp_path, request, number, status):
+    search = subprocess.Popen([*RUN, "--duration", "10m", "--repeat", "2"], cwd=tmp_path)
+    request.addfinalizer(search.kill)
+    deadline = time.monotonic() + 60
+    while not (tmp_path / "runs/seed-4/history.jsonl").exists():
+        assert time.monotonic() < deadline, "the first run has not begun"
+        time.sleep(0.05)
+    below = psutil.Process(search.pid).children(recursive=True)
+    search.send_signal(number)
+    assert search.wait(30) == status
+    pids = {process.pid for process in below}
+    while alive := [p for p in psutil.process_iter(["status"]) if p.pid in pids and p.info["status"] != "zombie"]:
+        assert time.monotonic() < deadline + 30, alive
+        time.sleep(0.05)
+
+
+@pytest.mark.parametrize(
+    ("words", "said"),
+    [
+        ("--repeat 0", "more than 0"),
+        ("--jobs 2", "give --repeat"),
+        ("--repeat 2 --view", "--view shows one run"),
+        ("--repeat 2 --faults kil", "did you mean 'kill'"),
+    ],
+)
+def test_nonsense_is_refused_before_the_first_run(words, said, tmp_path, capsys):
+    assert run_arguments(["run", *words.split(), "--out", str(tmp_path / "runs")]) == 64
+    assert said in capsys.readouterr().err
+    assert not (tmp_path / "runs").exists()
