@@ -1,7 +1,7 @@
-"""What every checker takes and gives: a run's records in, a verdict with evidence out.
+"""The checker interface: a checker takes the records of a run and returns a verdict with evidence.
 
-Rule: INVALID names the records that show it; UNKNOWN says why; a crash in a checker is UNKNOWN, and UNKNOWN is not a
-pass.  Knows nothing of clients, clusters or files.
+Invariant: INVALID names the records that show the violation, and UNKNOWN gives a reason. A checker that crashes is
+UNKNOWN. A checker that had nothing to examine is "not checked", which never counts as a pass.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from seatrial.history import FaultEvent, History, Json, Standstill, StatusSample
 
 
 class Validity(IntEnum):
-    """Ordered by badness: merging verdicts is `max`."""
+    """The outcome of a check, ordered from best to worst."""
 
     VALID = 0
     UNKNOWN = 1
@@ -25,7 +25,7 @@ class Validity(IntEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Anomaly:
-    """One broken promise and the records that show it."""
+    """One violation and the records that show it."""
 
     name: str  # "lost-write", "nonlinearizable", "two-leaders-in-one-term", ...
     message: str  # one sentence a newcomer understands
@@ -38,17 +38,52 @@ class Anomaly:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Verdict:
-    """A checker's answer.  `reason` is required when UNKNOWN; `stats` are figures for the report."""
+    """The result of one checker.
+
+    A checker that had nothing to examine returns `Verdict.skipped(...)`, or a VALID verdict with `examined=0`. Such a
+    verdict is displayed as "not checked". It does not fail a run in which another checker examined something.
+
+    Attributes:
+        reason: Why the verdict is UNKNOWN (required then), or a remark on any other verdict.
+        stats: Figures for the report.
+        examined: The number of operations that the checker examined, or None if it does not count them.
+        ignored: The number of operations that the checker was given but did not examine.
+        unknown_operations: The names (`Op.f`) of the ignored operations that the model does not know.
+        not_checked: Why nothing was checked. It is empty if the check was made.
+    """
 
     checker: str
     validity: Validity
     anomalies: tuple[Anomaly, ...] = ()
     reason: str = ""
     stats: Mapping[str, Json] = field(default_factory=dict)
+    examined: int | None = None
+    ignored: int = 0
+    unknown_operations: tuple[str, ...] = ()
+    not_checked: str = ""
 
     def __post_init__(self) -> None:
         assert self.validity is not Validity.UNKNOWN or self.reason, "UNKNOWN needs its reason"
         assert self.validity is not Validity.INVALID or self.anomalies, "INVALID needs its evidence"
+        if self.validity is Validity.INVALID:  # a violation that was merged into a skipped verdict must stay visible
+            object.__setattr__(self, "not_checked", "")
+        elif self.validity is Validity.VALID and self.examined == 0 and not self.not_checked:
+            object.__setattr__(self, "not_checked", "the history has no operation that this checker examines")
+
+    @classmethod
+    def skipped(
+        cls, checker: str, reason: str, *, ignored: int = 0, unknown_operations: tuple[str, ...] = ()
+    ) -> Verdict:
+        """Return the verdict of a checker that had nothing to examine."""
+        assert reason, "a check that was not made needs its reason"
+        return cls(
+            checker=checker,
+            validity=Validity.VALID,
+            examined=0,
+            ignored=ignored,
+            unknown_operations=unknown_operations,
+            not_checked=reason,
+        )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -64,7 +99,7 @@ class Evidence:
 
 
 class Checker(Protocol):
-    """Decides one kind of promise."""
+    """A check of one kind of guarantee."""
 
     @property
     def name(self) -> str: ...
@@ -73,7 +108,7 @@ class Checker(Protocol):
 
 
 def run_checkers(checkers: Iterable[Checker], evidence: Evidence) -> tuple[Verdict, ...]:
-    """Every checker's verdict; a crash becomes UNKNOWN with its traceback as the reason."""
+    """Return every checker's verdict. A crash becomes UNKNOWN, with the traceback as its reason."""
     return tuple(_guarded(checker, evidence) for checker in checkers)
 
 
@@ -89,5 +124,6 @@ def _guarded(checker: Checker, evidence: Evidence) -> Verdict:
 
 
 def merge(verdicts: Iterable[Verdict]) -> Validity:
-    """The worst of them; UNKNOWN where there is none, because nothing was checked."""
-    return max((v.validity for v in verdicts), default=Validity.UNKNOWN)
+    """Return the worst validity. The result is UNKNOWN if no checker checked anything."""
+    counted = (v.validity for v in verdicts if v.validity is not Validity.VALID or not v.not_checked)
+    return max(counted, default=Validity.UNKNOWN)
