@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from seatrial.cli import run_arguments
+from seatrial.harness.systems import builtin
 
 
 def test_the_examples_are_written_once_and_replace_nothing(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -29,3 +30,13 @@ def test_pages_are_listed_and_printed_by_name(capsys: pytest.CaptureFixture[str]
     assert capsys.readouterr().out.count("# How to\n") == 2
     assert run_arguments(["docs", "howto"]) == 2
     assert "did you mean 'how-to'" in capsys.readouterr().err
+
+
+def test_the_built_in_systems_are_copied_as_ordinary_files(tmp_path: Path) -> None:
+    assert run_arguments(["examples", str(tmp_path)]) == 0
+    package = Path(builtin.__file__).parent
+    sources = [path for path in package.rglob("[a-z]*") if path.is_file() and "__pycache__" not in path.parts]
+    assert package / "redis_with_sentinel.py" in sources
+    for source in sources:
+        copy = tmp_path / source.relative_to(package)
+        assert not copy.is_symlink() and copy.read_bytes() == source.read_bytes()

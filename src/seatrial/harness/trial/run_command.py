@@ -160,7 +160,7 @@ def _natural_workloads(changes: Mapping[str, Any]) -> tuple[str, ...]:
     if system == "etcd":
         return ("kv", "set", "kv-txn")
     # What is written over and over hides that some of it was lost; a key that is written once does not.
-    return ("kv", "set") if first == "kv" and system in systems.EXAMPLES else (first,)
+    return ("kv", "set") if first == "kv" and system in systems.BUILT_IN else (first,)
 
 
 def read_plan(path: Path) -> tuple[dict[str, Json], ...]:

@@ -1,0 +1,93 @@
+"""Apache Kafka without ZooKeeper, whose jars are fetched from Maven Central: java and mvn on the PATH.
+
+seatrial run --system kafka --faults kill
+"""
+
+import asyncio
+import shutil
+from collections.abc import AsyncGenerator, Sequence
+from typing import Any
+
+from kafka.admin import KafkaAdminClient
+from kafka.structs import TopicPartition
+
+from seatrial.api import Driver, Effect, Fault, Node, Rng, Target
+
+JAVA = "java -Xmx384m -XX:+UseSerialGC -XX:TieredStopAtLevel=1"
+
+
+class Kafka(Driver):
+    """Apache Kafka (4.3.0, or another version of Maven Central); each node is a broker and a controller."""
+
+    ports = {"peer": 9093, "broker": 9094, "kafka": 9092}
+    links = "per_destination"
+    start_timeout = 90
+
+    def unavailable(self) -> str | None:
+        return None if shutil.which("java") else "java is not here: apt-get install default-jre-headless"
+
+    def packages(self) -> dict[str, Any]:
+        return {"maven": [f"org.apache.kafka:kafka_2.13:{self.version or '4.3.0'}", "org.slf4j:slf4j-nop:1.7.36"]}
+
+    def configure(self, node: Node) -> None:
+        voters = ",".join(f"{id}@{address}" for id, address in node.peers.items())
+        listens = {
+            "CONTROLLER": node.address("peer"),
+            "BROKER": node.address("broker"),
+            "CLIENT": node.address("kafka"),
+        }
+        settings = {
+            "process.roles": "broker,controller",
+            "node.id": node.id,
+            "controller.quorum.voters": voters,
+            "listeners": ",".join(f"{name}://{address}" for name, address in listens.items()),
+            "advertised.listeners": f"BROKER://{node.peer(node.id, 'broker')},CLIENT://{node.address('kafka')}",
+            "listener.security.protocol.map": ",".join(f"{name}:PLAINTEXT" for name in listens),
+            "controller.listener.names": "CONTROLLER",
+            "inter.broker.listener.name": "BROKER",
+            "log.dirs": node.directory / "logs",
+            "offsets.topic.num.partitions": 1,
+            "default.replication.factor": len(node.peers),
+            "log.cleaner.dedupe.buffer.size": 4_000_000,
+        }
+        (node.directory / "conf").write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
+
+    def start(self, node: Node) -> list[object]:
+        conf = node.directory / "conf"
+        formatted = f"{JAVA} kafka.tools.StorageTool format --ignore-formatted -t c2VhdHJpYWwtdHJpYWxzYQ -c {conf}"
+        return ["sh", "-c", f"{formatted} && exec {JAVA} kafka.Kafka {conf}"]
+
+
+class MoveLeaders(Fault):
+    """Have another broker lead each partition, again and again, as before a planned restart."""
+
+    takes_out = False
+    targets = (Target.ALL,)
+    every_s: float = 2
+
+    async def inject(self, cluster: Any, nodes: Sequence[int], rng: Rng) -> AsyncGenerator[Effect, None]:
+        effect = Effect(description="planned changes of leaders")
+        changing = asyncio.create_task(self.change(cluster, list(cluster.nodes), effect))
+        yield effect
+        changing.cancel()
+        await asyncio.gather(changing, return_exceptions=True)
+
+    async def change(self, cluster: Any, order: list[int], effect: Effect) -> None:
+        admin = await asyncio.to_thread(KafkaAdminClient, bootstrap_servers=[cluster.addresses(n).kafka for n in order])
+        try:
+            while True:
+                order = order[1:] + order[:1]
+                await asyncio.to_thread(self.prefer, admin, order)
+                effect.counted["changes"] += 1
+                await asyncio.sleep(self.every_s)
+        finally:
+            admin.close()
+
+    def prefer(self, admin: Any, order: list[int]) -> None:
+        """The first of a partition's replicas is the one that is to lead."""
+        topics = [topic for topic in admin.describe_topics() if not topic["is_internal"]]
+        partitions = [
+            TopicPartition(topic["name"], one["partition_index"]) for topic in topics for one in topic["partitions"]
+        ]
+        admin.alter_partition_reassignments(dict.fromkeys(partitions, order))
+        admin.elect_leaders(0, {topic["name"]: [p["partition_index"] for p in topic["partitions"]] for topic in topics})

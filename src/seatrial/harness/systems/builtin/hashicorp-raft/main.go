@@ -1,0 +1,224 @@
+// Registers on hashicorp/raft: GET and PUT /api/v1/kv/KEY, on every node; followers pass requests on to the leader.
+//
+//	hashicorp-raft -node 1 -peers 1=127.0.0.1:7001,2=… -forward 1=127.0.0.1:7101,2=… -http 127.0.0.1:8001 -data DIR
+package main
+
+import (
+	"encoding/json"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"log"
+	"maps"
+	"net/http"
+	"net/http/httputil"
+	"net/url"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/raft"
+	boltdb "github.com/hashicorp/raft-boltdb/v2"
+	"go.etcd.io/bbolt"
+)
+
+const timeout = 2 * time.Second
+
+// addresses are where this node reaches each one, itself included.
+type addresses map[raft.ServerID]raft.ServerAddress
+
+func (a addresses) String() string { return fmt.Sprint(map[raft.ServerID]raft.ServerAddress(a)) }
+
+func (a addresses) Set(text string) error {
+	for _, one := range strings.Split(text, ",") {
+		id, address, _ := strings.Cut(one, "=")
+		a[raft.ServerID(id)] = raft.ServerAddress(address)
+	}
+	return nil
+}
+
+func (a addresses) ServerAddr(id raft.ServerID) (raft.ServerAddress, error) { return a[id], nil }
+
+// write is an entry of the log. Version: of the value that it replaces; 0: there is none; nil: whatever there is.
+type write struct {
+	Key, Value string
+	Version    *uint64
+}
+
+type register struct {
+	Value   string
+	Version uint64
+}
+
+type registers struct {
+	sync.Mutex
+	values map[string]register
+}
+
+// Apply says whether it was written.
+func (r *registers) Apply(entry *raft.Log) any {
+	var asked write
+	if err := json.Unmarshal(entry.Data, &asked); err != nil {
+		return err
+	}
+	r.Lock()
+	defer r.Unlock()
+	if asked.Version != nil && *asked.Version != r.values[asked.Key].Version {
+		return false
+	}
+	r.values[asked.Key] = register{asked.Value, entry.Index}
+	return true
+}
+
+func (r *registers) get(key string) (register, bool) {
+	r.Lock()
+	defer r.Unlock()
+	found, ok := r.values[key]
+	return found, ok
+}
+
+type state []byte
+
+func (r *registers) Snapshot() (raft.FSMSnapshot, error) {
+	r.Lock()
+	defer r.Unlock()
+	data, err := json.Marshal(r.values)
+	return state(data), err
+}
+
+func (s state) Persist(sink raft.SnapshotSink) error {
+	if _, err := sink.Write(s); err != nil {
+		return errors.Join(err, sink.Cancel())
+	}
+	return sink.Close()
+}
+
+func (s state) Release() {}
+
+func (r *registers) Restore(snapshot io.ReadCloser) error {
+	values := map[string]register{}
+	if err := json.NewDecoder(snapshot).Decode(&values); err != nil {
+		return err
+	}
+	r.Lock()
+	defer r.Unlock()
+	r.values = values
+	return nil
+}
+
+type server struct {
+	node      *raft.Raft
+	registers *registers
+	forward   addresses
+}
+
+func (s *server) status(w http.ResponseWriter, _ *http.Request) {
+	_, leader := s.node.LeaderWithID()
+	json.NewEncoder(w).Encode(map[string]any{"leader": leader})
+}
+
+func (s *server) serve(w http.ResponseWriter, r *http.Request) {
+	if s.node.State() != raft.Leader {
+		_, leader := s.node.LeaderWithID()
+		if leader == "" || r.Header.Get("X-Forwarded-For") != "" {
+			refuse(w, raft.ErrNotLeader)
+			return
+		}
+		httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: string(s.forward[leader])}).ServeHTTP(w, r)
+		return
+	}
+	if r.Method == http.MethodPut {
+		s.put(w, r)
+		return
+	}
+	// A leader that lost the others does not know it: what is committed behind the question shows that it leads still.
+	if err := s.node.Barrier(timeout).Error(); err != nil {
+		refuse(w, err)
+		return
+	}
+	found, ok := s.registers.get(r.PathValue("key"))
+	if !ok {
+		http.NotFound(w, r)
+		return
+	}
+	w.Header().Set("ETag", fmt.Sprintf(`"%d"`, found.Version))
+	io.WriteString(w, found.Value)
+}
+
+func (s *server) put(w http.ResponseWriter, r *http.Request) {
+	value, err := io.ReadAll(r.Body)
+	if err != nil {
+		return // the client is gone
+	}
+	asked := write{Key: r.PathValue("key"), Value: string(value)}
+	if match := r.Header.Get("If-Match"); match != "" || r.Header.Get("If-None-Match") != "" {
+		asked.Version = new(uint64)
+		fmt.Sscanf(match, `"%d"`, asked.Version)
+	}
+	entry, _ := json.Marshal(asked)
+	applied := s.node.Apply(entry, timeout)
+	if err := applied.Error(); err != nil {
+		refuse(w, err)
+	} else if applied.Response() != true {
+		w.WriteHeader(http.StatusPreconditionFailed)
+	}
+}
+
+// refuse says whether the write surely was not done: with these errors it never came into the log.
+func refuse(w http.ResponseWriter, err error) {
+	never := errors.Is(err, raft.ErrNotLeader) || errors.Is(err, raft.ErrEnqueueTimeout)
+	w.WriteHeader(http.StatusServiceUnavailable)
+	json.NewEncoder(w).Encode(map[string]any{"error": err.Error(), "definite": never})
+}
+
+func check[T any](made T, err error) T {
+	if err != nil {
+		log.Fatal(err)
+	}
+	return made
+}
+
+func main() {
+	id := flag.String("node", "1", "this node")
+	peers, forward := addresses{}, addresses{}
+	flag.Var(peers, "peers", "where Raft reaches each node")
+	flag.Var(forward, "forward", "where a follower passes requests on to")
+	clients := flag.String("http", "127.0.0.1:8000", "where clients come")
+	directory := flag.String("data", ".", "where the log and the snapshots are")
+	sync := flag.Bool("sync", true, "acknowledge what is on disk; false: what the kernel has")
+	election := flag.Duration("election-timeout", time.Second, "for so long a leader is not heard before an election")
+	flag.Parse()
+
+	config := raft.DefaultConfig()
+	config.LocalID = raft.ServerID(*id)
+	config.LogLevel = "INFO"
+	config.HeartbeatTimeout, config.ElectionTimeout, config.LeaderLeaseTimeout = *election, *election, *election/2
+	config.SnapshotInterval, config.SnapshotThreshold, config.TrailingLogs = time.Second, 1000, 500
+
+	bolt := bbolt.Options{NoSync: !*sync, NoFreelistSync: true}
+	store := check(boltdb.New(boltdb.Options{Path: filepath.Join(*directory, "raft.db"), BoltOptions: &bolt, NoSync: !*sync}))
+	snapshots := check(raft.NewFileSnapshotStore(*directory, 2, os.Stderr))
+	transport := check(raft.NewTCPTransportWithConfig(string(peers[config.LocalID]), nil,
+		&raft.NetworkTransportConfig{ServerAddressProvider: peers, MaxPool: 3, Timeout: timeout}))
+	machine := &registers{values: map[string]register{}}
+	if !check(raft.HasExistingState(store, store, snapshots)) {
+		var members []raft.Server
+		for _, peer := range slices.Sorted(maps.Keys(peers)) {
+			members = append(members, raft.Server{ID: peer, Address: raft.ServerAddress("node-" + string(peer))})
+		}
+		first := raft.Configuration{Servers: members}
+		if err := raft.BootstrapCluster(config, store, store, snapshots, transport, first); err != nil {
+			log.Fatal(err)
+		}
+	}
+	here := &server{check(raft.NewRaft(config, machine, store, store, snapshots, transport)), machine, forward}
+
+	http.HandleFunc("/status", here.status)
+	http.HandleFunc("/api/v1/kv/{key}", here.serve)
+	go func() { log.Fatal(http.ListenAndServe(string(forward[config.LocalID]), nil)) }()
+	log.Fatal(http.ListenAndServe(*clients, nil))
+}

@@ -1,0 +1,73 @@
+"""Streams and queues of NATS JetStream, beside nats_jetstream.py, which starts it.
+
+seatrial run --system nats_jetstream.py:Nats --workload stream --client nats_streams.py:Stream --faults kill,partition
+"""
+
+from typing import Any
+
+from nats import connect
+from nats.errors import TimeoutError as NothingCame
+from nats.js.api import AckPolicy, ConsumerConfig, RetentionPolicy, StreamConfig
+
+from seatrial.api import Client
+
+
+class Stream(Client):
+    """For the workload stream."""
+
+    name, retention = "records", RetentionPolicy.LIMITS
+    timeout = 10
+
+    async def open(self) -> None:
+        self.server = await connect(f"nats://{self.node.address('client')}", allow_reconnect=False, connect_timeout=1)
+        self.stream = self.server.jetstream(timeout=2)
+        subjects = [f"{'queue' if self.name == 'jobs' else 'stream'}.>"]
+        config = StreamConfig(self.name, subjects=subjects, retention=self.retention, num_replicas=len(self.nodes))
+        await self.stream.add_stream(config)
+
+    async def append(self, key: str, value: int) -> Any:
+        return (await self.stream.publish(key, str(value).encode())).seq
+
+    async def final_read(self, key: str) -> list[Any]:
+        last = (await self.stream.stream_info(self.name)).state.last_seq
+        reader = await self.stream.pull_subscribe(
+            key, stream=self.name, config=ConsumerConfig(ack_policy=AckPolicy.NONE)
+        )
+        records: list[tuple[int, bytes]] = []
+        while not records or records[-1][0] < last:
+            if not last:
+                return []
+            for message in await reader.fetch(500, timeout=2):
+                records.append((message.metadata.sequence.stream, message.data))
+        return records
+
+    async def close(self) -> None:
+        await self.server.close()
+
+
+class Queue(Stream):
+    """For the workload queue: what is not acknowledged within a second is given to somebody else."""
+
+    name, retention = "jobs", RetentionPolicy.WORK_QUEUE
+
+    async def open(self) -> None:
+        await super().open()
+        config = ConsumerConfig(ack_wait=1)
+        self.jobs = await self.stream.pull_subscribe("queue.>", "workers", stream=self.name, config=config)
+
+    async def enqueue(self, key: str, value: int) -> None:
+        await self.append(key, value)
+
+    async def dequeue(self, key: str, wait: float = 0.5) -> Any:
+        try:
+            (message,) = await self.jobs.fetch(1, timeout=wait)
+        except NothingCame:
+            return None
+        await message.ack_sync()
+        return message.data
+
+    async def drain(self, key: str) -> Any:
+        taken = []
+        while (value := await self.dequeue(key, wait=2)) is not None:
+            taken.append(value)
+        return taken

@@ -1,0 +1,182 @@
+"""RabbitMQ with quorum queues, whose packages are fetched from Debian and unpacked: `pip install aio-pika`.
+
+seatrial run --system rabbitmq --faults kill,partition
+"""
+
+import asyncio
+from collections.abc import Sequence
+from typing import Any
+
+import aio_pika
+from aio_pika.exceptions import PublishError
+
+from seatrial.api import Address, Client, Driver, Failed, Node, NotReady
+
+ERLANG = (
+    *("asn1", "base", "crypto", "eldap", "inets", "mnesia", "os-mon", "parsetools", "public-key", "runtime-tools"),
+    *("ssl", "syntax-tools", "tools", "xmerl"),
+)
+QUEUE = "main"
+HEARTBEAT_S = 2  # a client is lost after two of them, and what it had taken and not acknowledged is in the queue again
+START = """
+erlang=$(dirname "$(dirname "$(readlink -f "$(command -v erl)")")")
+server=$(dirname "$(dirname "$(readlink -f "$(command -v rabbitmq-server)")")")
+export EMU=beam PROGNAME=erl ROOTDIR="$erlang" BINDIR="$(echo "$erlang"/erts-*/bin)"
+export PATH="$BINDIR:$PATH" RABBITMQ_HOME="$(echo "$server"/lib/rabbitmq_server-*)"
+export ERL_LIBS="$RABBITMQ_HOME/plugins"
+exec erlexec "$@"
+"""
+TELL_LEADER = """spawn(fun() ->
+    {ok, Here} = gen_tcp:listen(PORT, [{ip, {IP}}, {reuseaddr, true}]),
+    Tell = fun Tell() ->
+        {ok, Asking} = gen_tcp:accept(Here),
+        Leader = whereis('%2F_main') =/= undefined andalso ra_leaderboard:lookup_leader('%2F_main'),
+        gen_tcp:send(Asking, io_lib:format("~p", [Leader])),
+        gen_tcp:close(Asking),
+        Tell()
+    end,
+    Tell()
+end)."""
+
+
+class Queue(Client):
+    """For the workload queue: a quorum queue, and publishers that wait for their messages' confirmation."""
+
+    timeout = 30
+    any_node = True  # each of them passes on to the leader
+
+    async def open(self) -> None:
+        self.connection = await aio_pika.connect(url_of(self.node), timeout=2)
+        self.channel = await self.connection.channel(on_return_raises=True)
+        self.queue = await self.channel.get_queue(QUEUE, ensure=False)
+
+    async def enqueue(self, key: str, value: int) -> None:
+        message = aio_pika.Message(str(value).encode(), delivery_mode=aio_pika.DeliveryMode.PERSISTENT)
+        try:
+            await self.channel.default_exchange.publish(message, QUEUE, timeout=2)
+        except PublishError as error:  # it came back: there is no such queue
+            raise Failed(repr(error)) from error
+
+    async def dequeue(self, key: str) -> Any:
+        message = await self.queue.get(fail=False, timeout=2)
+        if message is None:
+            return None
+        await message.ack()
+        return int(message.body)
+
+    async def drain(self, key: str) -> Any:
+        """Until nothing has come for as long as a lost client may keep messages."""
+        taken, last, loop = [], None, asyncio.get_running_loop()
+        quiet_since = loop.time()
+        while loop.time() < quiet_since + 2.5 * HEARTBEAT_S:
+            message = await self.queue.get(fail=False, timeout=2)
+            if message is None:
+                await asyncio.sleep(0.1)
+            else:
+                taken.append(int(message.body))
+                last, quiet_since = message, loop.time()
+        if last is not None:
+            await last.ack(multiple=True)
+        return taken
+
+    async def close(self) -> None:
+        await self.connection.close()
+
+
+class RabbitMq(Driver):
+    """RabbitMQ with quorum queues (Debian's version); options are lines of its rabbitmq.conf, and wal_sync_method."""
+
+    ports = {"peer": 25672, "client": 5672, "leader": 25673}
+    client_ports = ("client", "leader")
+    links = "per_destination"  # of a node's address Erlang knows its host alone: its port is the same for all
+    clients = {"queue": Queue}
+    start_timeout = 120
+
+    def unavailable(self) -> str | None:
+        return f"there is no RabbitMQ {self.version} here: Debian has one version" if self.version else None
+
+    def packages(self) -> dict[str, Any]:
+        return {"debian": {"rabbitmq-server": "rabbitmq-server", **{f"erlang-{part}": "erl" for part in ERLANG}}}
+
+    def configure(self, node: Node) -> None:
+        settings = {
+            "listeners.tcp.1": node.address("client"),
+            "loopback_users.guest": "false",
+            "log.console": "true",
+            "log.console.use_colors": "off",
+            "log.file": "false",
+            "cluster_formation.peer_discovery_backend": "classic_config",
+            **{f"cluster_formation.classic_config.nodes.{id}": f"rabbit@n{id}" for id in node.peers},
+            # The first to look for others holds a lock that those wait for: it is to begin alone soon.
+            "cluster_formation.discovery_retry_limit": 3,
+            "cluster_formation.discovery_retry_interval": 200,
+            **{name: value for name, value in self.options.items() if name != "wal_sync_method"},
+        }
+        (node.directory / "rabbitmq.conf").write_text(
+            "".join(f"{name} = {value}\n" for name, value in settings.items())
+        )
+        hosts = "".join(f'{{host, {{{comma(at)}}}, ["n{id}"]}}.\n' for id, at in node.peers.items())
+        (node.directory / "hosts").write_text(f"{hosts}{{lookup, [file]}}.\n")
+
+    def environment(self, node: Node) -> dict[str, str]:
+        variables = {
+            "HOME": node.directory,
+            "RABBITMQ_NODENAME": f"rabbit@n{node.id}",
+            "RABBITMQ_MNESIA_BASE": node.directory / "mnesia",
+            "RABBITMQ_LOG_BASE": node.directory / "log",
+            "RABBITMQ_CONFIG_FILE": node.directory / "rabbitmq.conf",
+            "RABBITMQ_ENABLED_PLUGINS_FILE": node.directory / "plugins",
+            "RABBITMQ_CONF_ENV_FILE": "/dev/null",
+        }
+        return {name: str(value) for name, value in variables.items()}
+
+    def start(self, node: Node) -> list[object]:
+        peer, leader = node.address("peer"), node.address("leader")
+        return [
+            *("sh", "-c", START, "rabbitmq", "-noinput", "-boot", "start_sasl", "+W", "w"),
+            *("+S", "1:1", "+sbwt", "none"),  # several nodes share this machine: none is to spin while it waits
+            *("-sname", f"rabbit@n{node.id}", "-setcookie", "seatrial"),
+            *("-start_epmd", "false", "-erl_epmd_port", peer.port),  # nobody needs to ask for a port that is known
+            *("-kernel", "inetrc", f'"{node.directory / "hosts"}"', "inet_dist_use_interface", f"{{{comma(peer)}}}"),
+            *("inet_dist_listen_min", peer.port, "inet_dist_listen_max", peer.port),
+            *("net_ticktime", 4, "prevent_overlapping_partitions", "false", "-aten", "poll_interval", 1000),
+            *("-ra", "wal_sync_method", self.options.get("wal_sync_method", "datasync")),  # or none
+            *("-syslog", "logger", "[]", "-syslog", "syslog_error_logger", "false", "-s", "rabbit", "boot"),
+            *("-eval", TELL_LEADER.replace("PORT", str(leader.port)).replace("IP", comma(leader))),
+        ]
+
+    async def ready(self, node: Node) -> None:
+        """It listens to the others first, and to clients once it has what they know."""
+        await connected(node.address("peer"))
+        try:
+            await connected(node.address("client"))
+        except OSError as error:
+            raise NotReady("it waits for the others") from error
+
+    async def form(self, nodes: Sequence[Node]) -> None:
+        """Declare the queue once all nodes are there to hold it."""
+        async with await aio_pika.connect(url_of(nodes[0]), timeout=2) as connection:
+            kind = {"x-queue-type": "quorum", "x-quorum-initial-group-size": len(nodes)}
+            await (await connection.channel()).declare_queue(QUEUE, durable=True, arguments=kind, timeout=10)
+
+    async def leader(self, node: Node) -> int | None:
+        """Of the queue, as this node's replica of it knows."""
+        reader, writer = await asyncio.open_connection(*node.address("leader"))
+        answer = (await reader.read()).decode()  # {'%2F_main',rabbit@n2}
+        writer.close()
+        if answer == "false":
+            raise ConnectionError("its replica of the queue is down")
+        return int(answer.rpartition("@n")[2].rstrip("}")) if "@n" in answer else None
+
+
+def url_of(node: Node) -> str:
+    return f"amqp://guest:guest@{node.address('client')}/?heartbeat={HEARTBEAT_S}"
+
+
+async def connected(address: Address) -> Any:
+    _, writer = await asyncio.open_connection(*address)
+    writer.close()
+
+
+def comma(address: Address) -> str:
+    return address.host.replace(".", ",")

@@ -1,0 +1,134 @@
+"""Redis, a server and a sentinel on each node: `pip install redis`.
+
+seatrial run --system redis --faults kill
+"""
+
+import asyncio
+from collections.abc import Sequence
+from typing import Any
+
+from redis.asyncio import Redis as Connection
+from redis.asyncio import Sentinel
+
+from seatrial.api import Address, Client, Driver, Node
+
+OPTIONS = {
+    "appendfsync": "everysec",  # Redis's own default
+    "down_after_ms": "500",  # for so long a primary is not heard before another one is made
+}
+
+
+def connected(address: Address) -> Any:
+    return Connection(host=address.host, port=address.port, decode_responses=True)
+
+
+class Registers(Client):
+    """A key is a register; the client asks the sentinels who the primary is."""
+
+    any_node = True
+
+    async def open(self) -> None:
+        sentinels = [node.address("sentinel") for node in self.nodes]
+        self.redis = Sentinel([(at.host, at.port) for at in sentinels], socket_timeout=1).master_for("main")
+
+    async def read(self, key: str) -> Any:
+        return await self.redis.get(key)
+
+    async def write(self, key: str, value: int) -> None:
+        await self.redis.set(key, value)
+
+    async def close(self) -> None:
+        await self.redis.aclose()
+
+
+class Lists(Registers):
+    """For the workload txn: Redis runs what stands between MULTI and EXEC with nothing in between."""
+
+    async def txn(self, operations: list[list[Any]]) -> list[list[Any]]:
+        transaction = self.redis.pipeline(transaction=True)
+        for f, key, value in operations:
+            if f == "append":
+                transaction.rpush(key, value)
+            else:
+                transaction.lrange(key, 0, -1)
+        answers = await transaction.execute()
+        return [
+            [f, key, value if f == "append" else answer]
+            for (f, key, value), answer in zip(operations, answers, strict=True)
+        ]
+
+
+class Queue(Registers):
+    """For the workload queue: a list that is filled on the right and emptied on the left."""
+
+    async def enqueue(self, key: str, value: int) -> None:
+        await self.redis.rpush(key, value)
+
+    async def dequeue(self, key: str) -> Any:
+        return await self.redis.lpop(key)
+
+    async def drain(self, key: str) -> Any:
+        return await self.redis.lpop(key, 1_000_000)
+
+
+class Stream(Registers):
+    """For the workload stream."""
+
+    async def append(self, key: str, value: int) -> Any:
+        await self.redis.xadd(key, {"value": value})
+
+    async def final_read(self, key: str) -> list[Any]:
+        return [value for _, record in await self.redis.xrange(key) for value in record.values()]
+
+
+class Redis(Driver):
+    """Redis with Sentinel, of Debian where it is not on the PATH; options: appendfsync, down_after_ms."""
+
+    ports = {"peer": 6379, "sentinel": 26379}
+    links = "per_destination"
+    clients = {"kv": Registers, "txn": Lists, "queue": Queue, "stream": Stream}
+
+    def packages(self) -> dict[str, Any]:
+        return {"debian": {"redis-server": "redis-server"}}
+
+    def configure(self, node: Node) -> None:  # node 1 is the first primary
+        redis, sentinel, known_as, first = (
+            node.address("peer"),
+            node.address("sentinel"),
+            node.peers[node.id],
+            node.peers[1],
+        )
+        (node.directory / "redis.conf").write_text(
+            f'bind {redis.host}\nport {redis.port}\ndir {node.directory}\nprotected-mode no\nsave ""\n'
+            f"appendonly yes\nappendfsync {self.option('appendfsync')}\nrepl-diskless-sync-delay 0\n"
+            f"replica-announce-ip {known_as.host}\nreplica-announce-port {known_as.port}\n"
+            + (f"replicaof {first.host} {first.port}\n" if node.id > 1 else "")
+        )
+        (node.directory / "sentinel.conf").write_text(
+            f"bind {sentinel.host}\nport {sentinel.port}\ndir {node.directory}\nprotected-mode no\n"
+            f"sentinel announce-ip {sentinel.host}\n"
+        )
+
+    def option(self, name: str) -> Any:
+        return self.options.get(name, OPTIONS[name])
+
+    def start(self, node: Node) -> list[object]:
+        of = node.directory
+        return ["sh", "-c", f"redis-server {of}/redis.conf & exec redis-server {of}/sentinel.conf --sentinel"]
+
+    async def form(self, nodes: Sequence[Node]) -> None:
+        """Have the sentinels watch the primary once it has its replicas: they look for more every 10 s only."""
+        first, *others = nodes
+        async with connected(first.address("peer")) as redis:
+            while (await redis.info("replication"))["connected_slaves"] < len(others):
+                await asyncio.sleep(0.05)
+        for node in nodes:
+            async with connected(node.address("sentinel")) as sentinel:
+                await sentinel.sentinel_monitor("main", first.peers[1].host, first.peers[1].port, len(nodes) // 2 + 1)
+                await sentinel.sentinel_set("main", "down-after-milliseconds", self.option("down_after_ms"))
+                await sentinel.sentinel_set("main", "failover-timeout", 2000)
+
+    async def leader(self, node: Node) -> int | None:
+        async with connected(node.address("sentinel")) as sentinel:
+            host, port = await sentinel.sentinel_get_master_addr_by_name("main")
+        return next(id for id, address in node.peers.items() if (address.host, address.port) == (host, int(port)))

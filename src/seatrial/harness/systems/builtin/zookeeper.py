@@ -1,0 +1,156 @@
+"""Apache ZooKeeper, whose jars are fetched from Maven Central: java and mvn on the PATH, and `pip install kazoo`.
+
+seatrial run --system zookeeper --faults kill,partition
+"""
+
+import asyncio
+import shutil
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from typing import Any
+
+from kazoo import exceptions
+from kazoo.client import KazooClient
+
+from seatrial.api import Client, Driver, Failed, Node
+
+JAVA = ("java", "-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Dorg.slf4j.simpleLogger.showDateTime=true")
+REFUSED = (  # what a server says before it proposes a change to the others
+    exceptions.BadArgumentsError,
+    exceptions.BadVersionError,
+    exceptions.InvalidACLError,
+    exceptions.NoAuthError,
+    exceptions.NodeExistsError,
+    exceptions.NoNodeError,
+    exceptions.NotReadOnlyCallError,
+)
+
+
+@contextmanager
+def refused() -> Iterator[None]:
+    try:
+        yield
+    except REFUSED as error:
+        raise Failed(repr(error)) from error
+
+
+class Registers(Client):
+    """The data of a znode is a register."""
+
+    def open(self) -> None:  # type: ignore[override]  # blocking methods run in a thread
+        once = {"max_tries": 0}  # what was sent and not answered is not sent again
+        self.zookeeper = KazooClient(str(self.node.address("client")), connection_retry=once, command_retry=once)
+        self.zookeeper.start(timeout=self.timeout)
+
+    def read(self, key: str) -> Any:
+        return self.found(key)[0]
+
+    def write(self, key: str, value: int) -> None:
+        data = str(value).encode()
+        with refused():
+            try:
+                self.zookeeper.set(f"/{key}", data)
+            except exceptions.NoNodeError:
+                self.zookeeper.create(f"/{key}", data)
+
+    def cas(self, key: str, old: int, new: int) -> bool:
+        value, version = self.found(key)
+        if value is None or value != old:
+            return False
+        with refused():
+            self.zookeeper.set(f"/{key}", str(new).encode(), version)
+        return True
+
+    def found(self, key: str) -> tuple[int | None, int | None]:
+        """The value and its version, behind a write.
+
+        A server answers reads from its own copy, which may be old, and `sync` asks a leader that may have lost the
+        others.  What a session wrote, its server has applied, with all that was written before.
+        """
+        self.zookeeper.set("/", b"")
+        try:
+            data, stat = self.zookeeper.get(f"/{key}")
+        except exceptions.NoNodeError:
+            return None, None
+        return int(data), stat.version
+
+    def close(self) -> None:  # type: ignore[override]
+        self.zookeeper.stop()
+        self.zookeeper.close()
+
+
+class PlainReads(Registers):
+    """The same without that write, as most applications read."""
+
+    def read(self, key: str) -> Any:
+        try:
+            return int(self.zookeeper.get(f"/{key}")[0])
+        except exceptions.NoNodeError:
+            return None
+
+
+class ZooKeeper(Driver):
+    """Apache ZooKeeper (3.9.4, or another version of Maven Central); options are lines of its zoo.cfg."""
+
+    ports = {"peer": 2888, "election": 3888, "client": 2181}
+    client_ports = ("client",)
+    clients = {"kv": Registers}
+    start_timeout = 60
+
+    def __init__(self, version: str | None = None, options: Mapping[str, Any] | None = None) -> None:
+        super().__init__(version, options)
+        self.led: dict[int, int] = {}  # epoch -> its leader
+
+    def unavailable(self) -> str | None:
+        return None if shutil.which("java") else "java is not here: apt-get install default-jre-headless"
+
+    def packages(self) -> dict[str, Any]:
+        itself = f"org.apache.zookeeper:zookeeper:{self.version or '3.9.4'}"
+        others = ("io.dropwizard.metrics:metrics-core:4.1.12.1", "org.xerial.snappy:snappy-java:1.1.10.5")
+        return {"maven": [itself, *others, "org.slf4j:slf4j-simple:1.7.36"]}
+
+    def configure(self, node: Node) -> None:
+        own, client = node.address("peer"), node.address("client")
+        (node.directory / "myid").write_text(str(node.id))
+        settings = {
+            "dataDir": node.directory,
+            "clientPortAddress": client.host,
+            "clientPort": client.port,
+            "admin.enableServer": "false",
+            "tickTime": 250,  # ms; the two limits are in ticks
+            "initLimit": 10,
+            "syncLimit": 8,
+            "fastleader.maxNotificationInterval": 1000,
+            **self.options,
+        }
+        for other, at in node.peers.items():
+            host = f"node{node.id}" if other == node.id else at.host
+            settings[f"server.{other}"] = f"{host}:{at.port}:{node.peer(other, 'election').port}"
+        (node.directory / "zoo.cfg").write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
+        # A node tells the others where it listens, and they would go there past the proxies.  An address that means
+        # nothing to them has them look into their own zoo.cfg.
+        known = {other: own.host if other == node.id else "0.0.0.0" for other in node.peers}
+        (node.directory / "hosts").write_text("".join(f"{host} node{other}\n" for other, host in known.items()))
+
+    def start(self, node: Node) -> list[object]:
+        hosts = f"-Djdk.net.hosts.file={node.directory / 'hosts'}"
+        return [*JAVA, hosts, "org.apache.zookeeper.server.quorum.QuorumPeerMain", node.directory / "zoo.cfg"]
+
+    async def ready(self, node: Node) -> None:
+        _, writer = await asyncio.open_connection(*node.address("client"))
+        writer.close()
+
+    async def leader(self, node: Node) -> int | None:
+        """Who leads in this node's epoch: the one that leads says so, and the others know the epoch."""
+        reader, writer = await asyncio.open_connection(*node.address("client"))
+        writer.write(b"srvr")
+        answer = (await reader.read()).decode()
+        writer.close()
+        if "Mode: " not in answer:
+            raise ConnectionError(answer.strip())
+        if "Mode: standalone" in answer:
+            return node.id
+        epoch = int((node.directory / "version-2" / "currentEpoch").read_text())
+        if "Mode: leader" in answer:
+            self.led[epoch] = node.id
+        return self.led.get(epoch)
