@@ -1,10 +1,10 @@
-"""Builds the hot path with mypyc when SEATRIAL_COMPILE=1: the same source, three to four times as fast in simulation.
+"""The wheel's build hook: type stubs for old module names, and optional compilation with mypyc.
 
     SEATRIAL_COMPILE=1 pip wheel --no-deps -w dist .
 
-Rule: without the variable nothing is compiled and the wheel is pure; with it the sources are in the wheel as well, next
-to the extensions, for tracebacks, for mutants and for reading.  All modules go into one call of mypyc, because calls
-between modules of one call are native.
+Compilation makes simulation three to four times as fast. Without the variable the wheel is pure Python. With it, the
+sources stay next to the extensions, because tracebacks and mutants need them. All modules are compiled in one call of
+mypyc, so that calls between them are native.
 """
 
 from __future__ import annotations
@@ -42,8 +42,18 @@ setup(name="seatrial-compiled", ext_modules=extensions, packages=[])
 """
 
 
+def write_stubs(package: Path, target: Path) -> None:
+    """Write a stub for each old module name, because type checkers do not run the finder in `former_names`."""
+    names = dict(line.split() for line in (package / "former_names.txt").read_text().splitlines())
+    packages = {old.rpartition(".")[0] for old in names}
+    for old, new in names.items():
+        stub = target / "seatrial" / (old.replace(".", "/") + ("/__init__.pyi" if old in packages else ".pyi"))
+        stub.parent.mkdir(parents=True, exist_ok=True)
+        stub.write_text(f"from seatrial.{new} import *\n")
+
+
 class CompilingHook(BuildHookInterface[Any]):
-    """Adds the extensions to the wheel."""
+    """Adds the stubs and the extensions to the wheel."""
 
     PLUGIN_NAME = "custom"
     _built: tempfile.TemporaryDirectory[str] | None = None  # until the wheel is written, or the build has failed
@@ -55,18 +65,23 @@ class CompilingHook(BuildHookInterface[Any]):
         return ["mypy>=1.15", "setuptools>=65", "msgspec>=0.19"] if self._is_wanted() else []
 
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
-        if not self._is_wanted() or version == "editable":
+        if version == "editable":
             return
         source = Path(self.root) / "src"
         package = source / "seatrial"
+        self._built = tempfile.TemporaryDirectory(prefix="seatrial-build-")
+        target = Path(self._built.name)
+        write_stubs(package, target / "stubs")
+        for stub in sorted((target / "stubs").rglob("*.pyi")):
+            build_data["force_include"][str(stub)] = str(stub.relative_to(target / "stubs"))
+        if not self._is_wanted():
+            return
         modules = [
             str(path.relative_to(source))
             for pattern in COMPILED
             for path in sorted(package.glob(pattern))
             if path.name != "__init__.py"
         ]
-        self._built = tempfile.TemporaryDirectory(prefix="seatrial-compiled-")
-        target = Path(self._built.name)
         setup = target / "setup.py"
         setup.write_text(SETUP.format(modules=modules, target=str(target / "c")))
         build = ["build_ext", f"--build-lib={target / 'lib'}", f"--build-temp={target / 'temp'}"]

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Tests of real processes on what `pip install seatrial` gives: the wheel without extras, so without uvloop and numpy.
-# They run in a copy outside the checkout, so that nothing can be found there that the wheel lacks.  PYTHON builds it.
+# Run real-process tests against the wheel without extras, and so without uvloop and numpy.
+# The tests run outside the checkout, so that they cannot use a file that the wheel lacks. PYTHON builds the wheel.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 checkout=$PWD
@@ -23,6 +23,19 @@ import seatrial
 assert not seatrial.__file__.startswith(sys.argv[1]), seatrial.__file__
 assert not (extras := [name for name in ("uvloop", "numpy", "grpc") if find_spec(name)]), extras
 EOF
+# Type checkers must resolve the import paths that earlier releases documented.
+cat >old_imports.py <<'EOF'
+from seatrial.cluster.spec import ClusterSpec
+from seatrial.raft.config import RaftConfig
+from seatrial.search.shrink import shrink_list
+from seatrial.search.strategies import cases
+from seatrial.sim.core import run_case
+from seatrial.sim.core.disk import RecordDisk
+from seatrial.sim.full import run_case as run_full_case
+from seatrial.sim.shrink import shrink
+from seatrial.transport import LinkPool, RaftClient, make_wire
+EOF
+"$PYTHON" -m mypy --strict --config-file= --python-executable "$python" old_imports.py
 # `asyncio` is what the proxy runs on here anyway.
 "$python" -m pytest -q -n 2 --dist worksteal --durations 5 -k "not asyncio" \
   tests/checkers/test_anomalies.py \

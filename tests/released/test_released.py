@@ -36,6 +36,12 @@ def release(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
     return tmp_path
 
 
+# The data in this archive has the contents that `assert_all_is_there` expects. test_aaf3af6.py checks the later data.
+FIRST_RELEASE = pytest.mark.parametrize(
+    "release", [Path(__file__).with_name("2e84b85.zip")], ids=["2e84b85"], indirect=True
+)
+
+
 def test_each_option_key_name_and_field_of_the_reference_is_there(release: Path) -> None:
     was, today = ((place / "docs/reference.md").read_text() for place in (release, ROOT))
     for pattern in (NAME, KEY):
@@ -61,6 +67,7 @@ def test_each_import_that_the_pages_show_works(release: Path) -> None:
 
 
 @pytest.mark.slow
+@FIRST_RELEASE
 def test_a_stored_run_is_shown_judged_and_replayed(release: Path) -> None:
     stored = json.loads((release / "run/verdict.json").read_text())
     for words in (
@@ -76,6 +83,7 @@ def test_a_stored_run_is_shown_judged_and_replayed(release: Path) -> None:
 
 
 @pytest.mark.slow
+@FIRST_RELEASE
 def test_stored_data_is_served(release: Path) -> None:
     process = subprocess.Popen([*LAUNCH, "up", "--directory", "data"], cwd=release, stdout=subprocess.PIPE, text=True)
     try:
@@ -95,6 +103,7 @@ def test_stored_data_is_served(release: Path) -> None:
 
 @pytest.mark.slow
 @pytest.mark.timeout(300)
+@FIRST_RELEASE
 def test_one_node_after_the_other_is_upgraded_under_load(
     release: Path, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -1,0 +1,146 @@
+"""The commands, names, modules and stored data of release aaf3af6 still work.
+
+Its archive lists the interface in api.txt (one `KIND item` a line) and modules.txt. data/ is a stopped cluster of
+three nodes, and expected.json describes its contents.
+"""
+
+import contextlib
+import json
+import pkgutil
+import re
+import subprocess
+import sys
+import time
+import zipfile
+from pathlib import Path
+
+import httpx
+import pytest
+from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, TopicPartition
+
+ARCHIVE = zipfile.ZipFile(Path(__file__).with_name("aaf3af6.zip"))
+API = [line.split(maxsplit=1) for line in ARCHIVE.read("api.txt").decode().splitlines() if not line.startswith("#")]
+SEATRIAL = [sys.executable, "-m", "seatrial"]
+pytestmark = pytest.mark.slow
+
+
+def listed(*kinds):
+    items = [item for kind, item in API if kind in kinds]
+    assert items
+    return items
+
+
+def output_of(*command, cwd=None):
+    done = subprocess.run(command, cwd=cwd, capture_output=True, text=True, timeout=110)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
+
+
+def words_of(text):
+    return set(re.findall(r"[\w-]+", text))
+
+
+@pytest.fixture
+def release(tmp_path):
+    ARCHIVE.extractall(tmp_path)
+    return tmp_path
+
+
+def test_every_module_imports_under_its_old_name_and_is_loaded_once():
+    program = """
+import collections, importlib, sys
+for name in sys.argv[1:]:
+    importlib.import_module(name)
+modules = {module for name, module in sys.modules.items() if name.startswith("seatrial")}
+copies = collections.Counter(module.__file__ for module in modules)
+assert max(copies.values()) == 1, copies.most_common(3)
+"""
+    pytest.importorskip("grpc")
+    names = [name for name in ARCHIVE.read("modules.txt").decode().split() if not name.endswith("__main__")]
+    assert len(names) > 600
+    output_of(sys.executable, "-c", program, *names)
+
+
+def test_every_documented_python_name_resolves():
+    for name in listed("import", "exported", "mentioned"):
+        assert pkgutil.resolve_name(name.replace("seatrial:", "seatrial.")) is not None
+
+
+@pytest.mark.parametrize("command", listed("command"))
+def test_every_option_is_still_offered(command):
+    options = {item.split()[1] for item in listed("option") if item.split()[0] == command}
+    offered = words_of(output_of(*SEATRIAL, command, "--help"))
+    assert options <= offered
+
+
+@pytest.mark.parametrize("kind", ["system", "fault", "workload", "checker", "environment"])
+def test_every_name_is_still_listed(kind):
+    assert set(listed(kind)) <= words_of(output_of(*SEATRIAL, "list", f"{kind}s", "--json"))
+
+
+def test_the_pytest_plugin_keeps_its_options_marks_and_fixtures(tmp_path):
+    for kind, flag in (("pytest-option", "--help"), ("pytest-mark", "--markers"), ("pytest-fixture", "--fixtures")):
+        assert set(listed(kind)) <= words_of(output_of(sys.executable, "-m", "pytest", flag, cwd=tmp_path))
+
+
+def test_the_stored_run_is_reported_and_checked(release):
+    output_of(*SEATRIAL, "report", "run", cwd=release)
+    assert (release / "run/report.html").exists()
+    for model in ("kv", "compacted"):
+        output_of(*SEATRIAL, "check", "run", "--model", model, cwd=release)
+
+
+def test_the_stored_case_is_valid(release):
+    output_of(*SEATRIAL, "sim", "case.toml", cwd=release)
+
+
+def read_partition(settings, name):
+    topic, partition = name.split("/")
+    records = []
+    with contextlib.closing(Consumer({**settings, "group.id": "reader", "enable.partition.eof": True})) as consumer:
+        consumer.assign([TopicPartition(topic, int(partition), OFFSET_BEGINNING)])
+        deadline = time.monotonic() + 60
+        while time.monotonic() < deadline:
+            if (message := consumer.poll(0.5)) is None:
+                continue
+            if message.error():
+                assert message.error().code() == KafkaError._PARTITION_EOF, message.error()
+                return records
+            value = message.value() and message.value().decode()
+            headers = [[key, data.decode()] for key, data in message.headers()]
+            records.append([message.offset(), message.key().decode(), value, message.timestamp()[1], headers])
+    pytest.fail(f"{name} did not end; the last records were {records[-3:]}")
+
+
+def assert_stored_contents(expected, servers, http):
+    root = {"bootstrap.servers": servers, "security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "SCRAM-SHA-512"}
+    root |= {"sasl.username": "root", "sasl.password": "example-root", "fetch.wait.max.ms": 20}
+    root |= {"enable.auto.commit": False}
+    for isolation in ("read_uncommitted", "read_committed"):
+        for name, records in expected[isolation].items():
+            assert read_partition({**root, "isolation.level": isolation}, name) == records, name
+    root["isolation.level"] = "read_uncommitted"  # otherwise the offsets of the open transaction would be awaited
+    for group, offsets in expected["groups"].items():
+        with contextlib.closing(Consumer({**root, "group.id": group})) as consumer:
+            committed = consumer.committed([TopicPartition("shop-orders", int(number)) for number in offsets], 60)
+        assert {str(partition.partition): partition.offset for partition in committed} == offsets
+    with httpx.Client(base_url=http, follow_redirects=True, timeout=30) as client:
+        for key, value in expected["kv"].items():
+            response = client.get(f"/api/v1/kv/{key}")
+            assert (None if response.status_code == 404 else response.text) == value
+
+
+@pytest.mark.full
+def test_the_stored_cluster_serves_its_records_offsets_and_keys(release):
+    options = ["--option", "acls=true", "--option", "offsets_retention_minutes=52560000"]
+    command = [*SEATRIAL, "up", "--directory", "data", "--users", "users.toml", *options]
+    with subprocess.Popen(command, cwd=release, stdout=subprocess.PIPE, text=True) as process:
+        try:
+            output = ""
+            while not (servers := re.search(r"bootstrap.servers=(\S+)", output)):
+                output += (line := process.stdout.readline())
+                assert line, output
+            expected = json.loads((release / "expected.json").read_text())
+            assert_stored_contents(expected, servers[1], re.search(r"http://[\d.:]+", output)[0])
+        finally:
+            process.terminate()
