@@ -15,6 +15,7 @@ from typing import Any, Final, Literal, Self
 
 import msgspec
 
+from seatrial.inputs.fault_names import case_file_name
 from seatrial.inputs.files import toml_of
 from seatrial.inputs.structs import struct_of
 
@@ -40,6 +41,9 @@ class Fault(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     links: tuple[tuple[int, int], ...] = ()
     value: float = 0
     mode: str = ""
+
+    def __post_init__(self) -> None:
+        msgspec.structs.force_setattr(self, "kind", case_file_name(self.kind))
 
 
 class Network(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):

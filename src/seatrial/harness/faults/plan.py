@@ -19,6 +19,7 @@ from seatrial.harness.faults.base import Fault
 from seatrial.harness.faults.registry import FAULTS, by_name
 from seatrial.harness.faults.targets import LEAVE_NO_MAJORITY, NEED_LEADER, Target
 from seatrial.inputs import plugins
+from seatrial.inputs.fault_names import fault_name
 from seatrial.inputs.suggestions import unknown
 
 MILLISECOND_US = 1_000
@@ -39,6 +40,10 @@ class PlannedFault:
     target: Target | tuple[int, ...]
     settings: Mapping[str, Any] = field(default_factory=dict)
     over_budget: bool = False
+
+    def __post_init__(self) -> None:
+        if isinstance(self.kind, str):  # `by_name` reports any other type
+            object.__setattr__(self, "kind", fault_name(self.kind))
 
     def build(self) -> Fault:
         """The fault that is meant.  Raises ValueError."""
@@ -131,6 +136,7 @@ def parse_kinds(text: str) -> tuple[Choice, ...]:
     choices = []
     for word in filter(None, (part.strip() for part in text.split(","))):
         kind, _, target = word.partition(":")
+        kind = fault_name(kind)
         if kind not in FAULTS and plugins.is_reference(word):
             kind, target = plugins.split(word)
         by_name(kind)

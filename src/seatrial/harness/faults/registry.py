@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from seatrial.harness.faults import clients, machine, messages, network, process
 from seatrial.harness.faults.base import Fault
 from seatrial.inputs import plugins
+from seatrial.inputs.fault_names import fault_name
 from seatrial.inputs.suggestions import unknown
 
 FAULTS: Mapping[str, type[Fault]] = {
@@ -69,8 +70,8 @@ def names() -> tuple[str, ...]:
 
 def by_name(name: str) -> type[Fault]:
     """The fault's class.  Raises ValueError that says what there is."""
-    if name in FAULTS:
-        return FAULTS[name]
+    if isinstance(name, str) and fault_name(name) in FAULTS:
+        return FAULTS[fault_name(name)]
     if not isinstance(name, str) or not plugins.is_reference(name):
         raise ValueError(unknown("fault", name, FAULTS, more=", or FILE.py:NAME for your own"))
     found = plugins.find(name)

@@ -1,6 +1,6 @@
 """Hypothesis strategies for cases: a seed and a plan as data, for your own machine or for Seatrial's.
 
-    @given(case=cases(nodes=3, kinds=("cut", "crash")))
+    @given(case=cases(nodes=3, kinds=("cut", "kill")))
     def test_my_core_is_safe(case):
         assert run_case(case, make_core=make_my_core).violations == ()
 
@@ -19,6 +19,7 @@ from typing import Final
 import msgspec
 from hypothesis import strategies as st
 
+from seatrial.inputs.fault_names import case_file_name
 from seatrial.sim.case import Case, Fault
 from seatrial.simtest.search.fault_generator import all_links, both_ways
 
@@ -51,6 +52,7 @@ def faults(
     lasting_ms_max: int = 1_000,
 ) -> tuple[Fault, ...]:
     """A plan, in order of time.  Raises ValueError for a kind that has no simple form here."""
+    kinds = [case_file_name(kind) for kind in kinds]
     if unknown := set(kinds) - ON_LINKS - ON_NODES:
         raise ValueError(
             f"no strategy for {', '.join(sorted(unknown))}; there is: {', '.join(sorted(ON_LINKS | ON_NODES))}"
