@@ -22,14 +22,15 @@ import time
 import uuid
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from seatrial.sim import shim
 from seatrial.sim.shim import ACTIVE, DRIFT_PPM, HOST, LOCAL_US, SINCE_US, WALL_US, WORLD_US
 
 if TYPE_CHECKING:
-    from seatrial.sim.clocks import Rate
-    from seatrial.sim.hosts import SimHost
+    from seatrial.env import Rng
+    from seatrial.sim.clocks import HostClock, Rate
+    from seatrial.sim.signals import Signals
     from seatrial.sim.world import World
 
 _INSTEAD: Final = {
@@ -54,6 +55,17 @@ class SimEscape(RuntimeError):
     """Simulated code tried to leave the simulation; the message names what to use instead."""
 
 
+class Host(Protocol):
+    """The sources of time, randomness and signals that a simulated host provides to its code."""
+
+    name: str
+    number: int
+    clock: HostClock
+    entropy: Rng
+    random: random.Random
+    signals: Signals
+
+
 class Current:
     """The host whose code runs now, and what the shim is told about it.
 
@@ -64,7 +76,7 @@ class Current:
     __slots__ = ("_rate", "_thread", "escapes", "host", "numbers", "shimmed")
 
     def __init__(self) -> None:
-        self.host: SimHost | None = None
+        self.host: Host | None = None
         self._rate: Rate | None = None  # of the clock that the numbers are of; no two clocks share one
         self._thread = 0  # in which the host's code runs
         self.escapes: list[SimEscape] = []
@@ -72,7 +84,7 @@ class Current:
         self.shimmed = numbers is not None
         self.numbers: shim.Numbers = [0] * (shim.FIELDS + shim.HOSTS) if numbers is None else numbers
 
-    def enter(self, host: SimHost, now_us: int) -> None:
+    def enter(self, host: Host, now_us: int) -> None:
         """From here on it is `host`'s code that runs."""
         self._thread = threading.get_ident()
         self.host = host
@@ -84,7 +96,7 @@ class Current:
         numbers[WORLD_US] = now_us
         numbers[ACTIVE] = 1
 
-    def calling(self) -> SimHost | None:
+    def calling(self) -> Host | None:
         """The host whose code this is: a library's thread may have its turn in the middle of a host's."""
         return self.host if threading.get_ident() == self._thread else None
 
@@ -210,10 +222,10 @@ def _patched(module: Any, name: str, simulated: Callable[..., Any]) -> None:
 
 
 def _patch_sleep_and_threads() -> None:
-    def sleep(_: SimHost, seconds: float) -> None:
+    def sleep(_: Host, seconds: float) -> None:
         raise escape(f"the thread would sleep for {seconds} s; use asyncio.sleep")
 
-    def start(_: SimHost, thread: threading.Thread) -> None:
+    def start(_: Host, thread: threading.Thread) -> None:
         raise escape(f"{thread.name} was started; use tasks, or loop.run_in_executor, which is simulated")
 
     _patched(time, "sleep", sleep)
@@ -255,7 +267,7 @@ def _patch_clocks() -> None:
 def _patch_broken_down(name: str) -> None:
     real = getattr(time, name)
 
-    def simulated(host: SimHost, seconds: float | None = None) -> time.struct_time:
+    def simulated(host: Host, seconds: float | None = None) -> time.struct_time:
         broken_down: time.struct_time = real(host.clock.wall_us() / 1e6 if seconds is None else seconds)
         return broken_down
 
@@ -285,15 +297,15 @@ def _patch_random() -> None:
 
 
 def _of_own_generator(name: str) -> Callable[..., Any]:
-    def simulated(host: SimHost, *arguments: Any, **named: Any) -> Any:
+    def simulated(host: Host, *arguments: Any, **named: Any) -> Any:
         return getattr(host.random, name)(*arguments, **named)
 
     return simulated
 
 
-def _kill(host: SimHost, pid: int, number: int) -> None:
+def _kill(host: Host, pid: int, number: int) -> None:
     if pid != _FIRST_PID + host.number:
-        raise escape("a process was sent a signal; crash, pause or send the host a signal instead (`SimHost`)")
+        raise escape("a process was sent a signal; crash, pause or send the host a signal instead (`Host`)")
     host.signals.send(number)
 
 

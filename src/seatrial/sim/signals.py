@@ -8,16 +8,21 @@ from __future__ import annotations
 
 import signal
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from typing import Any, Protocol
 
-if TYPE_CHECKING:
-    from seatrial.sim.hosts import SimHost
+
+class Receiver(Protocol):
+    """The simulated process that signals are delivered to."""
+
+    def call(self, function: Callable[..., object], /, *arguments: Any) -> object: ...
+
+    def crash(self, *, power: bool) -> None: ...
 
 
 class Signals:
     """What `signal.signal` and `loop.add_signal_handler` installed on one host since it started."""
 
-    def __init__(self, host: SimHost) -> None:
+    def __init__(self, host: Receiver) -> None:
         self._host = host
         self._installed: dict[int, Any] = {}
         self._on_loop: dict[int, Callable[[], object]] = {}

@@ -34,6 +34,8 @@ PR_SET_PDEATHSIG: Final = 1
 MAIN: Final = "seatrial_main"  # a program's main module, where it is not the main one
 MESSAGE_BYTES_MAX: Final = 1 << 16
 CONTROL: Final = 0  # the standard input, whatever Python's `sys.stdin` has become
+# A function of these packages must not import project modules while it runs, because a replay could then differ.
+GUARDED_PACKAGES: Final = ("seatrial.sim.", "seatrial.simtest.", "seatrial.harness.simulated.")
 _REHEARSALS: Final = 3  # the first forks still change what is allocated
 _serving = False
 
@@ -189,7 +191,7 @@ def _be_runner(descriptor: int, keeper: int) -> NoReturn:
                 function = reference.resolve()  # first, for the argument may be of its module
                 value, warmed = pickle.loads(argument), frozenset(sys.modules)
                 result: tuple[bool, Any] = (True, function(value))
-                if reference.module.startswith(("seatrial.sim.", "seatrial.simtest.", "seatrial.harness.simulated.")):
+                if reference.module.startswith(GUARDED_PACKAGES):
                     refuse_late_imports(warmed)
             except BaseException:  # told to the asker, who raises or reports it
                 result = (False, traceback.format_exc())

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import re
+from difflib import unified_diff
 from pathlib import Path
 
 import pytest
 
-from seatrial.simtest.mutants.mutation import Mutant, changed_lines, mutated, source_path
+from seatrial.simtest.mutants.mutation import Mutant, mutated, source_path
 from seatrial.simtest.mutants.registry import AREAS, MUTANTS, UnknownMutant, chosen
 
 EACH = pytest.mark.parametrize("mutant", MUTANTS.values(), ids=lambda mutant: mutant.name)
@@ -19,6 +20,20 @@ def test_mutant_fits_its_module_and_compiles(mutant: Mutant) -> None:
     changed = mutated(mutant, source)  # raises MutantDisarmed
     compile(changed, mutant.module, "exec")
     assert compile(changed, "", "exec") != compile(source, "", "exec"), "the difference is in a comment"
+
+
+def changed_lines(before: str, after: str) -> tuple[list[str], list[str]]:
+    """The lines that one text has and the other has not: (gone, new)."""
+    difference = list(unified_diff(before.splitlines(), after.splitlines(), n=0))[2:]
+    gone = [line[1:] for line in difference if line.startswith("-")]
+    new = [line[1:] for line in difference if line.startswith("+")]
+    return gone, new
+
+
+def test_changed_lines_are_those_gone_and_those_new() -> None:
+    assert changed_lines("a\nb\nc", "a\nx\nc") == (["b"], ["x"])
+    assert changed_lines("a\nb\nc", "a\nc") == (["b"], [])
+    assert changed_lines("a\nc", "a\nb\nc") == ([], ["b"])
 
 
 @EACH

@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from seatrial.simtest.mutants.mutation import Mutant, MutantDisarmed, changed_lines, mutated
+from seatrial.simtest.mutants.mutation import Mutant, MutantDisarmed, mutated
 
 MAJORITY = Mutant(
     name="one-is-a-majority",
@@ -59,9 +59,3 @@ def test_planting_what_does_not_fit_is_refused_in_the_process_itself() -> None:
 def test_text_that_occurs_twice_is_refused() -> None:
     with pytest.raises(MutantDisarmed, match="occurs 2 times"):
         mutated(MAJORITY, "return voters // 2 + 1\nreturn voters // 2 + 1\n")
-
-
-def test_changed_lines_are_those_gone_and_those_new() -> None:
-    assert changed_lines("a\nb\nc", "a\nx\nc") == (["b"], ["x"])
-    assert changed_lines("a\nb\nc", "a\nc") == (["b"], [])
-    assert changed_lines("a\nc", "a\nb\nc") == ([], ["b"])

@@ -9,14 +9,12 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 from struct import Struct
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
+from seatrial.server.kafka.backend import Backend
 from seatrial.server.kafka.protocol.codec import Encoded, message
 from seatrial.server.kafka.protocol.errors import ErrorCode
 from seatrial.server.state.metadata import Partition, Topic
-
-if TYPE_CHECKING:
-    from seatrial.server.kafka.context import Call
 
 TOLD_AGAIN_US: Final = 100  # for each partition: some ten times what it takes to look at it
 KEPT_MIN: Final = 64  # partitions: of smaller topics nothing is kept
@@ -41,24 +39,24 @@ class PartitionAnswers:
         self._kept: dict[tuple[str, int], tuple[Topic, int, TopicPartitions]] = {}  # with until when it is told
         self.built = 0
 
-    def of(self, call: Call, topic: Topic) -> TopicPartitions:
-        """In the version of the call's Metadata request."""
-        now_us, key = call.backend.now_us(), (topic.name, call.version)
+    def of(self, backend: Backend, version: int, topic: Topic) -> TopicPartitions:
+        """Return the topic's partitions, encoded for this version of the Metadata response."""
+        now_us, key = backend.now_us(), (topic.name, version)
         kept = self._kept.get(key)
         if kept is not None and kept[0] is topic and now_us < kept[1]:
             return kept[2]
         self.built += 1
-        found = _encoded(call, topic)
+        found = _encoded(backend, version, topic)
         if len(found) >= KEPT_MIN:
             self._kept = {one: known for one, known in self._kept.items() if now_us < known[1]}
             self._kept[key] = topic, now_us + TOLD_AGAIN_US * len(found), found
         return found
 
 
-def _encoded(call: Call, topic: Topic) -> TopicPartitions:
+def _encoded(backend: Backend, version: int, topic: Topic) -> TopicPartitions:
     """Most differ from others only in their number: each kind is encoded once."""
-    codec, leadership = message("MetadataResponse"), call.backend.leadership
-    structure, alive = codec.structure("MetadataResponsePartition"), set(call.backend.alive_nodes())
+    codec, leadership = message("MetadataResponse"), backend.leadership
+    structure, alive = codec.structure("MetadataResponsePartition"), set(backend.alive_nodes())
     kinds: dict[object, tuple[bytes, bytes]] = {}
     parts: list[bytes] = []
     leaders = set()
@@ -67,17 +65,17 @@ def _encoded(call: Call, topic: Topic) -> TopicPartitions:
         kind = (led.leader_id, led.leader_epoch, tuple(led.in_sync), partition.replicas)
         around = kinds.get(kind)
         if around is None:
-            fields = structure(**partition_fields(call, topic.name, partition, alive))
-            data = bytes(codec.encode_structure(fields, call.version))
+            fields = structure(**partition_fields(backend, topic.name, partition, alive))
+            data = bytes(codec.encode_structure(fields, version))
             around = kinds[kind] = data[:_INDEX_AT], data[_INDEX_AT + _INDEX.size :]
             leaders.add(led.leader_id)
         parts += (around[0], _INDEX.pack(partition.index), around[1])
     return TopicPartitions(len(topic.partitions), b"".join(parts), leaders)
 
 
-def partition_fields(call: Call, topic: str, partition: Partition, alive: Collection[int]) -> dict[str, Any]:
+def partition_fields(backend: Backend, topic: str, partition: Partition, alive: Collection[int]) -> dict[str, Any]:
     """What Metadata and DescribeTopicPartitions tell of a partition, by their fields' names."""
-    leadership = call.backend.leadership(topic, partition.index)
+    leadership = backend.leadership(topic, partition.index)
     replicas: Sequence[int] = partition.replicas
     in_sync = leadership.in_sync
     if leadership.leader_id >= 0 and leadership.leader_id not in replicas:  # it is moved away, and has yet to hand over

@@ -164,7 +164,7 @@ class _AsyncGenerators:
         self._loops: dict[int, ReferenceType[SimLoop]] = {}  # by id: a dropped one is no longer found in a weak dict
 
     def begun(self, generator: Any) -> None:
-        if current.host is not None:
+        if isinstance(current.host, SimHost):
             loop = current.host.loop
             self._loops[id(generator)] = ref(loop)
             loop._asyncgen_firstiter_hook(generator)  # type: ignore[attr-defined]

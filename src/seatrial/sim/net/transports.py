@@ -188,9 +188,6 @@ class SimTransport(asyncio.Transport):
             self._drop_unsent()
             self._break(error)
 
-    def is_of(self, loop: SimLoop) -> bool:
-        return self._loop is loop
-
     # Writing
 
     def _send_or_keep(self, data: bytes) -> None:

@@ -8,7 +8,6 @@ Production code carries no switches for it: the text `before`, which occurs exac
 so that compiled extensions (mypyc), where they are installed, do not keep the original.
 Rule: a mutant differs from the code in one line: one changed, one put in or one taken out.  One that no longer fits
 its module is an error, never an original that passes for a mutant.
-Knows nothing of what the bugs do, or of how they are found (`mutants`, `mutants_hunt`).
 """
 
 from __future__ import annotations
@@ -18,7 +17,6 @@ import importlib.util
 import sys
 from collections.abc import Sequence
 from dataclasses import dataclass
-from difflib import unified_diff
 from importlib.machinery import ModuleSpec, SourceFileLoader
 from pathlib import Path
 from types import CodeType, ModuleType
@@ -69,14 +67,6 @@ def mutated(mutant: Mutant, source: str) -> str:
             f"fit `before` and `after` to the code as it is now:\n{mutant.before}"
         )
     return source.replace(mutant.before, mutant.after)
-
-
-def changed_lines(before: str, after: str) -> tuple[list[str], list[str]]:
-    """The lines that one text has and the other has not: (gone, new)."""
-    difference = list(unified_diff(before.splitlines(), after.splitlines(), n=0))[2:]
-    gone = [line[1:] for line in difference if line.startswith("-")]
-    new = [line[1:] for line in difference if line.startswith("+")]
-    return gone, new
 
 
 class _MutatedLoader(SourceFileLoader):

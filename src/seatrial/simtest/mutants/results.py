@@ -21,7 +21,7 @@ from seatrial.simtest.mutants.registry import AREAS, MUTANTS
 _HEAD: Final = """\
 # Mutants: the proof that the simulator finds bugs
 
-Each line is a bug that was planted into the server's own source as it was imported (`src/seatrial/mutants`: one line of
+Each line is a bug that was planted into the server's own source as it was imported (`simtest/mutants`: one line of
 difference), and hunted in simulated runs until one was INVALID. It counts as found only where the untouched code is
 VALID on that very case. Made by `seatrial sim --mutant all --save docs/mutants.md`; times are of one core, pure Python.
 

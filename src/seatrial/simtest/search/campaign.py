@@ -175,7 +175,9 @@ def hunt(
 
     def carried_out(chosen: Iterable[int], run: Run) -> Iterator[tuple[int, Outcome]]:
         bred = map(with_parent, chosen)
-        return outcomes_here(bred, draw, run, jobs) if on is None else outcomes_on(on, bred, draw, run)
+        if on is None:
+            return outcomes_here(bred, draw, run, jobs)
+        return outcomes_on(on, bred, partial(outcomes_here, draw=draw, run=run, jobs=1))
 
     for seed, outcome in carried_out(takewhile(in_time, seeds), run_quietly):
         report.add(outcome)

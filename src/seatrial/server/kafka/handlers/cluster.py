@@ -109,7 +109,7 @@ def _topic_metadata(call: Call, topic: Topic) -> Any:
     return result(
         name=topic.name,
         topic_id=topic.topic_id,
-        partitions=call.partition_answers.of(call, topic),
+        partitions=call.partition_answers.of(call.backend, call.version, topic),
         topic_authorized_operations=ON_TOPIC if call.request.include_topic_authorized_operations else NOT_ASKED,
     )
 

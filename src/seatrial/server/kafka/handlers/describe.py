@@ -44,7 +44,7 @@ def describe_topic_partitions(call: Call) -> Any:
             break
         shown = topic.partitions[begin : begin + room]
         room -= len(shown)
-        fields = ({**partition_fields(call, name, partition, alive), **_NO_ELR} for partition in shown)
+        fields = ({**partition_fields(call.backend, name, partition, alive), **_NO_ELR} for partition in shown)
         answer.append(
             codec.structure("DescribeTopicPartitionsResponseTopic")(
                 name=name,
