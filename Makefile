@@ -6,7 +6,7 @@ STAMP := $(VENV)/.installed
 # Some images set it; here it would have each of the thousands of processes that tests start compile what it imports.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help install demo check lint test plain scenarios scenarios-sim flakes fuzz bench bench-kafka compiled lock clean nightly
+.PHONY: help install demo check lint test test-all plain scenarios scenarios-sim flakes fuzz bench bench-kafka compiled lock clean nightly
 
 help:            ## this list
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*##/\t/' | expand -t 12
@@ -28,11 +28,14 @@ lint: $(STAMP)   ## ruff and mypy --strict
 	$(BIN)/ruff format --quiet --check .
 	$(BIN)/mypy
 
-check: lint      ## lint, types, tidy and every test that does not sleep (60 to 95 s on two cores)
+check: lint      ## lint, types and the tests that start no process
 	$(BIN)/pytest -q -n 2 --dist worksteal -m 'not slow and not external'
 
-# More workers than cores: half of their time they wait for real processes.
-test: lint       ## everything, real processes included (15 to 23 minutes on two cores)
+# There are more workers than cores, because tests of real processes spend half of their time waiting.
+test: lint       ## the main test suite, real processes included (under 5 minutes on two cores)
+	$(BIN)/pytest -q -n 4 --dist worksteal -m 'not full and not external'
+
+test-all: lint   ## every test; those that need a missing optional program are skipped
 	$(BIN)/pytest -q -n 4 --dist worksteal
 
 plain: $(STAMP)  ## tests of real processes on what a plain `pip install` of the wheel gives, outside the checkout
@@ -51,9 +54,10 @@ fuzz: $(STAMP)   ## ten million damaged inputs against the Kafka and the Raft li
 	$(BIN)/python tests/server/fuzz/campaign.py --target kafka --inputs 8000000
 	$(BIN)/python tests/server/fuzz/campaign.py --target raft --inputs 2000000
 
-nightly: $(STAMP) ## the simulator's long search, which must also reach every rare event that the code names
+nightly: $(STAMP) ## long simulator searches, which must reach every coverage mark, and the search for every mutant
 	$(BIN)/seatrial sim --level core --seeds 20000 --coverage
 	$(BIN)/seatrial sim --seeds 2000 --coverage
+	$(BIN)/seatrial sim --mutant all
 
 bench: $(STAMP)  ## all benchmarks, one after the other
 	for b in benchmarks/[a-z]*.py; do echo "== $$b"; $(BIN)/python $$b || exit 1; done

@@ -29,6 +29,16 @@ gc.disable()
 atexit.register(gc.freeze)
 
 
+@pytest.hookimpl(tryfirst=True)
+def pytest_collection_modifyitems(items):
+    """Mark the tests that full_tier.txt lists as `full`, before `-m` selects by mark."""
+    lines = Path(__file__).with_name("full_tier.txt").read_text().splitlines()
+    listed = {line.split(maxsplit=1)[1] for line in lines if line and not line.startswith("#")}
+    for item in items:
+        if item.nodeid in listed or item.nodeid.partition("[")[0] in listed:
+            item.add_marker(pytest.mark.full)
+
+
 def pytest_collection_finish() -> None:
     gc.enable()
     gc.collect()
