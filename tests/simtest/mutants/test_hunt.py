@@ -1,4 +1,4 @@
-"""The hunt itself: quick mutants are found, drawn or on a recorded case, and the untouched code is VALID there."""
+"""Every mutant is detected on its recorded case, and the unmodified code passes that case."""
 
 from __future__ import annotations
 
@@ -11,7 +11,6 @@ import pytest
 
 from seatrial.harness.simulated.budget import malformed, over_budget
 from seatrial.sim.case import Case
-from seatrial.simtest.core import run_case
 from seatrial.simtest.mutants.campaign import MutantResult, hunt_mutants
 from seatrial.simtest.mutants.cases import FAMILIES
 from seatrial.simtest.mutants.registry import MUTANTS
@@ -31,13 +30,15 @@ def hunting_process(*arguments: str) -> dict[str, object]:
 @pytest.mark.slow
 @BY_NAME
 def test_a_mutant_is_found_on_its_recorded_case(path: Path) -> None:
-    assert hunting_process(path.stem, "--case", str(path))["found"]
+    result = hunting_process(path.stem, "--case", str(path))
+    assert result["found"], f"{result}; to record a new case, run scripts/record-mutant-cases.py {path.stem}"
 
 
 @pytest.mark.slow
 @BY_NAME
 def test_the_untouched_code_is_valid_on_the_recorded_case(path: Path) -> None:
-    assert run_case(Case.load_file(path)).violations == ()
+    result = hunting_process(path.stem, "--case", str(path), "--untouched")
+    assert not result["found"] and "problem" not in result, result
 
 
 @pytest.mark.slow
@@ -69,8 +70,8 @@ def test_without_the_bug_nothing_is_found_where_the_bug_was() -> None:
     assert not hunting_process(path.stem, "--case", str(path), "--untouched")["found"]
 
 
-def test_every_recorded_case_belongs_to_a_mutant() -> None:
-    assert CASES and all(path.stem in MUTANTS for path in CASES)
+def test_every_mutant_has_a_recorded_case() -> None:
+    assert {path.stem for path in CASES} == set(MUTANTS)
 
 
 def test_every_family_is_used_and_every_mutant_names_one_that_there_is() -> None:
