@@ -10,6 +10,7 @@ import pytest
 from seatrial.cli import run_arguments
 from seatrial.harness.faults.plan import FaultPlan, parse_kinds
 from seatrial.harness.local.linux.disk_faults import unavailable
+from seatrial.harness.systems import installer
 from seatrial.harness.systems.installer import CannotInstall, Packages, environment
 from seatrial.harness.zoo.entry import Entry, entries
 from seatrial.harness.zoo.page import ROW, Figures, write
@@ -70,6 +71,9 @@ def test_no_seeds_are_refused(capsys: pytest.CaptureFixture[str]) -> None:
 def test_a_known_bug_is_found_again_and_its_control_is_clean(
     name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
+    for _, packages in entries()[name].trials().values():
+        if reason := installer.unavailable(packages):
+            pytest.skip(reason)
     monkeypatch.chdir(tmp_path)
     assert run_arguments(["zoo", name, "--json"]) == 0
     told = json.loads(capsys.readouterr().out)

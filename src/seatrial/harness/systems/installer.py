@@ -1,6 +1,7 @@
-"""Installs systems by the names of package managers into the cache, beside what the machine has.
+"""Installs the packages of a system into the user's cache, and returns the environment that finds them.
 
-Rule: nothing of the machine is changed, and a directory under its last name is complete.
+Invariant: a directory enters the cache only after its programs have started. It is checked again before each use, and
+fetched again if it is damaged.
 """
 
 from __future__ import annotations
@@ -9,7 +10,8 @@ import os
 import shutil
 import subprocess
 import sys
-from collections.abc import Callable, Mapping, Sequence
+import tempfile
+from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 from hashlib import sha256
 from pathlib import Path
@@ -17,141 +19,168 @@ from typing import Final
 
 import msgspec
 
-INSTALL_S: Final = 600.0
-POM: Final = """<project><modelVersion>4.0.0</modelVersion>
-<groupId>seatrial</groupId><artifactId>zoo</artifactId><version>1</version>
-<dependencies>{}</dependencies></project>"""
+from seatrial.harness.systems import package_managers as managers
+from seatrial.harness.systems.package_managers import CannotInstall
 
+__all__ = ["CannotInstall", "Packages", "announce", "cached_pip", "environment", "install_pip", "unavailable"]
 
-class CannotInstall(Exception):
-    """A package manager is missing or failed; the message says what it said."""
+MANIFEST: Final = ".seatrial-files.json"  # the size of each file that was installed
+PROBE_S: Final = 10.0
+NOT_LOADED: Final = 127  # the dynamic loader's exit status for a missing library or symbol
+PROGRAM_DIRECTORIES: Final = ("usr/bin", "usr/sbin", "bin", "sbin", "usr/lib/*/*/bin")
+LIBRARY_DIRECTORIES: Final = ("usr/lib/*-linux-gnu*", "lib/*-linux-gnu*", "usr/lib")
+
+Log = Callable[[str], None]
 
 
 class Packages(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """What a system takes.  `debian`: package and the program that it is for, which may be on PATH already."""
+    """The packages that a system requires, by package manager."""
 
     pip: tuple[str, ...] = ()
-    debian: dict[str, str] = {}
+    debian: dict[str, str] = {}  # package -> its program; the package is skipped if the program is on the PATH
     maven: tuple[str, ...] = ()  # group:artifact:version
-    go: dict[str, str] = {}  # package@version or a module's directory, and what its program is called
+    go: dict[str, str] = {}  # package@version or a module's directory -> the name of its program
+
+
+def announce(line: str) -> None:
+    """Report progress on standard error."""
+    print(line, file=sys.stderr, flush=True)
 
 
 def unavailable(packages: Packages) -> str | None:
-    """Which package manager is missing for what is not there yet; None where all can be had.  Without the network."""
-    wanted = {
-        "apt-get": ("debian", _missing(packages)),
-        "mvn": ("maven", packages.maven),
-        "go": ("go", tuple(packages.go)),
-    }
-    for program, (manager, names) in wanted.items():
-        if names and not _place(manager, names).is_dir() and shutil.which(program) is None:
-            return f"{program} is not here, which is needed to install {' '.join(names)}"
+    """Name a package manager that is required but missing, or return None. This does not use the network."""
+    wanted = (
+        ("pip", "pip or uv", packages.pip, managers.pip_command()),
+        ("debian", "apt-get", list(_missing(packages.debian)), shutil.which("apt-get")),
+        ("maven", "mvn", packages.maven, shutil.which("mvn")),
+        ("go", "go", list(packages.go), shutil.which("go")),
+    )
+    for manager, program, names, found in wanted:
+        if names and not found and _damage(_place(manager, names)) is not None:
+            return f"installing {' '.join(names)} requires {program}, which is not on the PATH"
     return None
 
 
-def environment(packages: Packages, say: Callable[[str], None]) -> dict[str, str]:
-    """Install what is not there; the environment in which it is found.  Raises CannotInstall."""
-    found: dict[str, list[str]] = {"PATH": [], "PYTHONPATH": [], "LD_LIBRARY_PATH": [], "CLASSPATH": []}
+def environment(packages: Packages, say: Log) -> dict[str, str]:
+    """Install the missing packages, and return the environment variables that find them. Raises CannotInstall."""
+    first: dict[str, list[Path]] = {"PATH": [], "PYTHONPATH": [], "LD_LIBRARY_PATH": [], "CLASSPATH": []}
+    last: dict[str, list[Path]] = {}
     if packages.pip:
-        place = _installed("pip", packages.pip, _pip, say)
-        found["PYTHONPATH"].append(str(place))
-        found["PATH"].append(str(place / "bin"))
-    if missing := _missing(packages):
-        place = _installed("debian", missing, _debian, say)
-        found["PATH"] += [str(place / "usr" / "bin"), str(place / "usr" / "sbin")]
-        found["LD_LIBRARY_PATH"] += map(str, (place / "usr" / "lib").glob("*-linux-gnu*"))
+        place = install_pip(packages.pip, say)
+        first["PYTHONPATH"].append(place)
+        first["PATH"].append(place / "bin")
+    if missing := _missing(packages.debian):
+        fetch, check = partial(managers.fetch_debian, list(missing)), partial(_check_programs, set(missing.values()))
+        place = _install("debian", list(missing), fetch, say, check)
+        last["PATH"] = _directories(place, PROGRAM_DIRECTORIES)  # A dependency must not shadow the host's programs.
+        first["LD_LIBRARY_PATH"] += _directories(place, LIBRARY_DIRECTORIES)
     if packages.maven:
-        found["CLASSPATH"].append(f"{_installed('maven', packages.maven, _maven, say)}/*")
+        place = _install("maven", packages.maven, partial(managers.fetch_maven, packages.maven), say)
+        first["CLASSPATH"].append(place / "*")
     if packages.go:
-        found["PATH"].append(str(_installed("go", list(packages.go), partial(_go, packages.go), say)))
+        first["PATH"].append(_install("go", list(packages.go), partial(managers.fetch_go, packages.go), say))
     return {
-        name: os.pathsep.join([*places, *filter(None, [os.environ.get(name)])])
-        for name, places in found.items()
-        if places
+        name: os.pathsep.join(map(str, filter(None, [*places, os.environ.get(name), *last.get(name, ())])))
+        for name, places in first.items()
+        if places or name in last
     }
 
 
-def _missing(packages: Packages) -> list[str]:
-    """Debian's, whose programs are not on PATH."""
-    return [package for package, program in packages.debian.items() if shutil.which(program) is None]
+def install_pip(requirements: Sequence[str], say: Log, check: Callable[[Path], None] | None = None) -> Path:
+    """Return a directory that holds these Python packages. Raises CannotInstall, as `check` may do."""
+    return _install("pip", requirements, partial(managers.fetch_pip, requirements), say, check)
+
+
+def cached_pip(requirements: Sequence[str]) -> Path | None:
+    """Return the directory that holds these Python packages, if they are already cached and intact."""
+    place = _place("pip", requirements)
+    return place if _damage(place) is None else None
+
+
+def _missing(programs: Mapping[str, str]) -> dict[str, str]:
+    """Select the packages whose program is not on the PATH. A script that pip installed is a different package's."""
+    scripts = Path(sys.prefix, "bin") if sys.prefix != sys.base_prefix else None
+    path = os.pathsep.join(directory for directory in os.get_exec_path() if Path(directory) != scripts)
+    return {package: program for package, program in programs.items() if shutil.which(program, path=path) is None}
+
+
+def _directories(place: Path, patterns: Sequence[str]) -> list[Path]:
+    return [directory for pattern in patterns for directory in sorted(place.glob(pattern))]
 
 
 def _place(manager: str, names: Sequence[str]) -> Path:
-    """Where these are in the cache, or will be."""
-    cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "seatrial" / "zoo"
-    key = sha256(" ".join([*names, sys.version]).encode())
-    for directory in filter(Path.is_dir, map(Path, names)):
-        for file in sorted(directory.iterdir()):
+    """Return the cache directory of these packages, which may not exist yet."""
+    cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache").absolute() / "seatrial" / "zoo"
+    interpreter = [sys.version, sys.prefix] if manager == "pip" else []  # pip writes its path into scripts
+    key = sha256(" ".join([*names, *interpreter]).encode())
+    for directory in (Path(name) for name in names if manager == "go" or os.sep in name):
+        for file in sorted(filter(Path.is_file, directory.rglob("*") if manager == "go" else directory.glob("*"))):
             key.update(file.read_bytes())
     return cache / f"{manager}-{key.hexdigest()[:16]}"
 
 
-def _installed(
-    manager: str, names: Sequence[str], install: Callable[[Sequence[str], Path], None], say: Callable[[str], None]
+def _install(
+    manager: str,
+    names: Sequence[str],
+    fetch: Callable[[Path], None],
+    say: Log,
+    check: Callable[[Path], None] | None = None,
 ) -> Path:
     place = _place(manager, names)
-    if not place.is_dir():
-        say(f"installing {' '.join(names)} ({manager})")
-        partial = place.with_name(f"{place.name}.{os.getpid()}")
-        partial.mkdir(parents=True)
-        try:
-            install(names, partial)
-            if not place.is_dir():  # another one was faster
-                partial.rename(place)
-        finally:
-            shutil.rmtree(partial, ignore_errors=True)
+    if (damage := _damage(place, check)) is None:
+        return place
+    repair = f" again, because the cached copy is damaged: {damage}" if place.exists() else ""
+    say(f"installing {' '.join(names)} ({manager}){repair}")
+    try:
+        place.parent.mkdir(parents=True, exist_ok=True)
+        with tempfile.TemporaryDirectory(prefix=f"{place.name}.", dir=place.parent) as scratch:
+            fresh = Path(scratch, "fresh")
+            fresh.mkdir()
+            fetch(fresh)
+            if check is not None:
+                check(fresh)
+            files = [file for file in fresh.rglob("*") if file.is_file() and "__pycache__" not in file.parts]
+            sizes = {str(file.relative_to(fresh)): file.lstat().st_size for file in files}
+            (fresh / MANIFEST).write_bytes(msgspec.json.encode(sizes))
+            if _damage(place, check) is not None:  # Otherwise a concurrent run installed it, and may be using it.
+                if place.exists():
+                    place.rename(Path(scratch, "damaged"))
+                fresh.rename(place)
+    except OSError as error:
+        if _damage(place, check) is not None:
+            raise CannotInstall(f"cannot write to the cache ({error}); set XDG_CACHE_HOME to another one") from error
     return place
 
 
-def _pip(names: Sequence[str], place: Path) -> None:
-    _run(
-        [
-            sys.executable,
-            "-m",
-            "pip",
-            "install",
-            "--quiet",
-            "--disable-pip-version-check",
-            "--target",
-            str(place),
-            *names,
-        ]
-    )
-
-
-def _debian(names: Sequence[str], place: Path) -> None:
-    _run(["apt-get", "download", *names], place)
-    for package in place.glob("*.deb"):
-        _run(["dpkg", "-x", package.name, "."], place)
-        package.unlink()
-
-
-def _maven(names: Sequence[str], place: Path) -> None:
-    keys = ("groupId", "artifactId", "version")
-    each = [zip(keys, name.split(":"), strict=True) for name in names]
-    wanted = ["".join(f"<{key}>{value}</{key}>" for key, value in name) for name in each]
-    (place / "pom.xml").write_text(POM.format("".join(f"<dependency>{one}</dependency>" for one in wanted)))
-    copy = "dependency:copy-dependencies"
-    _run(["mvn", "-q", "-B", copy, "-DincludeScope=runtime", "-DoutputDirectory=."], place)
-
-
-def _go(programs: Mapping[str, str], names: Sequence[str], place: Path) -> None:
-    """Not `go install`, which refuses a module that replaces another."""
-    for directory in filter(Path.is_dir, map(Path, names)):
-        _run(["go", "build", "-o", str(place / programs[str(directory)]), "."], directory)
-    if not (others := [name for name in names if not Path(name).is_dir()]):
-        return
-    _run(["go", "mod", "init", "zoo"], place)
-    for name in others:
-        _run(["go", "get", name], place)
-        _run(["go", "build", "-o", programs[name], name.partition("@")[0]], place)
-
-
-def _run(argv: Sequence[str], cwd: Path | None = None) -> None:
+def _damage(place: Path, check: Callable[[Path], None] | None = None) -> str | None:
+    """Describe why a cache directory cannot be used, or return None."""
     try:
-        done = subprocess.run(argv, cwd=cwd, capture_output=True, text=True, timeout=INSTALL_S)
-    except (OSError, subprocess.TimeoutExpired) as error:
-        raise CannotInstall(f"{argv[0]}: {error}") from error
-    if done.returncode != 0:
-        said = (done.stderr.strip() or done.stdout.strip() or "no message").splitlines()
-        raise CannotInstall(f"`{' '.join(argv)}` failed: {said[-1]}")
+        for name, size in msgspec.json.decode((place / MANIFEST).read_bytes(), type=dict[str, int]).items():
+            if (place / name).lstat().st_size != size:
+                return f"{name} has changed"
+        if check is not None:
+            check(place)
+    except (OSError, msgspec.DecodeError, CannotInstall) as error:
+        return str(error)
+    return None
+
+
+def _check_programs(programs: Collection[str], place: Path) -> None:
+    """Raise CannotInstall unless each program is there and the dynamic loader can start it."""
+    path = os.pathsep.join(map(str, _directories(place, PROGRAM_DIRECTORIES)))
+    libraries = os.pathsep.join(map(str, _directories(place, LIBRARY_DIRECTORIES)))
+    for program in sorted(programs):
+        found = shutil.which(program, path=path)
+        if found is None:
+            raise CannotInstall(f"the packages do not contain an executable program {program}")
+        with Path(found).open("rb") as file:
+            if file.read(2) == b"#!":  # Debian's wrapper scripts use absolute paths, and may start a service.
+                continue
+        try:
+            done = managers.run_to_end([found, "--version"], PROBE_S, place, {"LD_LIBRARY_PATH": libraries})
+        except subprocess.TimeoutExpired:
+            continue  # It started, and ignores the option.
+        except OSError as error:
+            raise CannotInstall(f"{program} does not start: {error.strerror}") from error
+        if done.returncode < 0 or done.returncode == NOT_LOADED or "not found (required by" in done.stderr:
+            raise CannotInstall(f"{program} does not start: {managers.describe_failure(done)}")

@@ -7,12 +7,14 @@ from __future__ import annotations
 
 import inspect
 import shlex
+import sys
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 from seatrial.harness.cluster.driver import Driver
+from seatrial.harness.systems import installer
 from seatrial.harness.systems.etcd import EtcdDriver
 from seatrial.harness.systems.own_server import OwnDriver
 from seatrial.harness.systems.toml_driver import TemplateDriver
@@ -104,15 +106,23 @@ def _brought(reference: str) -> type[BroughtDriver]:
     return found
 
 
-def _built_in(name: str) -> type[BroughtDriver]:
-    """Import a built-in driver. Raises BadExtension if its client library is missing."""
+def _built_in(name: str, *, fetch: bool = True) -> type[BroughtDriver]:
+    """Import a built-in driver, and fetch its client library if that is missing. Raises BadExtension."""
+    reference, libraries = f"seatrial.harness.systems.builtin.{BUILT_IN[name].driver}", BUILT_IN[name].libraries
     try:
-        return _brought(f"seatrial.harness.systems.builtin.{BUILT_IN[name].driver}")
+        return _brought(reference)
     except plugins.BadExtension as error:
-        if isinstance(error.__cause__, ModuleNotFoundError):
-            install = shlex.join(["pip", "install", *BUILT_IN[name].libraries])
-            raise plugins.BadExtension(f"{name} needs {error.__cause__.name}: {install}") from error
-        raise
+        if not (libraries and isinstance(error.__cause__, ImportError)):
+            raise
+    missing = f"{name} requires a client library: {shlex.join(['pip', 'install', *libraries])}"
+    try:
+        place = installer.install_pip(libraries, installer.announce) if fetch else installer.cached_pip(libraries)
+    except installer.CannotInstall as error:
+        raise plugins.BadExtension(f"{missing} (it could not be fetched: {error})") from error
+    if place is None:
+        raise plugins.BadExtension(f"{missing}, or let the first run fetch it")
+    sys.path.append(str(place))
+    return _brought(reference)
 
 
 def systems() -> tuple[SystemEntry, ...]:
@@ -125,6 +135,8 @@ def systems() -> tuple[SystemEntry, ...]:
 def _entry(name: str) -> SystemEntry:
     summary = _summary(DRIVERS[name]) if name in DRIVERS else BUILT_IN[name].summary
     try:
+        if name in BUILT_IN:
+            _built_in(name, fetch=False)  # Listing the systems must not download anything.
         return SystemEntry(name, summary, by_name(name, None, {}).unavailable())
     except plugins.BadExtension as error:
         return SystemEntry(name, summary, str(error))

@@ -4,8 +4,11 @@ seatrial run --system pysyncobj_dict.py:Dict --faults kill,isolate
 """
 
 import asyncio
+import inspect
 import json
+import os
 import sys
+from pathlib import Path
 from socketserver import StreamRequestHandler, ThreadingTCPServer
 from typing import Any
 
@@ -39,6 +42,11 @@ class Dict(Driver):
         known_as, *others = [node.peers[node.id], *(address for id, address in node.peers.items() if id != node.id)]
         own = [node.directory / "data", node.address("client"), node.address("peer"), known_as]
         return [sys.executable, __file__, *own, *others]
+
+    def environment(self, node: Node) -> dict[str, str]:
+        """Let the node import the same PySyncObj as the harness, which may have fetched it into its cache."""
+        library = str(Path(inspect.getfile(SyncObj)).parents[1])
+        return {"PYTHONPATH": os.pathsep.join(filter(None, [os.environ.get("PYTHONPATH"), library]))}
 
     async def leader(self, node: Node) -> int | None:
         status = await asyncio.to_thread(TcpUtility(timeout=2).executeCommand, str(node.address("peer")), ["status"])
