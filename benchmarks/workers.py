@@ -2,7 +2,7 @@
 
     python benchmarks/workers.py [--seeds 480]
 
-Needs `pip install 'seatrial[dask]'`.  The scheduler runs in this process, so its CPU time counts with the command's.
+Needs `pip install distributed`.  The scheduler runs in this process, so its CPU time counts with the command's.
 """
 
 from __future__ import annotations

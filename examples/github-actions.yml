@@ -1,4 +1,5 @@
 # Copy to .github/workflows/, and say in TRIAL what to try, such as --system my-system.toml.
+# Set the repository variable SEATRIAL_REPOSITORY to the git URL that you cloned Seatrial from.
 name: seatrial
 on:
   pull_request:
@@ -7,6 +8,7 @@ on:
 permissions:
   contents: read
 env:
+  SEATRIAL_REPOSITORY: ${{ vars.SEATRIAL_REPOSITORY }}
   TRIAL: --system own --faults all --duration 60s
 jobs:
   trial:
@@ -17,7 +19,7 @@ jobs:
       - uses: actions/setup-python@v5
         with:
           python-version: "3.12"
-      - run: pip install seatrial
+      - run: pip install "git+$SEATRIAL_REPOSITORY"
       - name: One trial for a pull request, a search at night
         env:
           SEARCH: ${{ github.event_name == 'schedule' && '--budget 30m' || '' }}

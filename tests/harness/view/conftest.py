@@ -13,7 +13,7 @@ import pytest
 @contextmanager
 def open_page(url: str) -> Iterator[Any]:
     """Fails for any error of the page's script."""
-    playwright = pytest.importorskip("playwright.sync_api", reason="pip install 'seatrial[browser]'")
+    playwright = pytest.importorskip("playwright.sync_api", reason="pip install playwright")
     browser = shutil.which("chromium") or shutil.which("chromium-browser")
     if browser is None:
         pytest.skip("no chromium on this machine: apt-get install chromium")

@@ -98,7 +98,7 @@ def test_registers(api: Callable[[Liar], Exchange], sessions: bool, open_http: C
     asyncio.run(scenario())
 
 
-@pytest.mark.skipif(find_spec("kazoo") is None, reason="kazoo is not installed: pip install 'seatrial[systems]'")
+@pytest.mark.skipif(find_spec("kazoo") is None, reason="kazoo is not installed: pip install kazoo")
 def test_registers_in_zookeeper() -> None:
     async def scenario() -> None:
         liar = Liar(SEED, without="twice")  # TCP does not, and its library ends its thread over it
@@ -115,7 +115,7 @@ def test_registers_in_zookeeper() -> None:
     asyncio.run(scenario())
 
 
-@pytest.mark.skipif(find_spec("aio_pika") is None, reason="aio-pika is not installed: pip install 'seatrial[systems]'")
+@pytest.mark.skipif(find_spec("aio_pika") is None, reason="aio-pika is not installed: pip install aio-pika")
 def test_messages_of_rabbitmq() -> None:
     from lying_rabbitmq import lying_rabbitmq
 

@@ -38,7 +38,7 @@ def on_workers(
     try:
         dask: Any = import_module("distributed")
     except ImportError as error:
-        raise NoWorkers(f"--on takes Dask: pip install 'seatrial[dask]' ({error})") from error
+        raise NoWorkers(f"--on takes Dask: pip install distributed ({error})") from error
     try:
         dask.comm.resolve_address(scheduler)
     except (ValueError, OSError) as error:

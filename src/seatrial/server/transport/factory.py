@@ -31,6 +31,6 @@ def make_wire(name: str, tls: Tls | None = None) -> Wire:
         from seatrial.server.transport.grpc import GrpcWire
     except ImportError as error:
         raise MissingWire(
-            f"--transport grpc needs packages that are not installed ({error}): pip install 'seatrial[grpc]'"
+            f"--transport grpc needs packages that are not installed ({error}): pip install grpcio protobuf"
         ) from error
     return GrpcWire(tls)

@@ -58,7 +58,7 @@ class Cluster:
 
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[Cluster]:
-    pytest.importorskip("distributed", reason="Dask is not installed: pip install 'seatrial[dask]'")
+    pytest.importorskip("distributed", reason="Dask is not installed: pip install distributed")
     found = Cluster(tmp_path)
     yield found
     found.close()
@@ -110,6 +110,6 @@ def test_a_scheduler_without_workers_is_told_at_once(cluster: Cluster, capsys: p
 
 @pytest.mark.parametrize("address", ["127.0.0.1", "http://127.0.0.1:1"])
 def test_what_is_no_address_of_a_scheduler_is_told(address: str, capsys: pytest.CaptureFixture[str]) -> None:
-    pytest.importorskip("distributed", reason="Dask is not installed: pip install 'seatrial[dask]'")
+    pytest.importorskip("distributed", reason="Dask is not installed: pip install distributed")
     assert run_arguments(["sim", "--seeds", "5", "--level", "core", "--on", address]) == 2
     assert "write for example tcp://scheduler:8786" in capsys.readouterr().err
