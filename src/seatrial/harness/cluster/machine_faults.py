@@ -9,6 +9,7 @@ from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Sequence
 from contextlib import AbstractAsyncContextManager
+from dataclasses import dataclass, field
 from typing import Final, Literal, TypeAlias
 
 from seatrial.env import Rng
@@ -37,6 +38,15 @@ def simulation_lacks(need: str) -> str | None:
     if need not in ("limits", "calls", "files", "output", "images"):
         return None
     return f"{NEEDS[need]} takes real processes: use --env local, in pytest --cluster-env=local"
+
+
+@dataclass(frozen=True, slots=True)
+class PowerCut:
+    """The observed effect of a power failure."""
+
+    counted: Counter[str]
+    observed: bool = True  # Whether the nodes' writes were visible, so that unsynced ones could be lost.
+    notes: list[str] = field(default_factory=list)  # The limits of the observation, for the user.
 
 
 class Machines(ABC):
@@ -111,6 +121,10 @@ class Machines(ABC):
         What they wrote more than `written_back_s` seconds before is on their disks, synced or not; what is there in the
         simulator is up to its own chance.  How many writes are lost.
         """
+
+    async def cut_power(self, nodes: Sequence[int], written_back_s: float) -> PowerCut:
+        """Do the same as `power_off`, and return the evidence."""
+        return PowerCut(Counter(writes_lost=await self.power_off(nodes, written_back_s)))
 
     async def power_off_images(self, nodes: Sequence[int]) -> int:
         """As `power_off`, where the kernel's own ext4 decides what is lost.  How many files are not as they were."""

@@ -231,8 +231,10 @@ class PowerFailure(Fault):
 
     async def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
         before = {node: cluster.node_state(node).incarnation for node in nodes}
-        effect = Effect()
-        effect.counted["writes_lost"] = await cluster.machines.power_off(nodes, self.written_back_s)
+        cut = await cluster.machines.cut_power(nodes, self.written_back_s)
+        effect = Effect(counted=cut.counted, bit=... if cut.observed else False)
+        if cut.notes:
+            effect.details["note"] = "; ".join(cut.notes)
         yield effect
         await start_again(cluster, nodes)
         effect.counted["nodes_lost_power"] = sum(cluster.node_state(node).incarnation > before[node] for node in nodes)

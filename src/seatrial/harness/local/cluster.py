@@ -46,6 +46,7 @@ class ProcessCluster(Nodes, Cluster):
             kill=self.kill,
         )
         self.machines = self._local
+        self.record_files = self._local.record_files
         # Set where there are proxies; makes those of a node that the cluster did not begin with.
         self.make_place: Callable[[int], Awaitable[NodePlace]] | None = None
         self._proxies: Links | None = None

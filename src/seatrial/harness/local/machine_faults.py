@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import time
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
@@ -15,15 +16,25 @@ from pathlib import Path
 from typing import Final, Literal
 
 from seatrial.env import Rng
+from seatrial.harness.cluster.errors import ClusterError, Unavailable
 from seatrial.harness.cluster.file_corruption import Damage, damaged
-from seatrial.harness.cluster.machine_faults import NEEDS, WRITTEN_BACK_S, CallKind, Machines, simulation_lacks
+from seatrial.harness.cluster.machine_faults import (
+    NEEDS,
+    WRITTEN_BACK_S,
+    CallKind,
+    Machines,
+    PowerCut,
+    simulation_lacks,
+)
 from seatrial.harness.cluster.shield import to_the_end
 from seatrial.harness.local.linux import clock_patch, disk_faults, ext4_images, output_stall, ptrace, rlimits
-from seatrial.harness.local.linux.disk_faults import DiskCalls
+from seatrial.harness.local.linux.disk_faults import DiskCalls, Recording
+from seatrial.harness.local.persistence import Operation
 from seatrial.harness.local.process import Processes
 from seatrial.harness.local.process_tree import family
 
-WATCHED: Final = {"disks", "calls", "power"}  # these take a look at a node's calls
+WATCHED: Final = {"disks", "calls", "power"}  # These need the seccomp supervisor.
+ATTACH_ROUNDS: Final = 3  # A process can fork between being listed and being attached.
 
 # Where processes can have it: for the documentation, which is of no particular machine.
 TAKES: Final = {
@@ -60,9 +71,7 @@ def machine_lacks(need: str) -> str | None:
 def needed_at_start(needs: Collection[str]) -> set[str]:
     """What a cluster has to be started for, of what a trial's faults need: the rest can be had when a fault begins."""
     found = set(needs) & NEEDS.keys()
-    return (
-        found - WATCHED if found & WATCHED and ptrace.unavailable() is None else found
-    )  # who asks for none tries none
+    return found - WATCHED if found & WATCHED and disk_faults.cannot_attach() is None else found
 
 
 class LocalMachines(Machines):
@@ -85,7 +94,7 @@ class LocalMachines(Machines):
         self._data = data
         self._pid = pid
         self._kill = kill
-        self._needs = WATCHED & set(needs) if machine_lacks("disks") is None else set()
+        self._needs = WATCHED & set(needs) if WATCHED & set(needs) and machine_lacks("disks") is None else set()
         self._open_disks = partial(DiskCalls, processes, logs)
         self._disks: DiskCalls | None = None
         self._directory = logs.parent
@@ -99,7 +108,9 @@ class LocalMachines(Machines):
     def wrap(self, node: int, argv: Sequence[str]) -> tuple[Sequence[str], Sequence[int]]:
         """The command that starts a node, with what has to be there before its first instruction; the descriptors that
         it inherits."""
-        if not (needed_at_start(self._needs) or "power" in self._needs or (self._disks and self._disks.is_hit(node))):
+        if not (
+            needed_at_start(self._needs) or "power" in self._needs or (self._disks and self._disks.is_active(node))
+        ):
             return argv, ()
         disks = self._calls()
         return disks.wrap(node, self._data(node), argv, lasting="power" in self._needs), disks.inherited
@@ -110,9 +121,27 @@ class LocalMachines(Machines):
         return self._disks
 
     async def _watch(self, node: int, *, lasting: bool = False) -> None:
-        """Its calls can be hit from now on, if it runs."""
-        if not needed_at_start(WATCHED):
-            await self._calls().watch(node, self._data(node), family(self._pid(node)), lasting=lasting)
+        """Put every process of the node under the filter, unless nodes are started under it."""
+        attached: set[int] = set()
+        for _ in range(0 if needed_at_start(WATCHED) else ATTACH_ROUNDS):
+            if not (new := [pid for pid in family(self._pid(node)) if pid not in attached]):
+                break
+            await self._calls().watch(node, self._data(node), new, lasting=False)
+            attached.update(new)
+        if lasting:
+            await self._calls().track(node, self._data(node))
+
+    async def record_files(
+        self, node: int, *, history: Sequence[Operation] = (), phase: str = "", hold_s: float = 0, reads: bool = True
+    ) -> Recording:
+        """Record the file operations of a node that is down, from its next start on (see `DiskCalls.record`)."""
+        if reason := machine_lacks("disks"):
+            raise Unavailable(reason)
+        if self._pid(node):
+            raise ClusterError(f"node {node} is running; stop it before recording its file operations")
+        return await self._calls().record(
+            node, self._data(node), history=history, phase=phase, hold_s=hold_s, reads=reads
+        )
 
     def lacks(self, need: str) -> str | None:
         unwatched = need in needed_at_start(WATCHED) - self._needs and (need == "power" or not self._needs)
@@ -160,14 +189,34 @@ class LocalMachines(Machines):
             yield
 
     async def power_off(self, nodes: Sequence[int], written_back_s: float = WRITTEN_BACK_S) -> int:
+        return (await self.cut_power(nodes, written_back_s)).counted["writes_lost"]
+
+    async def cut_power(self, nodes: Sequence[int], written_back_s: float) -> PowerCut:
         self.check("power")
         disks = self._calls()
-        if "power" not in self._needs:
-            for node in nodes:
-                await self._watch(node, lasting=True)
-            await asyncio.sleep(written_back_s)
-        await asyncio.gather(*(self._kill(node) for node in nodes))
-        return sum([await disks.power_off(node, written_back_s) for node in nodes])
+        self._reject_asynchronous_io(nodes)
+        try:
+            if "power" not in self._needs:
+                for node in nodes:
+                    await self._watch(node, lasting=True)
+                await asyncio.sleep(written_back_s)
+                self._reject_asynchronous_io(nodes)
+            written_back_at = time.monotonic() - written_back_s
+            await asyncio.gather(*(self._kill(node) for node in nodes))
+        except ClusterError:
+            for node in nodes if "power" not in self._needs else ():
+                await disks.lose_writes(node, None)
+            raise
+        cuts = [await disks.lose_writes(node, written_back_at) for node in nodes]
+        counted: Counter[str] = Counter()
+        for cut in cuts:
+            counted.update(cut.counted)
+        return PowerCut(counted, any(cut.observed for cut in cuts), [note for cut in cuts for note in cut.notes])
+
+    def _reject_asynchronous_io(self, nodes: Sequence[int]) -> None:
+        for node in nodes:
+            if interface := disk_faults.asynchronous_io(family(self._pid(node))):
+                raise Unavailable(disk_faults.describe_asynchronous_io(node, interface))
 
     async def power_off_images(self, nodes: Sequence[int]) -> int:
         self.check("images")
@@ -175,7 +224,7 @@ class LocalMachines(Machines):
         await asyncio.gather(*(self._kill(node) for node in nodes))
         if self._disks:
             for node in nodes:
-                await self._disks.power_off(node, 0)  # takes nothing back, and lets go of the node's files
+                await self._disks.lose_writes(node, None)  # This closes the files, so they can be unmounted.
         return sum(await asyncio.gather(*(to_the_end(self.images.power_off(self._data(node))) for node in nodes)))
 
     def skewed_clock(
@@ -200,4 +249,6 @@ class LocalMachines(Machines):
         async with self._calls().hit(node, on, **how) as found:
             await self._watch(node)
             yield
-        counted[count] += sum(found)
+        counted[count] += found["hit"]
+        if found["unexamined"]:
+            counted["calls_unexamined"] += found["unexamined"]

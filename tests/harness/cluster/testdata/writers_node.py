@@ -22,8 +22,7 @@ if not Path(directory, "write").exists():
     os.pwrite(opened("pwrite"), b"LOST", 5)
     os.writev(opened("writev"), [b" LOST", b" LOST"])
     os.pwritev(opened("pwritev"), [b"LO", b"ST", b"LOST"], 3)
-    os.ftruncate(opened("ftruncate"), 3)
-    os.posix_fallocate(opened("fallocate"), 0, 10_000)
+    shrunk, grown = opened("ftruncate"), opened("fallocate")
     twice = opened("twice")
     os.pwrite(twice, b"LOST", 0)
     os.pwrite(twice, b"lost lost lost lost", 2)
@@ -34,6 +33,8 @@ if not Path(directory, "write").exists():
     for file, offset in ((later, -1), (later, -(2**63)), (999, 0)):  # refused by the kernel, and no trouble to anybody
         with suppress(OSError):
             os.pwrite(file, b"LOST", offset)
+    os.ftruncate(shrunk, 3)  # These come after the last sync, which would commit them with the journal.
+    os.posix_fallocate(grown, 0, 10_000)
     never = os.open(f"{directory}/never-synced", os.O_WRONLY | os.O_CREAT)
     os.write(never, b"LOST")
 

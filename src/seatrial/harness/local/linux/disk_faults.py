@@ -1,6 +1,6 @@
-"""Holds and refuses the calls of nodes to their disks, by a process of its own (`call_answers`).
+"""The harness's side of the seccomp supervisor: disk faults, power failures and recordings of file operations.
 
-Rule: nodes that were started through `wrap`, or watched since, can be hit, and only while a rule lasts.
+Invariant: only processes that were started through `wrap` or attached by `watch` are affected.
 """
 
 from __future__ import annotations
@@ -9,117 +9,383 @@ import asyncio
 import errno
 import itertools
 import json
+import marshal
 import os
+import platform
 import socket
 import subprocess
 import sys
+import tempfile
+import time
+from collections import Counter
 from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager
+from contextlib import ExitStack, asynccontextmanager, suppress
+from dataclasses import asdict, dataclass
 from functools import cache
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 from seatrial.harness.cluster.errors import ClusterError
-from seatrial.harness.cluster.machine_faults import CallKind
+from seatrial.harness.cluster.machine_faults import CallKind, PowerCut
 from seatrial.harness.cluster.shield import to_the_end
-from seatrial.harness.local.linux import seccomp_attach, seccomp_exec, seccomp_supervisor
+from seatrial.harness.local.linux import ptrace, seccomp_attach, seccomp_exec, seccomp_supervisor
+from seatrial.harness.local.persistence import Operation
 from seatrial.harness.local.process import Processes
 
 PYTHON = (sys.executable, "-I", "-S")
-ANSWER_S = 10.0  # of a process that answers within a millisecond; a busy machine takes its time
+ANSWER_S = 30.0  # The supervisor normally responds within a millisecond, but the host may be overloaded.
 NAME = "the process that answers for disks"
+POLL_S: Final = 0.01
+ACTIONS: Final = ("short", "stop", "stop-after")
+# The probe's second write must fail, and its first must be lost in a power failure.
+PROBE: Final = """
+import os, sys
+file = os.open(sys.argv[1], os.O_WRONLY | os.O_CREAT, 0o600)
+os.writev(file, [b"lo", b"st"])
+try:
+    os.write(file, b"rejected")
+except OSError:
+    sys.exit()
+sys.exit("an injected write error had no effect")
+"""
 
 
 @cache
 def unavailable() -> str | None:
-    """Why this machine cannot do it; found out by trying."""
-    tried = subprocess.run([*PYTHON, seccomp_exec.__file__], capture_output=True, text=True, timeout=ANSWER_S)
-    return tried.stderr.strip() or None
+    """Return why disk faults do not work on this host, after trying them on a throw-away process."""
+    if sys.platform != "linux" or platform.machine() != "x86_64":
+        return f"it requires Linux on x86-64, and this is {sys.platform} on {platform.machine()}"
+    try:
+        with tempfile.TemporaryDirectory(prefix="seatrial-probe-") as directory:
+            return _probe(Path(directory))
+    except (OSError, subprocess.TimeoutExpired) as error:
+        return f"the seccomp supervisor does not work: {error}"
+
+
+def _probe(directory: Path) -> str | None:
+    with ExitStack() as stack:
+        control, theirs = map(stack.enter_context, socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET))
+        unconnected = stack.enter_context(socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET))
+        descriptors = [theirs.fileno(), unconnected.fileno(), stack.enter_context(tempfile.TemporaryFile()).fileno()]
+        supervisor = stack.enter_context(subprocess.Popen(_supervisor_command(descriptors), pass_fds=descriptors))
+        stack.callback(supervisor.kill)
+        theirs.close()
+
+        def ask(**request: Any) -> Any:
+            control.send(json.dumps({"node": 1, **request}).encode())
+            control.settimeout(ANSWER_S)
+            response = control.recv(seccomp_supervisor.MESSAGE_BYTES)
+            control.settimeout(None)
+            if not response:
+                raise OSError("it has exited")
+            return json.loads(response)
+
+        ask(do="add", id=1, on="write", nth=2, error=errno.EIO)
+        program = [*PYTHON, "-c", PROBE, str(directory / "file")]
+        command = _filtered_command(control, 1, directory, program, lasting=True, scope="faults")
+        tried = subprocess.run(command, pass_fds=[control.fileno()], capture_output=True, text=True, timeout=ANSWER_S)
+        problems = ask(do="power_off", written_back_at=0).get("problems")
+    if tried.returncode or problems:
+        return "; ".join(problems or []) or tried.stderr.strip() or f"the probe exited with status {tried.returncode}"
+    return "an unsynced write survived a power failure" if (directory / "file").read_bytes() else None
+
+
+def cannot_attach() -> str | None:
+    """Return why the filter cannot be installed in a running process. Nodes must then be started under it."""
+    return ptrace.unavailable() or _probe_attach()
+
+
+@cache
+def _probe_attach() -> str | None:
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as tried:
+        try:
+            os.close(seccomp_attach.attach(tried.pid))
+        except OSError as error:
+            return f"a seccomp filter cannot be installed in a running process: {error.strerror}"
+        finally:
+            tried.kill()
+    return None
+
+
+def _supervisor_command(descriptors: Sequence[int]) -> list[str]:
+    module = seccomp_supervisor.__name__
+    root = Path(seccomp_supervisor.__file__).parents[module.count(".")]
+    code = f"import sys; sys.path.append({str(root)!a}); from {module} import main; main()"
+    return [*PYTHON, "-c", code, *map(str, descriptors)]
+
+
+def _registration(node: int, directory: Path, *, lasting: bool, starts: bool) -> str:
+    return json.dumps({"node": node, "directory": str(directory.resolve()), "lasting": lasting, "starts": starts})
+
+
+def _filtered_command(
+    control: socket.socket, node: int, directory: Path, argv: Sequence[str], *, lasting: bool, scope: str
+) -> list[str]:
+    registration = _registration(node, directory, lasting=lasting, starts=True)
+    return [*PYTHON, seccomp_exec.__file__, str(control.fileno()), registration, scope, *argv]
+
+
+def asynchronous_io(processes: Sequence[int]) -> str | None:
+    """Return the asynchronous I/O interface that one of these processes has set up. Its I/O bypasses the filter."""
+    for pid in processes:
+        with suppress(FileNotFoundError, ProcessLookupError, PermissionError):  # Attaching reports the last of these.
+            mappings = Path(f"/proc/{pid}/maps").read_bytes()
+            if b"/[aio]" in mappings:
+                return "Linux AIO"
+            if b"anon_inode:[io_uring]" in mappings:
+                return "io_uring"
+            for descriptor in Path(f"/proc/{pid}/fd").iterdir():
+                with suppress(FileNotFoundError):
+                    if descriptor.readlink().name == "anon_inode:[io_uring]":
+                        return "io_uring"
+    return None
+
+
+def describe_asynchronous_io(node: int, interface: str) -> str:
+    return (
+        f"node {node} uses {interface}, whose writes and syncs power-failure cannot observe; "
+        "use ext4-power-failure (it requires root)"
+    )
 
 
 class DiskCalls:
-    """Those of one cluster's nodes."""
+    """The seccomp supervisor of one cluster."""
 
     def __init__(self, processes: Processes, logs: Path) -> None:
-        self._socket, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        self._socket, control = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        self._memory, memory = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         self._socket.setblocking(False)
-        with theirs:
-            argv = [*PYTHON, seccomp_supervisor.__file__, str(theirs.fileno())]
-            processes.spawn(NAME, argv, environment={}, cwd=logs.parent, logs=logs, inherited=[theirs.fileno()])
-        self.inherited = [self._socket.fileno()]  # what a wrapped command needs
+        self._interruptions = tempfile.TemporaryFile()  # noqa: SIM115 (see `close`)
+        with control, memory:
+            descriptors = [control.fileno(), memory.fileno(), self._interruptions.fileno()]
+            argv = _supervisor_command(descriptors)
+            processes.spawn(NAME, argv, environment={}, cwd=logs.parent, logs=logs, inherited=descriptors)
+        self.inherited = [self._socket.fileno()]  # A wrapped command must inherit these descriptors.
+        self._logs = logs
+        self._loop = asyncio.get_running_loop()
+        self._loop.add_reader(self._memory, self._open_memory)
         self._numbers = itertools.count(1)
-        self._hit: dict[int, int] = {}  # each rule's node
+        self._hit: dict[int, int] = {}  # The node of each active rule.
+        self._tracked: set[int] = set()
+        self._scopes: dict[int, str] = {}  # The filter scope of each node that is being recorded.
         self._asking = asyncio.Lock()
 
     def close(self) -> None:
+        if self._memory.fileno() >= 0:
+            self._loop.remove_reader(self._memory)
         self._socket.close()
+        self._memory.close()
+        self._interruptions.close()
+
+    def _open_memory(self) -> None:
+        """Open the memory of a node's thread for the supervisor. Yama allows this only to an ancestor of the node."""
+        try:
+            thread = int(self._memory.recv(32))
+        except (OSError, ValueError):  # The supervisor has exited, which is reported as a crash.
+            self._loop.remove_reader(self._memory)
+            return
+        with suppress(ConnectionError):
+            try:
+                memory = Path(f"/proc/{thread}/mem").open("rb", buffering=0)  # noqa: SIM115
+            except OSError:  # The supervisor counts the call as unexamined.
+                self._memory.send(b"-")
+                return
+            with memory:
+                socket.send_fds(self._memory, [b"+"], [memory.fileno()])
 
     def wrap(self, node: int, directory: Path, argv: Sequence[str], *, lasting: bool) -> list[str]:
-        """The command that starts the node so that its calls on files below this directory can be hit.
-
-        lasting: whether its power can fail, which takes a look at each write.
-        """
-        who = _who(node, directory, lasting=lasting)
-        return [*PYTHON, seccomp_exec.__file__, str(self._socket.fileno()), who, *argv]
+        """Return the command that starts a node under the filter. With `lasting`, its unsynced writes are tracked."""
+        scope = self._scopes.get(node, "faults")
+        return _filtered_command(self._socket, node, directory, argv, lasting=lasting, scope=scope)
 
     async def watch(self, node: int, directory: Path, processes: Sequence[int], *, lasting: bool) -> None:
-        """The same for a node that runs: these are its processes."""
-        for process in processes:
+        """Install the filter in the running processes of a node. Raises ClusterError."""
+        registration = _registration(node, directory, lasting=False, starts=False).encode()
+
+        def attach(process: int) -> None:  # The handover must not be cancelled, or the node's calls would fail.
+            listener = seccomp_attach.attach(process)
             try:
-                listener = await to_the_end(asyncio.to_thread(seccomp_attach.attach, process))
-            except ProcessLookupError:
-                continue
-            except OSError as error:
-                if error.errno != errno.EBUSY:  # it is watched
-                    raise ClusterError(f"the calls of node {node} cannot be held: {error.strerror}") from error
-                continue
-            try:
-                socket.send_fds(self._socket, [_who(node, directory, lasting=lasting).encode()], [listener])
+                socket.send_fds(self._socket, [registration], [listener])
             finally:
                 os.close(listener)
-        if lasting:
-            await self._ask({"remember": node})
 
-    def is_hit(self, node: int) -> bool:
-        """Whether a rule is about this node now."""
-        return node in self._hit.values()
+        for process in processes:
+            try:
+                await to_the_end(asyncio.to_thread(attach, process))
+            except OSError as error:
+                if error.errno not in (errno.ESRCH, errno.EBUSY):  # It has exited, or it already has the filter.
+                    raise ClusterError(f"cannot intercept the calls of node {node}: {error.strerror}") from error
+        if lasting:
+            await self.track(node, directory)
+
+    async def track(self, node: int, directory: Path) -> None:
+        """Track a node's unsynced writes until `lose_writes`. All its processes must have the filter."""
+        self._tracked.add(node)
+        await self.ask(node, "track", directory=str(directory.resolve()))
+
+    def is_active(self, node: int) -> bool:
+        """Return whether a new process of this node must be started under the filter."""
+        return node in self._hit.values() or node in self._tracked or node in self._scopes
 
     async def power_off(self, node: int, written_back_s: float) -> int:
-        """Take back what the node, which has ended, wrote in these last seconds and did not sync; how many writes."""
-        return int((await self._ask({"power_off": node, "written_back_s": written_back_s}))["lost"])
+        """Lose the unsynced writes that a node, which has exited, made in the last seconds. Return their number."""
+        return (await self.lose_writes(node, time.monotonic() - written_back_s)).counted["writes_lost"]
+
+    async def lose_writes(self, node: int, written_back_at: float | None) -> PowerCut:
+        """Stop tracking a node, and lose its unsynced writes since a monotonic time, or none if the time is None."""
+        self._tracked.discard(node)
+        response = await self.ask(node, "power_off", written_back_at=written_back_at)
+        counted = Counter[str](response["counted"])
+        notes = [f"node {node}: {problem}" for problem in response["problems"]]
+        if response["asynchronous"]:
+            notes.append(describe_asynchronous_io(node, response["asynchronous"]))
+        elif not counted["writes_seen"]:
+            notes.append(
+                f"no write of node {node} was observed (it was idle, keeps its data outside its directory, "
+                "or writes through mmap or io_uring, which only ext4-power-failure reaches)"
+            )
+        return PowerCut(counted, bool(counted["writes_seen"]) and not response["asynchronous"], notes)
 
     @asynccontextmanager
-    async def hit(self, node: int, on: CallKind, **how: float | str) -> AsyncIterator[list[int]]:
-        """Do it to the node's calls; afterwards the list has how many there were.
+    async def hit(self, node: int, on: CallKind, **how: float | str) -> AsyncIterator[Counter[str]]:
+        """Apply a `seccomp_supervisor.Rule` with these fields. Raises ClusterError.
 
-        on, how: as the fields of `call_answers.Rule`.  Raises ClusterError.
+        After the context, the counter holds the numbers of calls that were "hit" and "unexamined".
         """
         number = next(self._numbers)
-        found: list[int] = []
-        await self._ask({"add": {"id": number, "node": node, "on": on, **how}})
+        found: Counter[str] = Counter()
+        await self.ask(node, "add", id=number, on=on, **how)
         self._hit[number] = node
         try:
             yield found
         finally:
             del self._hit[number]
-            found.append((await self._ask({"remove": number}))["hit"])
+            found.update(await self.ask(node, "remove", rule=number))
 
-    async def _ask(self, request: dict[str, Any]) -> dict[str, Any]:
-        return await to_the_end(self._exchange(json.dumps(request).encode()))
+    async def record(
+        self,
+        node: int,
+        directory: Path,
+        *,
+        history: Sequence[Operation] = (),
+        phase: str = "",
+        hold_s: float = 0,
+        reads: bool = True,
+    ) -> Recording:
+        """Record the file operations of a node that is down, from its next start on. Syncs are not executed.
+
+        Args:
+            history: The log that produced the directory's content, if its unsynced operations are to stay unsynced.
+            phase: The phase with which operations are labelled at first.
+            hold_s: A delay for each change, so that an acknowledgement that does not wait for it arrives first.
+            reads: Whether opens and reads are recorded too.
+        """
+        recording = Recording(self, node, self._logs / f"operations-{node}")
+        recording.transfer.write_bytes(marshal.dumps([tuple(operation) for operation in history]))
+        fields = {"directory": str(directory.resolve()), "history": str(recording.transfer.resolve())}
+        await self.ask(node, "record", phase=phase, hold_s=hold_s, **fields)
+        recording.transfer.unlink()
+        self._scopes[node] = "reads" if reads else "changes"
+        return recording
+
+    async def stop_recording(self, node: int) -> None:
+        self._scopes.pop(node, None)
+        await self.ask(node, "finish")
+
+    async def add_rule(self, node: int, **fields: Any) -> int:
+        """Add a rule that lasts as long as the node's recording, and return its number."""
+        number = next(self._numbers)
+        await self.ask(node, "add", id=number, **fields)
+        return number
+
+    async def ask(self, node: int, do: str, **arguments: Any) -> dict[str, Any]:
+        """Send a request to the supervisor and return its response. Raises ClusterError."""
+        response = await to_the_end(self._exchange(json.dumps({"node": node, "do": do, **arguments}).encode()))
+        if "failed" in response:
+            raise ClusterError(f"{NAME} failed for node {node}: {response['failed']}")
+        return response
 
     async def _exchange(self, request: bytes) -> dict[str, Any]:
-        loop = asyncio.get_running_loop()
         try:
             async with asyncio.timeout(ANSWER_S), self._asking:
-                await loop.sock_sendall(self._socket, request)
-                answer = await loop.sock_recv(self._socket, seccomp_supervisor.MESSAGE_BYTES)
-        except OSError as error:  # TimeoutError among them
-            raise ClusterError(f"{NAME} does not answer: {error or 'timeout'}") from error
+                await self._loop.sock_sendall(self._socket, request)
+                answer = await self._loop.sock_recv(self._socket, seccomp_supervisor.MESSAGE_BYTES)
+        except OSError as error:  # This includes TimeoutError.
+            raise ClusterError(f"{NAME} does not respond: {str(error) or 'timeout'}") from error
         if not answer:
-            raise ClusterError(f"{NAME} has ended")
+            raise ClusterError(f"{NAME} has exited")
         return dict(json.loads(answer))
 
 
-def _who(node: int, directory: Path, *, lasting: bool) -> str:
-    """The fields of `call_answers.Node`."""
-    return json.dumps({"node": node, "directory": str(directory.resolve()), "lasting": lasting})
+@dataclass(frozen=True, slots=True)
+class Trigger:
+    """A fault at the `nth` matching file operation, and the following ones up to `times` in all (0 is unlimited).
+
+    `action` is the name of an errno, "short" for half of a write followed by ENOSPC, "stop" to block this and every
+    later file operation until the node is killed, or "stop-after" to block only the later ones. `label`, `kind` and
+    `phase` are compared with those of the `Operation` unless they are empty, and `files` is a glob pattern.
+    """
+
+    action: str
+    label: str = ""
+    kind: str = ""
+    files: str = "*"
+    phase: str = ""
+    nth: int = 1
+    times: int = 1
+
+    def __post_init__(self) -> None:
+        if self.action not in (*ACTIONS, *errno.errorcode.values()):
+            raise ValueError(f"unknown action {self.action!r}; use an errno name such as EIO, or {', '.join(ACTIONS)}")
+
+
+class Recording:
+    """The growing log of one node's file operations. Every method can raise ClusterError."""
+
+    def __init__(self, disks: DiskCalls, node: int, transfer: Path) -> None:
+        self._disks = disks
+        self.node = node
+        self.transfer = transfer  # The log is too large for a message, so it is passed through this file.
+
+    async def position(self) -> int:
+        """Return the length of the log. Every call that has returned to the node is included."""
+        return int((await self._disks.ask(self.node, "position"))["position"])
+
+    async def set_phase(self, phase: str) -> int:
+        """Label the following operations with this phase, and return the position at which it begins."""
+        return int((await self._disks.ask(self.node, "position", phase=phase))["position"])
+
+    async def inject(self, trigger: Trigger) -> int:
+        """Arm a trigger, and return the handle for `fired`."""
+        fields = asdict(trigger)
+        if trigger.action not in ACTIONS:
+            fields["error"] = getattr(errno, fields.pop("action"))
+        return await self._disks.add_rule(self.node, **fields)
+
+    async def fired(self, trigger: int) -> bool:
+        return bool((await self._disks.ask(self.node, "hits", rule=trigger))["hit"])
+
+    async def wait_until_fired(self, trigger: int, timeout: float) -> bool:
+        """Return whether the trigger fires within the timeout."""
+        deadline = time.monotonic() + timeout
+        while not (fired := await self.fired(trigger)) and time.monotonic() < deadline:
+            await asyncio.sleep(POLL_S)
+        return fired
+
+    async def operations(self) -> list[Operation]:
+        """Return the log so far, including the history that it began with."""
+        await self._disks.ask(self.node, "dump", path=str(self.transfer.resolve()))
+        try:
+            return [Operation(*fields) for fields in marshal.loads(self.transfer.read_bytes())]
+        finally:
+            self.transfer.unlink()
+
+    async def problems(self) -> list[str]:
+        """Return the reasons why the log may be incomplete."""
+        return list((await self._disks.ask(self.node, "status"))["problems"])
+
+    async def finish(self) -> list[Operation]:
+        """Return the log of a node that is down, stop recording and remove the triggers."""
+        operations = await self.operations()
+        await self._disks.stop_recording(self.node)
+        return operations

@@ -1,44 +1,51 @@
-"""Puts a process that runs under the filter of `call_filter`, so that nothing is slower before a fault begins."""
+"""Install the seccomp filter in a running process, so that a node pays for it only from its first disk fault on."""
 
 from __future__ import annotations
 
-import ctypes
-import os
+import errno
 import struct
+from contextlib import suppress
 
 from seatrial.harness.local.linux.ptrace import Held, holding
+from seatrial.harness.local.linux.seccomp_calls import copy_descriptor
 from seatrial.harness.local.linux.seccomp_exec import (
+    ANYBODY,
     NEW_LISTENER,
     PR_SET_NO_NEW_PRIVS,
+    PR_SET_PTRACER,
     SET_MODE_FILTER,
     SYS_SECCOMP,
     WAIT_KILLABLE,
     instructions,
 )
 
-PRCTL, CLOSE, PIDFD_GETFD = 157, 3, 438
+PRCTL, CLOSE = 157, 3
 ALL_THREADS, OR_NONE = 1 << 0, 1 << 4
 
 
 def attach(pid: int) -> int:
-    """The listener of the filter, under which the process and all that it starts now are.
+    """Install the filter in a process, whose future children inherit it, and return the listener.
 
-    Raises OSError: EBUSY where it is under one already, ESRCH where it has ended.
+    Raises OSError, with EBUSY if the process already has the filter and ESRCH if it has exited.
     """
-    return holding(pid, _lay)
+    # A filter cannot be removed, and its calls fail with ENOSYS if nobody listens. So first make sure that the listener
+    # can be taken from the process: Docker's default profile denies that.
+    try:
+        copy_descriptor(pid, -1)
+    except OSError as error:
+        if error.errno != errno.EBADF:
+            raise OSError(error.errno, f"pidfd_getfd failed: {error.strerror}") from error
+    return holding(pid, _install)
 
 
-def _lay(held: Held) -> int:
+def _install(held: Held) -> int:
     code, count = instructions()
     held.call(PRCTL, PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)
-    described = held.put(lambda place: struct.pack("<HxxxxxxQ", count, place + 16) + code)
-    theirs = held.call(SYS_SECCOMP, SET_MODE_FILTER, ALL_THREADS | OR_NONE | NEW_LISTENER | WAIT_KILLABLE, described)
-    process = os.pidfd_open(held.pid)
+    with suppress(OSError):  # A kernel without Yama rejects this call, and does not need it.
+        held.call(PRCTL, PR_SET_PTRACER, ANYBODY, 0, 0, 0)
+    program = held.put(lambda place: struct.pack("<HxxxxxxQ", count, place + 16) + code)
+    theirs = held.call(SYS_SECCOMP, SET_MODE_FILTER, ALL_THREADS | OR_NONE | NEW_LISTENER | WAIT_KILLABLE, program)
     try:
-        ours = int(ctypes.CDLL(None, use_errno=True).syscall(PIDFD_GETFD, process, theirs, 0))
-        if ours < 0:
-            raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
-        return ours
+        return copy_descriptor(held.pid, theirs)
     finally:
-        os.close(process)
-        held.call(CLOSE, theirs)  # with it open, nobody would notice that we are gone
+        held.call(CLOSE, theirs)  # With this copy open, the node would hang if the supervisor exited.

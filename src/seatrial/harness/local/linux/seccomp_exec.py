@@ -1,77 +1,98 @@
-"""Starts a program whose calls to its disk can be held or refused: `call_filter.py SOCKET WHO PROGRAM ARGUMENT…`
+"""Start a program under the seccomp filter: `seccomp_exec.py SOCKET NODE SCOPE PROGRAM ARGUMENT...`.
 
-A seccomp filter has the kernel ask about each of these calls, of the program and of whatever it starts; who answers is
-`call_answers`, which is sent WHO and the filter's listener through the inherited SOCKET.  Without arguments: try
-whether this machine can do that, and say why not.
+The filter makes the kernel report the file system calls of the program and its descendants to `seccomp_supervisor`.
+The supervisor receives NODE and the filter's listener through the inherited SOCKET. SCOPE is a key of `SCOPES`.
 
-Rule: nothing but the standard library, and no import of this package, so that it is over in a few milliseconds
-(`python -I -S`).
+This script runs before every start of a node (`python -I -S`), so it imports as little as possible.
 """
 
-from __future__ import annotations
-
+import _socket
 import ctypes
 import errno
 import os
-import platform
-import socket
 import struct
 import sys
 
-# By their numbers on x86-64.
-WRITES = {"write": 1, "pwrite64": 18, "writev": 20, "pwritev": 296, "pwritev2": 328, "ftruncate": 77, "fallocate": 285}
+# System call numbers on x86-64.
+# fmt: off
+WRITES = {
+    "write": 1, "pwrite64": 18, "writev": 20, "pwritev": 296, "pwritev2": 328, "sendfile": 40, "splice": 275,
+    "copy_file_range": 326, "ftruncate": 77, "truncate": 76, "fallocate": 285,
+}
 SYNCS = {"fsync": 74, "fdatasync": 75, "sync_file_range": 277, "msync": 26, "sync": 162, "syncfs": 306}
-# They write past those above.  Told that they do not exist, as in older kernels, programs use the others.
-ABSENT = {"copy_file_range": 326, "io_uring_setup": 425}
+OPENS = {"open": 2, "openat": 257, "creat": 85, "openat2": 437}
+ASYNCHRONOUS = {"io_uring_setup": 425, "io_setup": 206}
+NAMES = {
+    "mkdir": 83, "mkdirat": 258, "unlink": 87, "unlinkat": 263, "rmdir": 84, "rename": 82, "renameat": 264,
+    "renameat2": 316, "link": 86, "linkat": 265, "symlink": 88, "symlinkat": 266,
+}
+READS = {"read": 0, "pread64": 17, "readv": 19, "preadv": 295, "preadv2": 327, "getdents64": 217}
+# fmt: on
+FOR_FAULTS = WRITES | SYNCS | OPENS | ASYNCHRONOUS
+FOR_RECORDING = FOR_FAULTS | NAMES | {"mmap": 9, "close": 3}
+MAP_SHARED = 1
+# Each scope lists the reported calls. Some are reported only if an argument, given by its index, has one of some bits.
+SCOPES = {
+    "faults": (FOR_FAULTS, {"open": (1, os.O_TRUNC), "openat": (2, os.O_TRUNC)}),
+    "changes": (
+        FOR_RECORDING,
+        {"open": (1, os.O_TRUNC | os.O_CREAT), "openat": (2, os.O_TRUNC | os.O_CREAT), "mmap": (3, MAP_SHARED)},
+    ),
+    "reads": (FOR_RECORDING | READS, {"mmap": (3, MAP_SHARED)}),
+}
 
 AUDIT_ARCH_X86_64 = 0xC000003E
-LOAD, JUMP_IF_EQUAL, RETURN = 0x20, 0x15, 0x06
-ALLOW, ASK, REFUSE = 0x7FFF0000, 0x7FC00000, 0x00050000
+LOAD, JUMP_IF_EQUAL, JUMP_IF_SET, RETURN = 0x20, 0x15, 0x45, 0x06
+ALLOW, NOTIFY = 0x7FFF0000, 0x7FC00000
 PR_SET_NO_NEW_PRIVS = 38
 PR_SET_PTRACER, ANYBODY = 0x59616D61, -1
 SYS_SECCOMP, SET_MODE_FILTER = 317, 1
-NEW_LISTENER, WAIT_KILLABLE = 1 << 3, 1 << 5  # without the second, Go's own signals would break off a call that is held
+NEW_LISTENER = 1 << 3
+WAIT_KILLABLE = 1 << 5  # Once the supervisor has received a call, only a fatal signal interrupts it.
 
 
-def instructions() -> tuple[bytes, int]:
-    """The filter as the kernel takes it, and how many instructions it has."""
-    allow = (RETURN, 0, 0, ALLOW)
+def instructions(scope: str = "faults") -> tuple[bytes, int]:
+    """Return the BPF program and its number of instructions."""
+    calls, conditions = SCOPES[scope]
+    allow, notify = (RETURN, 0, 0, ALLOW), (RETURN, 0, 0, NOTIFY)  # code, jump if true, jump if false, value
     steps = [(LOAD, 0, 0, 4), (JUMP_IF_EQUAL, 1, 0, AUDIT_ARCH_X86_64), allow, (LOAD, 0, 0, 0)]
-    for numbers, answer in (({**WRITES, **SYNCS}, ASK), (ABSENT, REFUSE | errno.ENOSYS)):
-        for number in numbers.values():
-            steps += [(JUMP_IF_EQUAL, 0, 1, number), (RETURN, 0, 0, answer)]
-    steps.append(allow)  # each: code, jump if true, jump if false, value
+    for name, (argument, bits) in conditions.items():
+        steps += [(JUMP_IF_EQUAL, 0, 4, calls[name]), (LOAD, 0, 0, 16 + 8 * argument), (JUMP_IF_SET, 0, 1, bits)]
+        steps += [notify, allow]
+    numbers = [number for name, number in calls.items() if name not in conditions]
+    steps += [(JUMP_IF_EQUAL, len(numbers) - index, 0, number) for index, number in enumerate(numbers)]
+    steps += [allow, notify]
     return b"".join(struct.pack("<HBBI", *step) for step in steps), len(steps)
 
 
-def lay() -> int:
-    """Put this process under the filter; the listener.  Raises OSError."""
-    if sys.platform != "linux" or platform.machine() != "x86_64":
-        raise OSError(errno.ENOSYS, f"built for Linux on x86-64, and this is {sys.platform} on {platform.machine()}")
-    steps, count = instructions()
+def lay(scope: str = "faults") -> int:
+    """Install the filter in this process and return its listener. Raises OSError."""
+    steps, count = instructions(scope)
     code = ctypes.create_string_buffer(steps)
-    described = ctypes.create_string_buffer(struct.pack("<HxxxxxxQ", count, ctypes.addressof(code)))
+    program = ctypes.create_string_buffer(struct.pack("<HxxxxxxQ", count, ctypes.addressof(code)))
     libc = ctypes.CDLL(None, use_errno=True)
-    libc.prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)  # what a plain user has to promise
-    libc.prctl(PR_SET_PTRACER, ANYBODY, 0, 0, 0)  # Yama: who answers has to see how long a write of several parts is
-    listener = int(libc.syscall(SYS_SECCOMP, SET_MODE_FILTER, NEW_LISTENER | WAIT_KILLABLE, described))
+    libc.prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)  # An unprivileged process needs this to install a filter.
+    libc.prctl(PR_SET_PTRACER, ctypes.c_long(ANYBODY), 0, 0, 0)  # Yama then lets the supervisor read call arguments.
+    listener = int(libc.syscall(SYS_SECCOMP, SET_MODE_FILTER, NEW_LISTENER | WAIT_KILLABLE, program))
     if listener < 0:
         number = ctypes.get_errno()
-        known = {errno.EINVAL: "it takes Linux 5.19", errno.EBUSY: "another program watches this one's system calls"}
+        known = {errno.EINVAL: "Linux 5.19 is required", errno.EBUSY: "another seccomp supervisor is already active"}
         raise OSError(number, known.get(number, os.strerror(number)))
     return listener
 
 
 def main(arguments: list[str]) -> None:
+    descriptor, node, scope, *command = arguments
+    supervisor = _socket.socket(fileno=int(descriptor))
     try:
-        listener = lay()
+        listener = lay(scope)
     except OSError as error:
-        sys.exit(f"system calls cannot be held here: {error.strerror}")
-    if not arguments:
-        os._exit(0)  # nobody answers: the calls of an ordinary exit would wait for ever
-    descriptor, who, *command = arguments
-    with socket.socket(fileno=int(descriptor)) as answers:
-        socket.send_fds(answers, [who.encode()], [listener])
+        sys.exit(f"cannot install a seccomp filter: {error.strerror}")
+    try:
+        supervisor.sendmsg([node.encode()], [(_socket.SOL_SOCKET, _socket.SCM_RIGHTS, struct.pack("i", listener))])
+    except OSError:
+        os._exit(127)  # The supervisor has exited, so writing a message would block forever.
+    supervisor.close()
     os.close(listener)
     try:
         os.execvp(command[0], command)

@@ -1,18 +1,14 @@
-"""Answers for the system calls of nodes that `call_filter` started: each goes on at once, later, or fails.
+"""The seccomp supervisor, which allows, delays, fails and tracks the file system calls of a cluster's nodes.
 
-A process of its own, so that a busy harness delays no node.  Its one argument is a socket of whole messages, which are
-JSON objects.  Who puts a node under a filter sends the fields of a `Node`, with its listener.  The harness is answered:
-`{"add": …}` takes the fields of a `Rule`, `{"remove": ID}` ends one and tells how many calls it had hit,
-`{"remember": NODE}` makes it lasting, and `{"power_off": NODE, "written_back_s": …}` takes back what a node that has
-ended wrote in so many seconds before and did not sync, and tells how many writes that were.
+It runs as a separate process, so that a busy harness does not delay the nodes. Its arguments are three descriptors. The
+control socket carries JSON messages: a message with a listener registers a filter, and any other message is a request
+from `disk_faults` (see the `_do_` methods). On the second socket the supervisor asks the harness to open the memory of
+a node, because Yama allows that only to an ancestor of the node. The third is a file in which the supervisor publishes
+when each node last had a call interrupted by a signal (see `Node.set_interrupted`).
 
-Rule: a call that nothing here is about goes on at once, and only files below a node's directory are touched.  Where it
-is not certain that a write was lost, it was not: nobody is blamed for what they may have done right.  Nothing but the
-standard library, and no import of this package (`python -I -S`).
+Invariant: a call that no rule matches continues at once, and a call that cannot be examined is counted. The supervisor
+runs under `python -I -S`, so it and its imports use only the standard library.
 """
-
-# pathlib takes longer than all the rest, while a node waits.
-# ruff: noqa: PTH115, PTH116
 
 from __future__ import annotations
 
@@ -21,261 +17,409 @@ import errno
 import fcntl
 import heapq
 import json
-import math
+import marshal
 import os
 import resource
 import select
 import socket
-import stat
 import struct
 import sys
 import time
-from dataclasses import dataclass
+from collections import Counter
+from collections.abc import Iterator
+from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
+from pathlib import Path
+from typing import Any, Final
 
-RECEIVE, SEND, SET_FLAGS = 0xC0502100, 0xC0182101, 0x40082104  # SECCOMP_IOCTL_NOTIF_…
+from seatrial.harness.local.linux import seccomp_exec
+from seatrial.harness.local.linux.seccomp_calls import Call, Request, copy_descriptor, read_proc
+from seatrial.harness.local.linux.seccomp_tracking import Recorder, Tracker, UnsyncedWrites, open_regardless, relative
+from seatrial.harness.local.persistence import Operation
+
+RECEIVE, SEND, SET_FLAGS = 0xC0502100, 0xC0182101, 0x40082104  # SECCOMP_IOCTL_NOTIF_*
 SYNC_WAKE_UP = 1
-GO_ON = 1
-NO_OFFSET = (1 << 64) - 1
-WRITE, PWRITE, WRITEV, PWRITEV, PWRITEV2, FTRUNCATE, FALLOCATE = 1, 18, 20, 296, 328, 77, 285
-FSYNC, FDATASYNC, SYNC_FILE_RANGE = 74, 75, 277
-SYNCS = {FSYNC, FDATASYNC, SYNC_FILE_RANGE}
-SYNCS_OF_ALL = {26, 162, 306}  # msync, sync, syncfs
-BY_NAME = {FSYNC: "fsync", FDATASYNC: "fdatasync", FTRUNCATE: "ftruncate", FALLOCATE: "fallocate"}
+CONTINUE = 1
+WRITE = seccomp_exec.WRITES["write"]
+SYNCS = {seccomp_exec.SYNCS[name] for name in ("fsync", "fdatasync", "sync_file_range")}
 MESSAGE_BYTES = 1 << 16
-
-
-@dataclass
-class Node:
-    """Who calls.  `lasting`: whether to remember what would be lost with its power."""
-
-    node: int
-    directory: str
-    lasting: bool
+ASYNCHRONOUS: Final = {"io_uring_setup": "io_uring", "io_setup": "Linux AIO"}
+PROBLEMS_MAX: Final = 20
+TIME: Final = struct.Struct("d")
 
 
 @dataclass
 class Rule:
-    """What becomes of a node's calls.  `on`: "write" or "sync", or one of `BY_NAME`; a write to a file opened with
-    O_DSYNC is both of the first.
+    """A selection of a node's calls, and the fault to inject into them. Empty selectors match every call.
 
-    `error`: the number that they fail with, or 0; `delay_s`: how long they wait.  `files`: a pattern of names below the
-    node's directory; `nth`: the first of these calls that it is about; `times`: how many of them, or 0: all.
+    `on` is "write", "sync" or the name of a system call, and a write with O_DSYNC is both a write and a sync. `kind`,
+    `label` and `phase` are those of a `persistence.Operation`. The rule applies from the `nth` matching call on, to
+    `times` calls, or to all of them if `times` is 0.
     """
 
     id: int
     node: int
-    on: str
-    error: int = 0
-    delay_s: float = 0
+    on: str = ""
+    kind: str = ""
+    label: str = ""
+    phase: str = ""
     files: str = "*"
     nth: int = 1
     times: int = 0
+    error: int = 0
+    delay_s: float = 0
+    action: str = ""  # "short", "stop" or "stop-after"
     seen: int = 0
     hit: int = 0
+    unexamined: int = 0  # The calls of the node that could not be examined while the rule was active.
 
-    def takes(self, node: int, kinds: set[str], file: str) -> bool:
-        """Whether this call is one of those that it is about; each is shown to it once."""
-        if node != self.node or self.on not in kinds or not fnmatchcase(file, self.files):
+    def takes(self, call: Call, request: Request, operation: Operation) -> bool:
+        """Return whether the rule applies to a call. Each call must be passed only once."""
+        classes = {
+            "write": call.name in seccomp_exec.WRITES,
+            "sync": request.durable or request.kind in ("sync", "flush"),
+            "": request.kind not in ("map", "close", "flush"),
+        }
+        if not (
+            classes.get(self.on, self.on == call.name)
+            and (self.action != "short" or request.kind == "write")
+            and self.kind in ("", operation.kind)
+            and self.phase in ("", operation.phase)
+            and fnmatchcase(operation.path, self.files)
+            and (not self.label or self.label == operation.label)
+        ):
             return False
         self.seen += 1
         return self.seen >= self.nth and not 0 < self.times <= self.hit
 
 
-class Unsynced:
-    """What was written to a file since its last sync: when, its size before, where, and what stood there."""
+@dataclass
+class Node:
+    """The state of a node, which outlives its processes."""
 
-    def __init__(self, path: str) -> None:
-        self.file = os.open(path, os.O_RDWR)
-        self.writes: list[tuple[float, int, int, bytes]] = []
+    number: int
+    interruptions: int
+    directory: str = ""
+    tracker: Tracker | None = None
+    rules: dict[int, Rule] = field(default_factory=dict)
+    unexamined: int = 0
+    problems: list[str] = field(default_factory=list)
+    asynchronous: str = ""  # The asynchronous I/O interface that the node has set up.
+    full_file: str = ""  # The file whose next write fails, after a short write.
+    stopped: bool = False
+    interrupted: bool = False
 
-    def cover(self, offset: int, size: int) -> None:
-        """So much is about to be written."""
-        length = os.fstat(self.file).st_size
-        before = os.pread(self.file, max(0, min(size, length - offset)), offset)
-        self.writes.append((time.monotonic(), length, offset, before))
+    def set_interrupted(self, interrupted: bool) -> None:
+        """Publish the time at which a signal interrupted a call, or clear it when the node goes on using its files.
 
-    def take_back(self, since: float) -> int:
-        """As if none of it had come to the disk from this time on; how many writes."""
-        lost = [write for write in self.writes if write[0] >= since]
-        for _, size, offset, before in reversed(lost):
-            os.pwrite(self.file, before, offset)
-            os.ftruncate(self.file, size)
-        return len(lost)
+        Until the supervisor has received a call, a signal handler without SA_RESTART makes the call fail with EINTR.
+        A local disk never causes that error, so an exit that follows it is not the node's fault.
+        """
+        if interrupted or self.interrupted:
+            os.pwrite(self.interruptions, TIME.pack(time.monotonic() if interrupted else 0), self.number * TIME.size)
+        self.interrupted = interrupted
+
+    def report(self, problem: str) -> None:
+        if problem not in self.problems and len(self.problems) < PROBLEMS_MAX:
+            self.problems.append(problem)
+
+    @contextlib.contextmanager
+    def examining(self, what: str) -> Iterator[None]:
+        """Count a failure to examine a call, instead of raising it while the node waits."""
+        try:
+            yield
+        except OSError as error:
+            self.unexamined += 1
+            for rule in self.rules.values():
+                rule.unexamined += 1
+            self.report(f"{what} could not be examined: {error.strerror or error}")
+            if self.tracker is not None:
+                self.tracker.unexamined()
+
+    def settle(self) -> None:
+        if self.tracker is not None:
+            with self.examining("the effect of a call"):
+                self.tracker.settle()
 
 
 @dataclass
-class Call:
-    """A call that waits for our word."""
+class Notification:
+    """A call that waits for the supervisor's response."""
 
-    thread: int
-    number: int
-    arguments: tuple[int, ...]
+    listener: int
+    id: int
+    call: Call
+    matched: bool = False  # Whether the rules have already seen it.
+    held: bool = False  # Whether the recorder has already delayed it.
 
-    @property
-    def file(self) -> str:
-        """Asked anew at each call: the numbers of files are used again."""
-        return f"/proc/{self.thread}/fd/{self.arguments[0]}"
-
-    def described(self) -> dict[str, int]:
-        """Flags and position of the file."""
-        words = _read(f"/proc/{self.thread}/fdinfo/{self.arguments[0]}", 256).decode().split()
-        return {"flags": int(words[words.index("flags:") + 1], 8), "pos": int(words[words.index("pos:") + 1])}
-
-    def covers(self, size: int, described: dict[str, int]) -> tuple[int, int]:
-        """(offset, length) of what it changes in a file of this size."""
-        _, second, third, fourth, *_ = self.arguments
-        if self.number == FTRUNCATE:
-            return second, max(0, size - second)
-        if self.number == FALLOCATE:
-            return third, fourth if second else 0
-        here = self.number in (WRITE, WRITEV) or (self.number == PWRITEV2 and fourth == NO_OFFSET)
-        offset = described["pos"] if here else fourth
-        if described["flags"] & os.O_APPEND:
-            offset = size
-        return offset, third if self.number in (WRITE, PWRITE) else self._vectors(second, third)
-
-    def _vectors(self, at: int, count: int) -> int:
-        return sum(struct.unpack(f"<{2 * count}Q", _read(f"/proc/{self.thread}/mem", 16 * count, at))[1::2])
+    def respond(self, *, error: int = 0, result: int | None = None) -> None:
+        """Fail the call, return a result in its place, or by default let the kernel execute it."""
+        flags = 0 if error or result is not None else CONTINUE
+        with contextlib.suppress(FileNotFoundError):  # The thread has been killed.
+            fcntl.ioctl(self.listener, SEND, struct.pack("<QqiI", self.id, result or 0, -error, flags))
 
 
-def _read(path: str, size: int, at: int = 0) -> bytes:
-    file = os.open(path, os.O_RDONLY)
-    try:
-        return os.pread(file, size, at)
-    finally:
-        os.close(file)
+class Supervisor:
+    """The event loop over all listeners."""
 
-
-class Answers:
-    """All rules, listeners and calls that wait."""
-
-    def __init__(self, control: socket.socket) -> None:
+    def __init__(self, control: socket.socket, memory: socket.socket, interruptions: int) -> None:
         self._control = control
-        self._rules: dict[int, Rule] = {}
-        self._nodes: dict[int, Node] = {}  # by listener
-        self._unsynced: dict[int, dict[tuple[int, int], Unsynced]] = {}  # by node, then by device and file
-        self._waiting: list[tuple[float, int, int, int]] = []  # until when, rule, listener, call
+        self._memory = memory
+        self._interruptions = interruptions
+        self._nodes: dict[int, Node] = {}
+        self._listeners: dict[int, Node] = {}
+        self._last_ids: dict[int, int] = {}
+        self._waiting: list[tuple[float, int, int, Notification]] = []  # deadline, order of arrival, rule
+        self._arrivals = 0
         self._poll = select.poll()
         self._poll.register(control, select.POLLIN)
 
     def serve(self) -> None:
-        """Until the harness has gone."""
+        """Serve until the harness closes the control socket."""
         while True:
             left_s = self._waiting[0][0] - time.monotonic() if self._waiting else None
-            ready = self._poll.poll(None if left_s is None else max(0, left_s * 1000))
-            for descriptor, events in ready:
+            for descriptor, events in self._poll.poll(None if left_s is None else min(max(0, left_s), 3600) * 1000):
                 if descriptor == self._control.fileno():
-                    if not self._hear():
+                    if not self._receive_message():
                         return
                 elif events & select.POLLIN:
-                    self._decide(descriptor)
-                else:  # nobody is left under that filter
+                    self._receive_call(descriptor)
+                elif events & select.POLLHUP:  # No process is left under this filter.
                     self._poll.unregister(descriptor)
-                    del self._nodes[descriptor]
-                    self._waiting = sorted(call for call in self._waiting if call[2] != descriptor)
+                    del self._listeners[descriptor]
+                    self._last_ids.pop(descriptor, None)
+                    self._waiting = sorted(entry for entry in self._waiting if entry[3].listener != descriptor)
                     os.close(descriptor)
             while self._waiting and self._waiting[0][0] <= time.monotonic():
-                _, _, listener, call = heapq.heappop(self._waiting)
-                _answer(listener, call)
+                self._handle(heapq.heappop(self._waiting)[3])
 
-    def _hear(self) -> bool:
+    def _receive_message(self) -> bool:
         message, descriptors, _, _ = socket.recv_fds(self._control, MESSAGE_BYTES, 1)
         if not message:
             return False
-        for listener in descriptors:
-            with contextlib.suppress(OSError):  # Linux 6.6: the answer is given on the same processor
-                fcntl.ioctl(listener, SET_FLAGS, SYNC_WAKE_UP)
-            self._nodes[listener] = Node(**json.loads(message))
-            self._poll.register(listener, select.POLLIN)
-        if not descriptors:
-            self._control.send(json.dumps(self._obey(json.loads(message))).encode())
+        fields = json.loads(message)
+        number = fields.pop("node")
+        node = self._nodes.setdefault(number, Node(number, self._interruptions))
+        if descriptors:
+            self._register(node, descriptors[0], **fields)
+            return True
+        try:
+            response = getattr(self, f"_do_{fields.pop('do')}")(node, **fields)
+        except OSError as error:
+            response = {"failed": str(error)}
+        self._control.send(json.dumps(response or {}).encode())
         return True
 
-    def _obey(self, request: dict) -> dict:  # type: ignore[type-arg]
-        if "add" in request:
-            rule = Rule(**request["add"])
-            self._rules[rule.id] = rule
-            return {}
-        if "remember" in request:
-            for node in self._nodes.values():
-                node.lasting |= node.node == request["remember"]
-            return {}
-        if "power_off" in request:
-            return {"lost": self._forget(request["power_off"], time.monotonic() - request["written_back_s"])}
-        over = self._rules.pop(request["remove"])
-        self._waiting = [(0.0 if call[1] == over.id else call[0], *call[1:]) for call in self._waiting]
-        heapq.heapify(self._waiting)
-        return {"hit": over.hit}
+    def _register(self, node: Node, listener: int, *, directory: str, lasting: bool, starts: bool) -> None:
+        with contextlib.suppress(OSError):  # Since Linux 6.6, this avoids a switch of processors.
+            fcntl.ioctl(listener, SET_FLAGS, SYNC_WAKE_UP)
+        self._listeners[listener] = node
+        self._poll.register(listener, select.POLLIN)
+        node.directory = directory
+        if lasting:
+            self._do_track(node, directory)
+        if starts:
+            node.stopped, node.full_file = False, ""
+            node.set_interrupted(False)
+            self._do_position(node)
+            if isinstance(node.tracker, Recorder):
+                with node.examining("the directory"):
+                    node.tracker.start()
 
-    def _decide(self, listener: int) -> None:
-        asked = bytearray(80)
+    def _do_add(self, node: Node, **fields: Any) -> None:
+        node.rules[fields["id"]] = Rule(node=node.number, **fields)
+
+    def _do_hits(self, node: Node, rule: int) -> dict[str, int]:
+        return {"hit": node.rules[rule].hit}
+
+    def _do_remove(self, node: Node, rule: int) -> dict[str, int]:
+        self._waiting = sorted((0.0 if entry[2] == rule else entry[0], *entry[1:]) for entry in self._waiting)
+        removed = node.rules.pop(rule)
+        return {"hit": removed.hit, "unexamined": removed.unexamined}
+
+    def _do_status(self, node: Node) -> dict[str, Any]:
+        return {"problems": node.problems}
+
+    def _do_track(self, node: Node, directory: str) -> None:
+        if node.tracker is None:
+            node.tracker = UnsyncedWrites(directory)
+
+    def _do_power_off(self, node: Node, written_back_at: float | None) -> dict[str, Any]:
+        """Lose the unsynced writes of a node that has exited, or none if the time is None, and stop tracking it."""
+        node.settle()
+        tracker, counted = node.tracker, Counter[str]()
+        counted["calls_unexamined"] = node.unexamined
+        response = {"counted": counted, "asynchronous": node.asynchronous, "problems": node.problems}
+        if isinstance(tracker, UnsyncedWrites):
+            node.tracker = None
+            with contextlib.closing(tracker):
+                if written_back_at is not None and not node.asynchronous:
+                    tracker.lose(written_back_at)
+            counted.update(tracker.counted)
+            node.unexamined, node.problems = 0, []
+        node.asynchronous = ""
+        return response
+
+    def _do_record(self, node: Node, directory: str, history: str, phase: str, hold_s: float) -> None:
+        self._do_finish(node)
+        operations = [Operation(*fields) for fields in marshal.loads(Path(history).read_bytes())]
+        node.tracker = Recorder(directory, operations, hold_s)
+        node.tracker.phase = phase
+
+    def _do_position(self, node: Node, phase: str | None = None) -> dict[str, int]:
+        node.settle()
+        if not isinstance(node.tracker, Recorder):
+            return {}
+        with node.examining("a mapped file"):
+            node.tracker.compare_mappings()
+        if phase is not None:
+            node.tracker.phase = phase
+        return {"position": len(node.tracker.log)}
+
+    def _do_dump(self, node: Node, path: str) -> None:
+        self._do_position(node)
+        if not isinstance(node.tracker, Recorder):
+            raise OSError(f"node {node.number} is not being recorded")
+        Path(path).write_bytes(marshal.dumps([tuple(operation) for operation in node.tracker.log]))
+
+    def _do_finish(self, node: Node) -> None:
+        if node.tracker is not None:
+            node.tracker.close()
+        node.tracker, node.unexamined, node.problems = None, 0, []
+        node.rules = {number: rule for number, rule in node.rules.items() if rule.on}
+
+    def _open_memory(self, thread: int) -> int:
         try:
-            fcntl.ioctl(listener, RECEIVE, asked)
-        except OSError:  # the thread was killed meanwhile
-            return
-        call, thread, _, number, _, _, *arguments = struct.unpack_from("<QIIiIQ6Q", asked)
-        node, rule = self._nodes[listener], None
-        if self._rules or node.lasting:
-            # What is not open, has ended, or makes no sense: the call itself will tell.
-            with contextlib.suppress(OSError, OverflowError, ValueError, struct.error):
-                rule = self._look(node, Call(thread, number, tuple(arguments)))
-        if rule is not None:
-            rule.hit += 1
-        if rule is not None and rule.delay_s:
-            heapq.heappush(self._waiting, (time.monotonic() + rule.delay_s, rule.id, listener, call))
-        else:
-            _answer(listener, call, 0 if rule is None else rule.error)
-
-    def _look(self, node: Node, call: Call) -> Rule | None:
-        """The rule for this call; where none refuses it, remember what it changes."""
-        if call.number in SYNCS_OF_ALL:
-            self._forget(node.node)
-            return None
-        file = os.readlink(call.file)
-        if not file.startswith(node.directory + "/"):
-            return None
-        described = call.described()
-        kinds = {"sync" if call.number in SYNCS else "write", BY_NAME.get(call.number, "")}
-        if described["flags"] & os.O_DSYNC:
-            kinds.add("sync")
-        below = file[len(node.directory) + 1 :]
-        rule = next(iter([rule for rule in self._rules.values() if rule.takes(node.node, kinds, below)]), None)
-        if node.lasting and (rule is None or not rule.error) and call.number != SYNC_FILE_RANGE:
-            self._remember(node, call, described, synced="sync" in kinds)
-        return rule
-
-    def _remember(self, node: Node, call: Call, described: dict[str, int], *, synced: bool) -> None:
-        status = os.stat(call.file)
-        files, key = self._unsynced.setdefault(node.node, {}), (status.st_dev, status.st_ino)
-        if synced:
-            if key in files:
-                os.close(files.pop(key).file)
-        elif stat.S_ISREG(status.st_mode):
-            if key not in files:
-                files[key] = Unsynced(call.file)
-            files[key].cover(*call.covers(status.st_size, described))
-
-    def _forget(self, node: int, since: float = math.inf) -> int:
-        """Take back what the node wrote from this time on, and hold all else for synced; how many writes are lost."""
-        lost = 0
-        for unsynced in self._unsynced.pop(node, {}).values():
-            lost += unsynced.take_back(since)
-            os.close(unsynced.file)
-        return lost
-
-
-def _answer(listener: int, call: int, error: int = 0) -> None:
-    """0: the call goes on."""
-    try:
-        fcntl.ioctl(listener, SEND, struct.pack("<QqiI", call, 0, -error, 0 if error else GO_ON))
-    except OSError as failed:
-        if failed.errno != errno.ENOENT:  # the thread was killed meanwhile
+            return os.open(f"/proc/{thread}/mem", os.O_RDONLY)
+        except PermissionError:
+            self._memory.send(str(thread).encode())
+            for descriptor in socket.recv_fds(self._memory, 1, 1)[1]:
+                return descriptor
             raise
 
+    def _receive_call(self, listener: int) -> None:
+        received, node = bytearray(80), self._listeners[listener]
+        try:
+            fcntl.ioctl(listener, RECEIVE, received)
+        except FileNotFoundError:  # A signal has interrupted the call.
+            node.set_interrupted(True)
+            return
+        identifier, thread, _, number, _, _, *arguments = struct.unpack_from("<QIIiIQ6q", received)
+        # The kernel numbers the notifications of a filter, so a gap is a call that was interrupted before this point.
+        if identifier != self._last_ids.get(listener, identifier - 1) + 1:
+            node.set_interrupted(True)
+        self._last_ids[listener] = identifier
+        if node.tracker is not None:
+            node.tracker.saw_thread(thread)
+        self._handle(Notification(listener, identifier, Call(thread, number, arguments, self._open_memory)))
 
-if __name__ == "__main__":
-    most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
-    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))  # a file that is not synced is kept open
-    with socket.socket(fileno=int(sys.argv[1])) as control:
-        Answers(control).serve()
+    def _handle(self, notification: Notification) -> None:
+        node, call = self._listeners[notification.listener], notification.call
+        if call.name in ASYNCHRONOUS:
+            if isinstance(node.tracker, Recorder):  # A program that is rejected from its start uses ordinary calls.
+                notification.respond(error=errno.ENOSYS)
+                return
+            node.asynchronous = ASYNCHRONOUS[call.name]
+        elif node.rules or node.tracker or node.interrupted:
+            with node.examining(f"a call of {call.name}"):
+                request = self._decode(node, call)
+                if request is not None and self._intervene(node, notification, request):
+                    return
+        notification.respond()
+
+    def _decode(self, node: Node, call: Call) -> Request | None:
+        if node.tracker is None:
+            return call.decode(node.directory, (), reads_data=False)
+        # The previous call can change the size, offset or names that this one depends on.
+        if node.tracker.is_busy() and not call.concerns(node.directory, node.tracker.identities):
+            return None
+        node.settle()
+        return call.decode(node.directory, node.tracker.identities, reads_data=True)
+
+    def _intervene(self, node: Node, notification: Notification, request: Request) -> bool:
+        """Apply the rules and track the request. Return False if the kernel should execute the call now."""
+        call, tracker = notification.call, node.tracker
+        node.set_interrupted(False)
+        if node.stopped:
+            return True
+        recorder = tracker if isinstance(tracker, Recorder) else None
+        if recorder and recorder.hold_s and not notification.held and request.kind not in ("open", "read", "close"):
+            notification.held = True
+            self._delay(notification, recorder.hold_s, 0)
+            return True
+        operation = Operation(
+            request.kind,
+            relative(request.path, node.directory),
+            target=relative(request.target, node.directory),
+            phase=tracker.phase if tracker else "",
+            time=time.monotonic(),
+        )
+        rule = None
+        if not notification.matched:
+            notification.matched = True
+            rule = next(iter([rule for rule in node.rules.values() if rule.takes(call, request, operation)]), None)
+        error = 0
+        if request.kind == "write" and request.path == node.full_file:
+            node.full_file, error = "", errno.ENOSPC
+        elif rule is not None:
+            rule.hit += 1
+            error, node.stopped = rule.error, rule.action.startswith("stop")
+            if rule.delay_s:
+                self._delay(notification, rule.delay_s, rule.id)
+            if rule.delay_s or rule.action == "stop":
+                return True
+            if rule.action == "short":
+                if _write_half(node, notification, request):
+                    return True
+                error = errno.ENOSPC
+        if error:
+            if recorder:
+                recorder.append(operation._replace(error=error))
+            notification.respond(error=error)
+            return True
+        if tracker is not None:
+            tracker.begin(request, call.thread)
+        if recorder and request.kind in ("sync", "sync_all"):  # The model decides what is durable.
+            notification.respond(result=0)
+            return True
+        return False
+
+    def _delay(self, notification: Notification, seconds: float, rule: int) -> None:
+        self._arrivals += 1
+        heapq.heappush(self._waiting, (time.monotonic() + seconds, self._arrivals, rule, notification))
+
+
+def _write_half(node: Node, notification: Notification, request: Request) -> bool:
+    """Execute half of a write in the node's place, as on a disk that fills up. Return False if that is impossible."""
+    call, half = notification.call, (request.data or b"")[: request.length // 2]
+    if not half or "write" not in call.name:
+        return False
+    if request.moves_offset and not _seek(call.thread, request.descriptor, request.offset + len(half)):
+        return False
+    request.data, request.length, node.full_file = half, len(half), request.path
+    if node.tracker is not None:
+        node.tracker.begin(request, 0)
+    descriptor = open_regardless(request.handle, os.O_WRONLY)
+    try:
+        notification.respond(result=os.pwrite(descriptor, half, request.offset))
+    finally:
+        os.close(descriptor)
+    return True
+
+
+def _seek(thread: int, descriptor: int, offset: int) -> bool:
+    """Move the offset of another process's descriptor. Return False if the host forbids it."""
+    try:
+        shared = copy_descriptor(int(read_proc(f"/proc/{thread}/status").split("Tgid:")[1].split()[0]), descriptor)
+    except PermissionError:
+        return False
+    os.lseek(shared, offset, os.SEEK_SET)
+    os.close(shared)
+    return True
+
+
+def main() -> None:
+    limit = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    resource.setrlimit(resource.RLIMIT_NOFILE, (limit, limit))  # Every tracked file is kept open.
+    control, memory, interruptions = map(int, sys.argv[1:])
+    Supervisor(socket.socket(fileno=control), socket.socket(fileno=memory), interruptions).serve()

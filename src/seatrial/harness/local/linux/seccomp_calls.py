@@ -1,0 +1,322 @@
+"""Decode an intercepted system call into the file operation that it requests.
+
+The calling thread is blocked while it is examined through /proc. The kernel executes the call afterwards, so the
+node's own credentials, umask and file offsets apply.
+"""
+
+# pathlib is too slow here, because a node waits for every call.
+# ruff: noqa: PTH115, PTH116, PTH118
+
+from __future__ import annotations
+
+import ctypes
+import errno
+import os
+import stat
+import struct
+import time
+from collections.abc import Callable, Container
+from typing import Final, TypeAlias
+
+from seatrial.harness.local.linux import seccomp_exec
+from seatrial.harness.local.persistence import is_modelled
+
+CALL_NAMES: Final = {number: name for name, number in seccomp_exec.SCOPES["reads"][0].items()}
+CURRENT_DIRECTORY: Final = -100
+PATH_MAX: Final = 4096
+IOV_MAX: Final = 1024
+PIPE_BYTES: Final = 1 << 20  # One splice moves at most the capacity of a pipe.
+RWF_DSYNC, RWF_SYNC, RWF_APPEND, RWF_NOAPPEND = 0x2, 0x4, 0x10, 0x20
+PIDFD_OPEN, PIDFD_GETFD = 434, 438
+MS_SYNC: Final = 4
+KEEP_SIZE, PUNCH_HOLE, ZERO_RANGE = 0x1, 0x2, 0x10
+AT_SYMLINK_FOLLOW: Final = 0x400
+
+# An inode is a device number and an inode number.
+Inode: TypeAlias = tuple[int, int]
+
+
+def inode_of(status: os.stat_result) -> Inode:
+    return status.st_dev, status.st_ino
+
+
+def inode_at(path: str) -> Inode | None:
+    """Return the inode of a name without following a symbolic link, or None if the name does not exist."""
+    try:
+        return inode_of(os.lstat(path))
+    except (FileNotFoundError, NotADirectoryError):
+        return None
+
+
+def read_proc(path: str) -> str:
+    descriptor = os.open(path, os.O_RDONLY)
+    try:
+        return os.fsdecode(b"".join(iter(lambda: os.read(descriptor, 1 << 16), b"")))
+    finally:
+        os.close(descriptor)
+
+
+def copy_descriptor(pid: int, descriptor: int) -> int:
+    """Duplicate a descriptor of another process. Some builds of Python have no `os.pidfd_open`. Raises OSError."""
+    libc = ctypes.CDLL(None, use_errno=True)
+    copy = process = int(libc.syscall(PIDFD_OPEN, pid, 0))
+    if process >= 0:
+        copy = int(libc.syscall(PIDFD_GETFD, process, descriptor, 0))
+        os.close(process)
+    if copy < 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+    return copy
+
+
+class Request:
+    """The operation that a call requests. It has not happened yet, and it can still fail.
+
+    `kind` is the kind of a `persistence.Operation`, or "map" for a writable shared mapping, "flush" for a write-back
+    that guarantees nothing, or "rewrite" for a change that can only be found by comparing the file.
+    """
+
+    offset = 0
+    length = 0
+    data: bytes | None = None  # The bytes to be written, if they are known in advance.
+    target = ""  # The absolute new path of a rename or link.
+    durable = False  # Whether a write is on the disk when the call returns.
+    moves_offset = False  # Whether a write uses and advances the offset of its descriptor.
+    descriptor = -1
+
+    def __init__(self, kind: str, path: str, handle: str = "", status: os.stat_result | None = None) -> None:
+        self.kind = kind
+        self.path = path  # The absolute path.
+        self.handle = handle or path  # A path that opens the file even if it has been deleted.
+        self.status = status
+        self.time = time.monotonic()
+
+
+class Call:
+    """An intercepted call. `open_memory` returns a descriptor for the memory of a thread."""
+
+    def __init__(self, thread: int, number: int, arguments: list[int], open_memory: Callable[[int], int]) -> None:
+        self.thread = thread
+        self.name = CALL_NAMES[number]
+        self.arguments = arguments
+        self._open_memory = open_memory
+        self._directory = ""
+        self._known: Container[Inode] = ()
+        self._reads_data = False
+
+    def decode(self, directory: str, known: Container[Inode], *, reads_data: bool) -> Request | None:
+        """Return the request if it concerns a file below the directory, or a known inode under any name.
+
+        The result is None for other calls, and for calls that the kernel will reject. Raises OSError if the call
+        cannot be examined. Without `reads_data`, the data and length of a write are not determined.
+        """
+        self._directory, self._known, self._reads_data = directory + "/", known, reads_data
+        try:
+            if self.name in seccomp_exec.WRITES:
+                return self._resize() if self.name.endswith(("truncate", "fallocate")) else self._write()
+            if self.name in seccomp_exec.SYNCS:
+                return self._sync()
+            if self.name in seccomp_exec.OPENS:
+                return self._open()
+            if self.name in seccomp_exec.NAMES:
+                return self._change_name()
+            if self.name == "mmap":
+                return self._on_descriptor("map", self.arguments[4]) if self.arguments[2] & 2 else None
+            return self._on_descriptor("close" if self.name == "close" else "read", self.arguments[0])
+        except OSError as error:
+            if error.errno in (errno.ENOENT, errno.ENOTDIR, errno.EFAULT, errno.ELOOP, errno.ENAMETOOLONG, errno.ESRCH):
+                return None
+            raise
+
+    def concerns(self, directory: str, known: Container[Inode]) -> bool:
+        """Return False for a read or write that is cheaply recognized as unrelated, such as one on a socket."""
+        self._directory, self._known = directory + "/", known
+        if self.name not in ("read", "readv", "write", "writev", "close"):
+            return True
+        try:
+            return self._on_descriptor("read", self.arguments[0]) is not None
+        except FileNotFoundError:
+            return False
+
+    def _is_inside(self, path: str) -> bool:
+        return (path + "/").startswith(self._directory)
+
+    def _memory(self, *ranges: tuple[int, int], exact: bool = True) -> bytes:
+        memory = self._open_memory(self.thread)
+        try:
+            data = b"".join(os.pread(memory, length, address) for address, length in ranges)
+        except (OSError, OverflowError, MemoryError) as error:
+            raise OSError(errno.EFAULT, "bad address") from error
+        finally:
+            os.close(memory)
+        if exact and len(data) != sum(length for _, length in ranges):
+            raise OSError(errno.EFAULT, "bad address")
+        return data
+
+    def _integer_at(self, address: int) -> int:
+        return int.from_bytes(self._memory((address, 8)), "little", signed=True)
+
+    def _handle(self, descriptor: int) -> str:
+        return f"/proc/{self.thread}/fd/{ctypes.c_int(descriptor).value}"
+
+    def _offset_and_flags(self, descriptor: int) -> tuple[int, int]:
+        words = read_proc(f"/proc/{self.thread}/fdinfo/{ctypes.c_int(descriptor).value}").split()
+        return int(words[1]), int(words[3], 8)
+
+    def _on_descriptor(self, kind: str, descriptor: int) -> Request | None:
+        handle = self._handle(descriptor)
+        path = os.readlink(handle)
+        if not path.startswith("/") or not (self._known or self._is_inside(path)):
+            return None
+        request = self._on_file(kind, path.removesuffix(" (deleted)"), handle)
+        if request is not None:
+            request.descriptor = ctypes.c_int(descriptor).value
+        return request
+
+    def _on_file(self, kind: str, path: str, handle: str = "") -> Request | None:
+        status = os.stat(handle or path)
+        if not is_modelled(status) or not (self._is_inside(path) or inode_of(status) in self._known):
+            return None
+        if stat.S_ISDIR(status.st_mode) and kind not in ("sync", "open", "read"):
+            return None
+        return Request(kind, path, handle, status)
+
+    def _path(self, directory: int, address: int, *, follow: bool = False) -> str:
+        """Resolve a path argument as the calling thread would."""
+        name = os.fsdecode(self._memory((address, PATH_MAX), exact=False).partition(b"\0")[0])
+        if name.startswith(("/proc/self/", "/dev/fd/")):
+            name = f"/proc/{self.thread}/" + name.removeprefix("/proc/self/").removeprefix("/dev/")
+        elif not name.startswith("/"):
+            is_current = ctypes.c_int(directory).value == CURRENT_DIRECTORY
+            name = os.path.join(
+                os.readlink(f"/proc/{self.thread}/cwd" if is_current else self._handle(directory)), name
+            )
+        parent, last = os.path.split(name.rstrip("/") or "/")
+        if follow or last in (".", ".."):
+            return os.path.realpath(name)
+        return os.path.join(os.path.realpath(parent), last)
+
+    def _write(self) -> Request | None:
+        name, (first, second, third, fourth, fifth, sixth) = self.name, self.arguments
+        copies = name in ("splice", "copy_file_range")
+        request = self._on_descriptor("write", third if copies else first)
+        if request is None:
+            return None
+        assert request.status is not None
+        position, flags = self._offset_and_flags(request.descriptor)
+        options = sixth if name == "pwritev2" else 0
+        request.durable = bool(flags & os.O_DSYNC or options & (RWF_DSYNC | RWF_SYNC))
+        if not self._reads_data:
+            return request
+        if copies:
+            request.moves_offset = not fourth
+            request.offset = self._integer_at(fourth) if fourth else position
+            request.data = self._source(first, second, fifth)
+        else:
+            request.moves_offset = not name.startswith("pwrite") or (name == "pwritev2" and fourth == -1)
+            request.offset = position if request.moves_offset else fourth
+            if name == "sendfile":
+                request.data = self._source(second, third, fourth)
+            elif name in ("write", "pwrite64"):
+                request.data = self._memory((second, third))
+            elif 0 < third <= IOV_MAX:
+                request.data = self._memory(*struct.iter_unpack("<QQ", self._memory((second, 16 * third))))
+            else:
+                return None
+        request.length = PIPE_BYTES if request.data is None else len(request.data)
+        if options & RWF_APPEND or (flags & os.O_APPEND and not options & RWF_NOAPPEND):
+            request.offset = request.status.st_size
+        return request if request.length and request.offset >= 0 and flags & os.O_ACCMODE else None
+
+    def _source(self, descriptor: int, offset_address: int, count: int) -> bytes | None:
+        """Return the bytes that a copy between descriptors will move, or None if they come from a pipe or socket."""
+        status = os.stat(self._handle(descriptor))
+        if not stat.S_ISREG(status.st_mode):
+            return None
+        offset = self._integer_at(offset_address) if offset_address else self._offset_and_flags(descriptor)[0]
+        source = os.open(self._handle(descriptor), os.O_RDONLY)
+        try:
+            return os.pread(source, max(0, min(count % 2**64, status.st_size - offset)), max(0, offset))
+        finally:
+            os.close(source)
+
+    def _resize(self) -> Request | None:
+        first, second, offset, length, *_ = self.arguments
+        if self.name == "truncate":
+            request = self._on_file("truncate", self._path(CURRENT_DIRECTORY, first, follow=True))
+        else:
+            request = self._on_descriptor("truncate", first)
+        if request is None:
+            return None
+        assert request.status is not None
+        if self.name != "fallocate":
+            request.offset = second
+        elif offset < 0 or length <= 0:
+            return None
+        elif second & ~KEEP_SIZE:
+            request.kind, request.offset = "rewrite", offset
+            request.length = length if second & (PUNCH_HOLE | ZERO_RANGE) else request.status.st_size + length
+        else:
+            request.offset = request.status.st_size if second else max(request.status.st_size, offset + length)
+        return request if request.offset >= 0 else None
+
+    def _sync(self) -> Request | None:
+        first, length, flags, *_ = self.arguments
+        if self.name == "msync":
+            return self._mapped_file(first, length) if flags & MS_SYNC else None
+        if self.name == "syncfs" and os.stat(self._handle(first)).st_dev != os.stat(self._directory).st_dev:
+            return None
+        if self.name in ("sync", "syncfs"):
+            return Request("sync_all", self._directory[:-1])
+        return self._on_descriptor("flush" if self.name == "sync_file_range" else "sync", first)
+
+    def _mapped_file(self, address: int, length: int) -> Request | None:
+        found: dict[Inode, Request] = {}
+        for line in read_proc(f"/proc/{self.thread}/maps").splitlines():
+            span, permissions, _, device, number, *name = line.split(maxsplit=5)
+            start, end = (int(bound, 16) for bound in span.split("-"))
+            if permissions.endswith("s") and name and start < address + length and address < end:
+                if name[0].endswith(" (deleted)"):
+                    # Another hard link can still name the file, and only the inode number identifies it.
+                    major, minor = (int(part, 16) for part in device.split(":"))
+                    if (os.makedev(major, minor), int(number)) in self._known:
+                        return Request("sync_all", self._directory[:-1])
+                elif (request := self._on_file("sync", name[0])) and request.status:
+                    found[inode_of(request.status)] = request
+        return Request("sync_all", self._directory[:-1]) if len(found) > 1 else next(iter(found.values()), None)
+
+    def _open(self) -> Request | None:
+        directory, address, flags, *_ = (
+            self.arguments if "at" in self.name[4:] else [CURRENT_DIRECTORY, *self.arguments]
+        )
+        if self.name == "creat":
+            flags = os.O_CREAT | os.O_TRUNC
+        elif self.name == "openat2":
+            flags = self._integer_at(flags)
+        path = self._path(directory, address, follow=True)
+        if inode_at(path) is None:
+            return Request("create", path) if flags & os.O_CREAT and self._is_inside(path) else None
+        if flags & os.O_CREAT and flags & os.O_EXCL:
+            return None
+        return self._on_file("truncate" if flags & os.O_TRUNC else "open", path)
+
+    def _change_name(self) -> Request | None:
+        kind = self.name.removesuffix("2").removesuffix("at")
+        first, second, third, fourth, fifth, _ = self.arguments
+        if kind == self.name:  # Convert the arguments to those of the variant with directory descriptors.
+            first, second, third, fourth, fifth = CURRENT_DIRECTORY, first, CURRENT_DIRECTORY, second, 0
+            if kind == "symlink":
+                first, second = third, fourth
+        elif kind == "symlink":
+            first, second = second, third
+        path = self._path(first, second, follow=kind == "link" and bool(fifth & AT_SYMLINK_FOLLOW))
+        if kind in ("mkdir", "symlink"):
+            return Request(kind, path) if self._is_inside(path) and inode_at(path) is None else None
+        request = Request("unlink" if kind == "rmdir" else kind, path)
+        if kind in ("rename", "link"):
+            request.target = self._path(third, fourth)
+        if not (self._is_inside(path) or self._is_inside(request.target)):
+            return None
+        if kind == "link":  # The source can be a file without a name (O_TMPFILE).
+            return request if inode_at(request.target) is None else None
+        request.status = os.lstat(path)
+        return request if is_modelled(request.status) else None

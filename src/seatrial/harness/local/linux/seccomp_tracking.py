@@ -1,0 +1,413 @@
+"""Track the file operations of one node inside the seccomp supervisor.
+
+`Recorder` keeps a complete log for crash-point exploration. `UnsyncedWrites` keeps only what a power failure can lose,
+and applies that loss to the real files. Both leave the decision about what is lost to `persistence`.
+
+Invariant: at most one changing call of a node is in progress, and it is logged only after its effect has been observed
+in the file system. The log therefore has the real order, and contains no call that the kernel rejected.
+"""
+
+# pathlib is too slow here, because a node waits for every call.
+# ruff: noqa: PTH101, PTH115, PTH116, PTH118, PTH208
+
+from __future__ import annotations
+
+import os
+import stat
+import time
+from abc import ABC, abstractmethod
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from typing import Any, Final
+
+from seatrial.harness.local.linux.seccomp_calls import Inode, Request, inode_at, inode_of, read_proc
+from seatrial.harness.local.persistence import (
+    CREATES,
+    EMPTY_PAGE,
+    NAMES,
+    PAGE,
+    ROOT,
+    SYNCS,
+    Entry,
+    File,
+    Mode,
+    Operation,
+    Tree,
+    is_modelled,
+    pages_of,
+    read_file,
+    surviving,
+)
+
+SETTLE_TIMEOUT_S: Final = 5.0
+SETTLE_POLL_S: Final = 0.00005
+# A file with more unsynced data than this counts as written back, which bounds the supervisor's memory.
+UNSYNCED_BYTES_MAX: Final = 256 << 20
+OPERATION_BYTES: Final = 300
+
+
+def open_regardless(path: str, flags: int) -> int:
+    """Open a file of our own even if its permissions forbid it, as they do for a log created with mode 0444."""
+    try:
+        return os.open(path, flags)
+    except PermissionError:
+        permissions = stat.S_IMODE(os.stat(path).st_mode)
+        os.chmod(path, permissions | 0o600)
+        try:
+            return os.open(path, flags)
+        finally:
+            os.chmod(path, permissions)
+
+
+def relative(path: str, directory: str) -> str:
+    """Return the path relative to the directory, or unchanged if it is outside."""
+    return "." if path == directory else path.removeprefix(directory + "/")
+
+
+class Tracker(ABC):
+    """The serialization of a node's calls that both kinds of tracking share."""
+
+    def __init__(self, directory: str) -> None:
+        self.directory = directory
+        self.phase = ""
+        self.identities: dict[Inode, int] = {}
+        self._descriptors: dict[int, int] = {}  # An open descriptor prevents the reuse of an inode number.
+        self._last_identity = ROOT
+        self._pending: Request | None = None
+        self._completing: Request | None = None
+        self._thread = 0  # The thread that may still be executing the pending request.
+
+    def close(self) -> None:
+        for descriptor in self._descriptors.values():
+            os.close(descriptor)
+        self._descriptors.clear()
+        self.identities.clear()
+
+    def saw_thread(self, thread: int) -> None:
+        """Record that a thread has made a new call, which means that its previous call has returned."""
+        if thread == self._thread:
+            self._thread = 0
+
+    def is_busy(self) -> bool:
+        """Return whether `settle` may have to wait for another thread."""
+        return self._pending is not None and self._thread != 0
+
+    @abstractmethod
+    def begin(self, request: Request, thread: int) -> None:
+        """Prepare for a request that the kernel is about to execute."""
+
+    @abstractmethod
+    def unexamined(self) -> None:
+        """Account for a call whose effect is unknown."""
+
+    @abstractmethod
+    def _complete(self, request: Request) -> None:
+        """Log the observed effect of a request."""
+
+    def settle(self) -> None:
+        """Wait until the pending request has taken effect or its call has returned, and log it. Raises OSError."""
+        request, self._pending = self._pending, None
+        if request is None:
+            return
+        deadline = time.monotonic() + SETTLE_TIMEOUT_S
+        while self._thread and not self._has_effect(request) and _may_be_in_call(self._thread):
+            if time.monotonic() > deadline:
+                raise TimeoutError(f"{request.kind} {request.path} had no effect within {SETTLE_TIMEOUT_S:g} s")
+            time.sleep(SETTLE_POLL_S)
+        self._completing = request
+        try:
+            self._complete(request)
+        finally:
+            self._completing = None
+
+    def _has_effect(self, request: Request) -> bool:
+        if request.kind in CREATES or request.kind == "link":
+            return inode_at(request.target or request.path) is not None
+        assert request.status is not None
+        if request.kind in NAMES:
+            return inode_at(request.path) != inode_of(request.status)
+        descriptor = self._descriptors[self._identity(request)]
+        if request.kind == "truncate":
+            return os.fstat(descriptor).st_size == request.offset
+        return request.data is not None and os.pread(descriptor, request.length, request.offset) == request.data
+
+    def _identity(self, request: Request) -> int:
+        assert request.status is not None
+        return self.identities[inode_of(request.status)]
+
+    def _register(self, path: str, status: os.stat_result, identity: int | None = None) -> int:
+        if identity is None:
+            identity = self._last_identity = self._last_identity + 1
+        is_file = stat.S_ISREG(status.st_mode)
+        flags = os.O_RDONLY if is_file else os.O_PATH | (os.O_NOFOLLOW if stat.S_ISLNK(status.st_mode) else 0)
+        self._descriptors[identity] = open_regardless(path, flags)
+        self.identities[inode_of(status)] = identity
+        return identity
+
+    def operation(self, kind: str, path: str, file: int = -1, **fields: Any) -> Operation:
+        """Return an operation with the time of its call, which can be long before its effect is logged."""
+        at = self._completing.time if self._completing else time.monotonic()
+        return Operation(kind, relative(path, self.directory), file, phase=self.phase, time=at, **fields)
+
+    def _content_changes(self, request: Request) -> Iterator[Operation]:
+        """Yield the operations that describe what a write or truncation really did."""
+        assert request.status is not None
+        file, path, offset = self._identity(request), request.path, request.offset
+        descriptor = self._descriptors[file]
+        size = os.fstat(descriptor).st_size
+        if request.kind != "write" and (size != request.status.st_size or size == offset == 0):
+            yield self.operation("truncate", path, file, offset=size)
+        if request.kind == "truncate":
+            return
+        end = size if size > request.status.st_size else min(size, offset + request.length)
+        if end > offset:
+            yield self.operation("write", path, file, offset=offset, data=os.pread(descriptor, end - offset, offset))
+            if request.durable:
+                yield self.operation("sync", path, file, offset=offset, length=end - offset)
+
+
+def _may_be_in_call(thread: int) -> bool:
+    """Return whether a thread is running or waits for a disk. A call on a local file never sleeps interruptibly."""
+    try:
+        return read_proc(f"/proc/{thread}/stat").rpartition(") ")[2][:1] in ("R", "D")
+    except (FileNotFoundError, ProcessLookupError):
+        return False
+
+
+class _Dirty:
+    """The operations on a file since its last sync, and the earlier content of the pages that they touch."""
+
+    def __init__(self, size: int) -> None:
+        self.before = File(size)
+        self.operations: list[Operation] = []
+        self.memory = 0
+
+
+class UnsyncedWrites(Tracker):
+    """The changes to file content that a power failure can still lose. Names are not tracked, so they are kept."""
+
+    def __init__(self, directory: str) -> None:
+        super().__init__(directory)
+        self.counted: Counter[str] = Counter(writes_seen=0, writes_lost=0)
+        self._dirty: dict[Inode, _Dirty] = {}
+        self._last_sync = 0.0
+
+    def close(self) -> None:
+        super().close()
+        self._dirty.clear()
+
+    def unexamined(self) -> None:
+        """Keep everything written so far, because the call may have been a sync."""
+        self._pending = None
+        self.close()
+
+    def begin(self, request: Request, thread: int) -> None:
+        if request.kind == "sync_all":
+            self.close()
+        if request.status is None:
+            return
+        inode, size = inode_of(request.status), request.status.st_size
+        if request.kind == "sync":
+            self._last_sync = time.monotonic()
+            self._forget(inode)
+        if request.kind not in ("write", "truncate", "rewrite"):
+            return
+        self.counted["writes_seen"] += request.kind == "write"
+        if inode not in self._dirty:
+            self._register(request.handle, request.status)
+            self._dirty[inode] = _Dirty(size)
+        dirty, descriptor = self._dirty[inode], self._descriptors[self.identities[inode]]
+        end = min(dirty.before.size, size if request.kind == "truncate" else request.offset + request.length)
+        start = request.offset - request.offset % PAGE
+        if dirty.memory + max(0, end - start) > UNSYNCED_BYTES_MAX:
+            self._forget(inode)
+            return
+        for number in pages_of(start, end - start):
+            if number not in dirty.before.pages:
+                page = os.pread(descriptor, PAGE, number * PAGE).ljust(PAGE, b"\0")
+                dirty.before.pages[number] = EMPTY_PAGE if page == EMPTY_PAGE else page
+                dirty.memory += PAGE
+        self._pending, self._thread = request, thread
+
+    def _complete(self, request: Request) -> None:
+        assert request.status is not None
+        dirty = self._dirty[inode_of(request.status)]
+        for operation in self._content_changes(request):
+            dirty.operations.append(operation)
+            dirty.memory += OPERATION_BYTES + len(operation.data)
+            if operation.kind == "sync":
+                self._last_sync = operation.time
+
+    def _forget(self, inode: Inode) -> None:
+        if self._dirty.pop(inode, None):
+            os.close(self._descriptors.pop(self.identities.pop(inode)))
+
+    def lose(self, written_back_at: float) -> None:
+        """Remove from the real files what a power failure loses. The node must have exited. Raises OSError."""
+        others = [Operation("sync", time=self._last_sync), Operation("sync_all", time=written_back_at)]
+        for inode, dirty in self._dirty.items():
+            log = sorted([*dirty.operations, *others], key=lambda operation: operation.time)
+            kept = surviving(log, Mode.ROLLBACK) or []
+            intact = set(map(id, kept))
+            lost = [operation for operation in log if id(operation) not in intact and operation.kind not in SYNCS]
+            if not lost:
+                continue
+            file = File(dirty.before.size, dict(dirty.before.pages))
+            for operation in kept:
+                file.apply(operation)
+            with self._writable(inode) as descriptor:
+                for number in sorted({number for operation in lost for number in _damaged(operation, file.size)}):
+                    os.pwrite(descriptor, file.pages.get(number, EMPTY_PAGE), number * PAGE)
+                os.ftruncate(descriptor, file.size)
+            self.counted["writes_lost"] += len(lost)
+
+    @contextmanager
+    def _writable(self, inode: Inode) -> Iterator[int]:
+        descriptor = open_regardless(f"/proc/self/fd/{self._descriptors[self.identities[inode]]}", os.O_WRONLY)
+        try:
+            yield descriptor
+        finally:
+            os.close(descriptor)
+
+
+def _damaged(lost: Operation, size: int) -> range:
+    """Return the pages, within the restored size, that a lost operation has changed."""
+    start = lost.offset - lost.offset % PAGE
+    end = size if lost.kind == "truncate" else min(size, lost.offset + len(lost.data))
+    return pages_of(start, end - start)
+
+
+class Recorder(Tracker):
+    """A complete log of a node's file operations. `history` is the log that produced the directory's content."""
+
+    def __init__(self, directory: str, history: Sequence[Operation], hold_s: float) -> None:
+        super().__init__(directory)
+        self.log = list(history)
+        self.hold_s = hold_s
+        self._tree = Tree(history)
+        self._last_identity = max([ROOT, *(operation.file for operation in history)])
+        self._mapped: dict[int, str] = {}
+        self._emptied: set[int] = set()  # Files that were truncated to zero and not closed since.
+
+    def start(self) -> None:
+        """Log what the harness and the driver have changed while the node was down."""
+        self.close()
+        self._mapped.clear()
+        self._register(self.directory, os.stat(self.directory), ROOT)
+        for name, identity in self._tree.paths().items():
+            path = os.path.join(self.directory, name)
+            if (inode := inode_at(path)) and inode not in self.identities and identity not in self._descriptors:
+                status = os.lstat(path)
+                of_its_type = {stat.S_IFREG: self._tree.files, stat.S_IFDIR: self._tree.directories}
+                if identity in of_its_type.get(stat.S_IFMT(status.st_mode), ()):  # type: ignore[operator]
+                    self._register(path, status, identity)
+        self._compare_directory(self.directory, ROOT, external=True)
+
+    def unexamined(self) -> None:
+        self._pending = None
+
+    def append(self, operation: Operation) -> None:
+        self.log.append(operation)
+        self._tree.apply(operation)
+
+    def compare_mappings(self) -> None:
+        """Log stores through shared mappings, which make no system call."""
+        for identity, path in self._mapped.items():
+            self._compare_file(path, identity, external=False)
+
+    def begin(self, request: Request, thread: int) -> None:
+        kind, path = request.kind, request.path
+        if kind not in ("open", "read", "close"):
+            self.compare_mappings()
+        if kind in NAMES:
+            self._pending, self._thread = request, thread
+            return
+        if request.status is None:
+            self.append(self.operation(kind, path))
+            return
+        if inode_of(request.status) not in self.identities:  # For example, a file that was opened with O_TMPFILE.
+            self._adopt(request.handle, request.status, None, external=True)
+        file = self._identity(request)
+        if kind in ("write", "truncate", "rewrite"):
+            self._pending, self._thread = request, thread
+        elif kind == "map":
+            self._mapped[file] = path
+        elif kind in ("sync", "open", "read") or (kind == "close" and file in self._emptied):
+            self.append(self.operation(kind, path, file))
+            if kind == "close":
+                self._emptied.remove(file)
+
+    def _complete(self, request: Request) -> None:
+        if request.kind not in NAMES:
+            for operation in self._content_changes(request):
+                self.append(operation)
+                if operation.kind == "truncate" and operation.offset == 0:
+                    self._emptied.add(operation.file)
+            return
+        if not self._has_effect(request):
+            return
+        kind, path, target = request.kind, request.path, request.target
+        old, new = self._entry(path), self._entry(target)
+        file = self.identities.get(inode_at(target) or (0, 0))
+        if kind in CREATES and old:
+            self._adopt(path, os.lstat(path), old, external=False)
+        elif kind == "unlink" and old:
+            self.append(self.operation(kind, path, self._tree.directories[old[0]].get(old[1], -1), old=old))
+        elif old and new and file is not None and (kind == "link" or inode_at(path) is None):
+            replaces = new[1] in self._tree.directories[new[0]]
+            fields = {"old": old, "replaces": replaces} if kind == "rename" else {}
+            self.append(self.operation(kind, path, file, new=new, target=relative(target, self.directory), **fields))
+        else:  # The call exchanged two names, or moved a file across the boundary of the directory.
+            self._compare_directory(self.directory, ROOT, external=False)
+
+    def _entry(self, path: str) -> Entry | None:
+        parent, name = os.path.split(path)
+        identity = self.identities.get(inode_at(parent) or (0, 0))
+        return None if identity is None else (identity, name)
+
+    def _adopt(self, path: str, status: os.stat_result, entry: Entry | None, *, external: bool) -> int:
+        """Log the creation of a file that is not known yet, and its content."""
+        identity = self._register(path, status)
+        kind = {stat.S_IFREG: "create", stat.S_IFDIR: "mkdir", stat.S_IFLNK: "symlink"}[stat.S_IFMT(status.st_mode)]
+        data = os.readlink(os.fsencode(path)) if kind == "symlink" else b""
+        fields = {"new": entry, "data": data, "permissions": stat.S_IMODE(status.st_mode), "external": external}
+        self.append(self.operation(kind, path, identity, **fields))
+        if kind == "create" and status.st_size:  # The node did not write this content under this name.
+            self._compare_file(path, identity, external=True)
+        return identity
+
+    def _compare_directory(self, directory: str, identity: int, *, external: bool) -> None:
+        real = {name: os.lstat(os.path.join(directory, name)) for name in sorted(os.listdir(directory))}
+        entries = self._tree.directories[identity]
+        for name in sorted(entries.keys() - real.keys()):
+            path = os.path.join(directory, name)
+            self.append(self.operation("unlink", path, entries[name], old=(identity, name), external=external))
+        for name, status in real.items():
+            if not is_modelled(status):
+                continue
+            path, child = os.path.join(directory, name), self.identities.get(inode_of(status))
+            if child is None:
+                child = self._adopt(path, status, (identity, name), external=external)
+            else:
+                if entries.get(name) != child:
+                    self.append(self.operation("link", path, child, new=(identity, name), external=external))
+                if child in self._tree.files:
+                    self._compare_file(path, child, external=external)
+            if child in self._tree.directories:
+                self._compare_directory(path, child, external=external)
+
+    def _compare_file(self, path: str, identity: int, *, external: bool) -> None:
+        real, known = read_file(self._descriptors[identity]), self._tree.files[identity]
+        if real.size != known.size:
+            self.append(self.operation("truncate", path, identity, offset=real.size, external=external))
+        runs: list[list[int]] = []
+        for number in sorted(real.pages.keys() | known.pages.keys()):
+            if real.pages.get(number, EMPTY_PAGE) != known.pages.get(number, EMPTY_PAGE):
+                if not runs or runs[-1][-1] != number - 1:
+                    runs.append([])
+                runs[-1].append(number)
+        for run in runs:
+            offset = run[0] * PAGE
+            data = b"".join(real.pages.get(number, EMPTY_PAGE) for number in run)[: real.size - offset]
+            self.append(self.operation("write", path, identity, offset=offset, data=data, external=external))

@@ -1,0 +1,338 @@
+"""The persistence model, which computes the directory that a log of file operations leaves behind after a crash.
+
+`surviving` holds the rules, and `Tree` replays the operations that survive. Both `power-failure` and crash-point
+exploration use them.
+
+Invariant: if it is uncertain whether a file system can lose an operation, the model keeps it. For example, any sync
+commits all earlier names and truncations, as the journals of ext4 and XFS do, and a page is never torn inside. The
+seccomp supervisor imports this module, so it uses only the standard library.
+"""
+
+from __future__ import annotations
+
+import errno
+import hashlib
+import os
+import re
+import stat
+from collections.abc import Iterable, Iterator, Sequence
+from enum import StrEnum
+from pathlib import Path
+from typing import Final, NamedTuple, TypeAlias
+
+PAGE: Final = 4096
+EMPTY_PAGE: Final = bytes(PAGE)
+ROOT: Final = 0
+CREATES: Final = frozenset({"create", "mkdir", "symlink"})
+NAMES: Final = CREATES | {"link", "unlink", "rename"}
+SYNCS: Final = frozenset({"sync", "sync_all"})
+_NUMBER: Final = re.compile(r"[0-9a-f]*[0-9][0-9a-f]*")
+
+# A directory entry is the identity of the directory and a name.
+Entry: TypeAlias = tuple[int, str]
+
+
+class Mode(StrEnum):
+    """A kind of crash."""
+
+    KILL = "kill"  # The process dies, and everything that it wrote is kept.
+    POWER = "power"  # Names and truncations are kept, and unsynced data is lost.
+    ROLLBACK = "rollback"  # As POWER, and names and truncations since the last sync of any file are lost too.
+    TORN = "torn"  # Everything is kept, but the last write ends at a page boundary.
+    HOLE = "hole"  # Everything is kept except the first of several unsynced pages of the file written last.
+    POSIX = "posix"  # As POWER, and a name is kept only if its own directory was synced afterwards.
+
+
+class Operation(NamedTuple):
+    """One file operation below a node's directory."""
+
+    kind: str  # One of NAMES or SYNCS, or write, truncate, close, open or read.
+    path: str = ""  # The path relative to the node's directory.
+    file: int = -1  # The identity of the file, which survives renames.
+    old: Entry | None = None  # The entry that is removed.
+    new: Entry | None = None  # The entry that is added.
+    offset: int = 0  # For a truncation, this is the new size.
+    length: int = 0  # The length of a synced range. Zero means the whole file.
+    data: bytes = b""  # The bytes written, or the target of a symbolic link.
+    target: str = ""  # The new path of a rename or link.
+    replaces: bool = False  # Whether a rename replaces an existing file.
+    permissions: int = 0o700
+    phase: str = ""
+    time: float = 0.0
+    error: int = 0  # The errno of an injected failure. Such an operation has no effect.
+    external: bool = False  # Whether the harness or the driver did it. Such an operation is always durable.
+
+    @property
+    def label(self) -> str:
+        """The kind and path with numbers masked, so that operations on rotated files compare equal."""
+        return f"{self.kind} {_NUMBER.sub('#', self._names())}"
+
+    def describe(self) -> str:
+        """Return one human-readable line."""
+        text = f"{self.kind} {self._names()}"
+        if self.error:
+            return f"{text} (failed: {os.strerror(self.error)})"
+        if self.kind == "write":
+            return f"{text} ({len(self.data)} bytes at offset {self.offset})"
+        return f"{text} (to {self.offset} bytes)" if self.kind == "truncate" else text
+
+    def _names(self) -> str:
+        return f"{self.path} -> {self.target}" if self.target else self.path
+
+
+def pages_of(offset: int, length: int) -> range:
+    """Return the numbers of the pages that a byte range touches."""
+    return range(offset // PAGE, (offset + length - 1) // PAGE + 1) if length > 0 else range(0)
+
+
+def surviving(operations: Sequence[Operation], mode: Mode, *, auto_da_alloc: bool = False) -> list[Operation] | None:
+    """Return the operations, or parts of them, that are on the disk after a crash that follows the last one.
+
+    With `auto_da_alloc`, a file's data is written back when the file replaces another one or is closed after a
+    truncation to zero, as on ext4 by default. The result is None if the mode does not apply at this point.
+    """
+    done = [operation for operation in operations if not operation.error]
+    if mode == Mode.KILL:
+        return done
+    if mode in (Mode.TORN, Mode.HOLE) and not (done and done[-1].kind == "write" and not done[-1].external):
+        return None
+    if mode == Mode.TORN:
+        last = done[-1]
+        pages = pages_of(last.offset, len(last.data))
+        return [*done[:-1], *_parts(last, pages[: len(pages) // 2])] if len(pages) > 1 else None
+    syncs = _Syncs(done, mode, auto_da_alloc=auto_da_alloc)
+    if mode == Mode.HOLE:
+        return _with_hole(done, syncs)
+    kept: list[Operation] = []
+    for index, operation in enumerate(done):
+        if operation.external:
+            kept.append(operation)
+        elif operation.kind == "write":
+            pages = pages_of(operation.offset, len(operation.data))
+            kept += _parts(operation, [page for page in pages if syncs.cover(index, operation.file, page)])
+        elif not _is_rolled_back(index, operation, mode, syncs):
+            kept.append(operation)
+        elif operation.kind in CREATES:
+            kept.append(operation._replace(new=None))  # A later rename or link can still give the file a name.
+    return kept
+
+
+def crash_state(operations: Sequence[Operation], mode: Mode, *, auto_da_alloc: bool = False) -> Tree | None:
+    """Return the directory after a crash that follows the last operation, or None if the mode does not apply."""
+    kept = surviving(operations, mode, auto_da_alloc=auto_da_alloc)
+    return None if kept is None else Tree(kept)
+
+
+class _Syncs:
+    """The position of the last sync of each file and page in a log."""
+
+    def __init__(self, operations: Sequence[Operation], mode: Mode, *, auto_da_alloc: bool) -> None:
+        self.last = max((index for index, operation in enumerate(operations) if operation.kind in SYNCS), default=-1)
+        self._everything = -1
+        self._files: dict[int, int] = {}
+        self._pages: dict[tuple[int, int], int] = {}
+        for index, operation in enumerate(operations):
+            if operation.kind == "sync_all":
+                self._everything = index
+            elif operation.kind == "sync" and operation.length:
+                for page in pages_of(operation.offset, operation.length):
+                    self._pages[operation.file, page] = index
+            elif operation.kind == "sync" or (
+                auto_da_alloc
+                and (operation.replaces or operation.kind == "close")
+                and (mode != Mode.ROLLBACK or index < self.last)
+            ):
+                self._files[operation.file] = index
+
+    def cover(self, index: int, file: int, page: int = -1) -> bool:
+        """Return whether the file, or this page of it, was synced after the operation at `index`."""
+        return index < max(self._everything, self._files.get(file, -1), self._pages.get((file, page), -1))
+
+
+def _is_rolled_back(index: int, operation: Operation, mode: Mode, syncs: _Syncs) -> bool:
+    if mode == Mode.ROLLBACK:
+        return index > syncs.last
+    if mode == Mode.POSIX and operation.kind in NAMES:
+        return not any(syncs.cover(index, entry[0]) for entry in (operation.old, operation.new) if entry)
+    return False
+
+
+def _with_hole(operations: Sequence[Operation], syncs: _Syncs) -> list[Operation] | None:
+    file = operations[-1].file
+    writes = {
+        index: pages_of(operation.offset, len(operation.data))
+        for index, operation in enumerate(operations)
+        if operation.kind == "write" and operation.file == file and not operation.external
+    }
+    dirty = {page for index, pages in writes.items() for page in pages if not syncs.cover(index, file, page)}
+    if len(dirty) < 2:
+        return None
+    hole = min(dirty)
+    kept: list[Operation] = []
+    for index, operation in enumerate(operations):
+        if index in writes and not syncs.cover(index, file, hole):
+            kept += _parts(operation, [page for page in writes[index] if page != hole])
+        else:
+            kept.append(operation)
+    return kept
+
+
+def _parts(write: Operation, pages: Sequence[int]) -> list[Operation]:
+    """Return the parts of a write that fall into these pages."""
+    if len(pages) == len(pages_of(write.offset, len(write.data))):
+        return [write]
+    bounds = ((max(write.offset, page * PAGE), (page + 1) * PAGE) for page in pages)
+    return [
+        write._replace(offset=start, data=write.data[start - write.offset : end - write.offset])
+        for start, end in bounds
+    ]
+
+
+class File:
+    """The content of a regular file. It is sparse, because logs are often preallocated."""
+
+    def __init__(self, size: int = 0, pages: dict[int, bytes] | None = None) -> None:
+        self.size = size
+        self.pages = pages or {}
+
+    def apply(self, operation: Operation) -> None:
+        """Apply a write or a truncation. Other operations do not change the content."""
+        offset, data = operation.offset, operation.data
+        if operation.kind == "truncate":
+            self.size = offset
+            self.pages = {
+                number: page[: offset - number * PAGE].ljust(PAGE, b"\0")
+                for number, page in self.pages.items()
+                if number * PAGE < offset
+            }
+        elif operation.kind == "write":
+            self.size = max(self.size, offset + len(data))
+            for number in pages_of(offset, len(data)):
+                start = number * PAGE
+                part = data[max(0, start - offset) : start + PAGE - offset]
+                page, inside = self.pages.get(number, EMPTY_PAGE), max(0, offset - start)
+                self.pages[number] = page[:inside] + part + page[inside + len(part) :]
+
+    def nonzero_pages(self) -> dict[int, bytes]:
+        """Return the pages that contain anything but zeros, in order."""
+        return {number: page for number, page in sorted(self.pages.items()) if page != EMPTY_PAGE}
+
+
+def read_file(descriptor: int) -> File:
+    """Read a real file, skipping its holes. This moves the descriptor's offset."""
+    file, end = File(os.fstat(descriptor).st_size), 0
+    while end < file.size:
+        try:
+            start = os.lseek(descriptor, end, os.SEEK_DATA)
+        except OSError as error:
+            if error.errno != errno.ENXIO:
+                raise
+            break
+        end = os.lseek(descriptor, start, os.SEEK_HOLE)
+        for number in pages_of(start, end - start):
+            if (page := os.pread(descriptor, PAGE, number * PAGE).ljust(PAGE, b"\0")) != EMPTY_PAGE:
+                file.pages[number] = page
+    return file
+
+
+class Tree:
+    """A directory tree in memory. Files, directories and symbolic links are keyed by identity."""
+
+    def __init__(self, operations: Iterable[Operation] = ()) -> None:
+        self.files: dict[int, File] = {}
+        self.directories: dict[int, dict[str, int]] = {ROOT: {}}
+        self.symlinks: dict[int, bytes] = {}
+        self._permissions: dict[int, int] = {}
+        for operation in operations:
+            self.apply(operation)
+
+    def apply(self, operation: Operation) -> None:
+        """Apply one operation in full."""
+        if operation.error:
+            return
+        if operation.kind == "create":
+            self.files[operation.file] = File()
+        elif operation.kind == "mkdir":
+            self.directories[operation.file] = {}
+        elif operation.kind == "symlink":
+            self.symlinks[operation.file] = operation.data
+        elif operation.file in self.files:
+            self.files[operation.file].apply(operation)
+        if operation.kind in CREATES:
+            self._permissions[operation.file] = operation.permissions
+        if operation.old:
+            self.directories[operation.old[0]].pop(operation.old[1], None)
+        if operation.new:
+            self.directories[operation.new[0]][operation.new[1]] = operation.file
+
+    def paths(self) -> dict[str, int]:
+        """Return the identity at every relative path. A directory precedes its content."""
+        return dict(self._walk((ROOT,), ""))
+
+    def _walk(self, parents: tuple[int, ...], prefix: str) -> Iterator[tuple[str, int]]:
+        for name, identity in sorted(self.directories[parents[-1]].items()):
+            if identity not in parents:  # Renames that were lost out of order can leave a cycle.
+                yield prefix + name, identity
+                if identity in self.directories:
+                    yield from self._walk((*parents, identity), f"{prefix}{name}/")
+
+    def content(self, path: str) -> bytes:
+        """Return the content of a regular file."""
+        file = self.files[self.paths()[path]]
+        return b"".join(file.pages.get(number, EMPTY_PAGE) for number in pages_of(0, file.size))[: file.size]
+
+    def fingerprint(self) -> str:
+        """Return a digest that is equal for trees with the same names and content."""
+        digest = hashlib.sha256()
+        for path, identity in self.paths().items():
+            file = self.files.get(identity, File(-1))
+            pages = file.nonzero_pages()
+            digest.update(repr((path, file.size, list(pages), self.symlinks.get(identity))).encode())
+            digest.update(b"".join(pages.values()))
+        return digest.hexdigest()
+
+    def lay_out(self, directory: Path) -> None:
+        """Write the tree into a directory that is absent or empty."""
+        directory.mkdir(0o700, parents=True, exist_ok=True)
+        written: dict[int, Path] = {}
+        for name, identity in self.paths().items():
+            path, permissions = directory / name, self._permissions[identity]
+            if identity in self.directories:
+                path.mkdir(permissions | 0o700)
+            elif identity in self.symlinks:
+                path.symlink_to(os.fsdecode(self.symlinks[identity]))
+            elif identity in written:
+                path.hardlink_to(written[identity])
+            else:
+                written[identity] = path
+                with os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, permissions), "wb") as out:
+                    for number, page in self.files[identity].nonzero_pages().items():
+                        out.seek(number * PAGE)
+                        out.write(page)
+                    out.truncate(self.files[identity].size)
+
+    def differences(self, directory: Path) -> list[str]:
+        """Return the paths at which a real directory differs. Sockets and pipes are ignored."""
+        real = {
+            os.path.relpath(path, directory): path
+            for parent, directories, files in os.walk(directory)
+            for path in (Path(parent, name) for name in directories + files)
+            if is_modelled(path.lstat())
+        }
+        paths = self.paths()
+        unequal = {name for name in real.keys() & paths.keys() if not self._matches(paths[name], real[name])}
+        return sorted((real.keys() ^ paths.keys()) | unequal)
+
+    def _matches(self, identity: int, path: Path) -> bool:
+        if path.is_symlink():
+            return self.symlinks.get(identity) == os.readlink(os.fsencode(path))  # noqa: PTH115
+        if path.is_dir():
+            return identity in self.directories
+        with path.open("rb") as opened:
+            real, file = read_file(opened.fileno()), self.files.get(identity, File(-1))
+        return (real.size, real.pages) == (file.size, file.nonzero_pages())
+
+
+def is_modelled(status: os.stat_result) -> bool:
+    """Return whether this is a regular file, a directory or a symbolic link."""
+    return stat.S_IFMT(status.st_mode) in (stat.S_IFREG, stat.S_IFDIR, stat.S_IFLNK)

@@ -1,0 +1,187 @@
+"""The seccomp supervisor observes real programs: it records their file operations, and loses their unsynced writes."""
+
+import asyncio
+import errno
+import signal
+import sys
+from contextlib import asynccontextmanager
+
+import pytest
+
+from seatrial.harness.local.linux.disk_faults import DiskCalls, Trigger, unavailable
+from seatrial.harness.local.persistence import PAGE, Mode, Tree, crash_state
+from seatrial.harness.local.process import Processes
+
+pytestmark = [pytest.mark.slow, pytest.mark.skipif(unavailable() is not None, reason=str(unavailable()))]
+PRELUDE = "import os; f = os.open('log', os.O_RDWR | os.O_CREAT, 0o644)\n"
+
+
+class Bench:
+    """A supervisor and a data directory, in which short programs run as node 1."""
+
+    def __init__(self, root):
+        self.data = root / "data"
+        self.data.mkdir()
+        self.processes = Processes(lambda process: None)
+        self.disks = DiskCalls(self.processes, root / "disks")
+
+    def start(self, program, *, lasting=False):
+        argv = self.disks.wrap(1, self.data, [sys.executable, "-I", "-S", "-c", PRELUDE + program], lasting=lasting)
+        return self.processes.spawn(
+            "node", argv, environment={}, cwd=self.data, logs=self.data.parent, inherited=self.disks.inherited
+        )
+
+    async def run(self, program, *, lasting=False):
+        node = self.start(program, lasting=lasting)
+        assert await asyncio.wait_for(node.wait(), 60) == 0, node.log_tail()
+
+
+@asynccontextmanager
+async def opened(root):
+    bench = Bench(root)
+    try:
+        yield bench
+    finally:
+        await bench.processes.close()
+        bench.disks.close()
+
+
+def record(root, program, *triggers):
+    """Return the log of a program, after checking that it reproduces the real directory."""
+
+    async def run():
+        async with opened(root) as bench:
+            recording = await bench.disks.record(1, bench.data)
+            handles = [await recording.inject(trigger) for trigger in triggers]
+            await bench.run(program)
+            assert all([await recording.fired(handle) for handle in handles])
+            assert await recording.problems() == []
+            return await recording.finish()
+
+    operations = asyncio.run(run())
+    assert Tree(operations).differences(root / "data") == []
+    return operations
+
+
+def test_operations_are_recorded_in_order_and_rejected_calls_are_not(tmp_path):
+    program = """
+os.write(f, b'abc'); os.fsync(f); os.mkdir('d'); os.rename('log', 'd/7'); os.fsync(os.open('d', os.O_RDONLY))
+for rejected in (lambda: os.rmdir('d'), lambda: os.unlink('d'), lambda: os.mkdir('d'), lambda: os.unlink('absent')):
+    try: rejected()
+    except OSError: pass
+os.pread(f, 1, 0); os.link('d/7', 'hard'); os.symlink('d/7', 'soft'); os.unlink('d/7'); os.truncate('hard', 1)
+"""
+    assert [operation.label for operation in record(tmp_path, program)] == [
+        *("create log", "write log", "sync log", "mkdir d", "rename log -> d/#", "open d", "sync d", "read d/#"),
+        *("link d/# -> hard", "symlink soft", "unlink d/#", "truncate hard"),
+    ]
+
+
+@pytest.mark.parametrize(
+    "program",
+    [
+        "import mmap; os.ftruncate(f, 9000); mmap.mmap(f, 9000)[5000:5002] = b'hi'",
+        "s = os.memfd_create('s'); os.write(s, b'abc'); os.sendfile(f, s, 0, 1 << 30)",
+        "r, w = os.pipe(); os.write(w, b'abc'); os.splice(r, f, 100)",
+        "os.write(f, b'abc'); os.copy_file_range(f, os.open('copy', os.O_WRONLY | os.O_CREAT, 0o444), 99, 0)",
+        "os.mkdir('../d'); open('../d/x', 'w').write('moved'); os.rename('../d', 'd'); os.rename('log', '../log')",
+        "import threading; a = os.open('log', os.O_WRONLY | os.O_APPEND)\n"
+        "def append(g, n): [os.write(g, b'%d %d,' % (n, i)) for i in range(100)]\n"
+        "g = os.open('other', os.O_WRONLY | os.O_CREAT)\n"
+        "[threading.Thread(target=append, args=((a, g)[n % 2], n)).start() for n in range(6)]",
+        "import sqlite3; c = sqlite3.connect('db'); c.executescript('pragma journal_mode=wal; create table t(x);"
+        "insert into t values (randomblob(20000)); vacuum'); os._exit(0)",
+    ],
+    ids=["mmap", "sendfile", "splice", "copy_file_range", "moves", "threads", "sqlite"],
+)
+def test_the_log_reproduces_the_directory(tmp_path, program):
+    assert any(operation.data for operation in record(tmp_path, program))
+
+
+def test_triggers_fail_the_chosen_operations(tmp_path):
+    program = """
+def error(call, *arguments):
+    try: call(*arguments)
+    except OSError as failure: return failure.errno
+assert [error(os.fsync, f) for _ in range(3)] == [None, 5, None]
+assert [error(os.open, 'log', os.O_RDONLY) for _ in range(2)] == [24, None]
+assert os.pwrite(f, b'abcd', 0) == 2 and error(os.pwrite, f, b'cd', 2) == 28 and os.pwrite(f, b'!', 2) == 1
+"""
+    triggers = Trigger("EIO", kind="sync", nth=2), Trigger("EMFILE", label="open log"), Trigger("short")
+    operations = record(tmp_path, program, *triggers)
+    assert [operation.error for operation in operations if operation.error] == [errno.EIO, errno.EMFILE, errno.ENOSPC]
+    assert Tree(operations).content("log") == b"ab!"
+
+
+@pytest.mark.parametrize(("action", "content"), [("stop", b"a"), ("stop-after", b"ab")])
+def test_a_node_can_be_killed_at_an_exact_operation(tmp_path, action, content):
+    async def run():
+        async with opened(tmp_path) as bench:
+            recording = await bench.disks.record(1, bench.data)
+            trigger = await recording.inject(Trigger(action, kind="write", nth=2))
+            node = bench.start("[os.write(f, byte) for byte in (b'a', b'b', b'c')]")
+            assert await recording.wait_until_fired(trigger, 60)
+            await recording.position()
+            node.end(signal.SIGKILL)
+            await node.wait()
+            assert Tree(await recording.finish()).content("log") == content == (bench.data / "log").read_bytes()
+
+    asyncio.run(run())
+
+
+def test_a_recording_continues_its_history_and_adopts_the_files_of_the_driver(tmp_path):
+    async def run():
+        async with opened(tmp_path) as bench:
+            recording = await bench.disks.record(1, bench.data)
+            await bench.run("os.write(f, b'unsynced')")
+            recording = await bench.disks.record(1, bench.data, history=await recording.finish())
+            (bench.data / "config").write_bytes(b"setting")
+            await bench.run("")
+            return await recording.finish()
+
+    after = crash_state(asyncio.run(run()), Mode.POWER)
+    assert (after.content("log"), after.content("config")) == (b"", b"setting")
+
+
+def test_an_unknown_action_is_rejected():
+    with pytest.raises(ValueError, match="unknown action 'explode'"):
+        Trigger("explode")
+
+
+MAPPED = "import mmap; os.write(f, b'old'); os.fsync(f); os.pwrite(f, b'new', 0); "
+SOURCE = "s = os.open('source', os.O_RDWR | os.O_CREAT); os.write(s, b'AAAA'); "
+AFTER_POWER_FAILURE = {
+    "RWF_DSYNC": ("os.pwritev(f, [b'AA', b'AA'], 0, os.RWF_DSYNC)", b"AAAA"),
+    "RWF_SYNC after growing": ("os.ftruncate(f, 4); os.pwritev(f, [b'AAAA'], 0, os.RWF_SYNC)", b"AAAA"),
+    "writev": ("os.writev(f, [b'AA', b'AA'])", b""),
+    "sendfile": (SOURCE + "os.sendfile(f, s, 0, 4)", b""),
+    "sendfile synced": (SOURCE + "os.sendfile(f, s, 0, 4); os.fsync(f)", b"AAAA"),
+    "copy_file_range": (SOURCE + "os.copy_file_range(s, f, 4, 0)", b""),
+    "msync": (MAPPED + "mmap.mmap(f, 3).flush()", b"new"),
+    "msync of other memory": (MAPPED + "mmap.mmap(-1, 3).flush()", b"old"),
+    "msync of another file": (MAPPED + SOURCE + "mmap.mmap(s, 3).flush()", b"old"),
+    "O_TRUNC": ("os.write(f, b'AAAA'); os.fsync(f); os.write(f, b'BB'); open('log', 'w').write('C')", b"AAAA"),
+    "O_TRUNC committed": ("os.write(f, b'AAAA'); os.fsync(f); open('log', 'w'); os.fsync(os.open('.', 0))", b""),
+    "hard link": ("os.write(f, b'AAAA'); os.link('log', '../link'); os.fsync(os.open('../link', 0))", b"AAAA"),
+    "read-only": ("os.fchmod(f, 0o444); os.write(f, b'AAAA')", b""),
+    "O_DSYNC far away": (
+        f"os.write(f, b'AAAA'); os.pwrite(os.open('log', os.O_WRONLY | os.O_DSYNC), b'B', {PAGE})",
+        bytes(PAGE) + b"B",
+    ),
+    "O_DSYNC same page": ("os.write(f, b'AA'); os.pwrite(os.open('log', os.O_WRONLY | os.O_DSYNC), b'B', 2)", b"AAB"),
+    "child syncs": ("os.write(f, b'AAAA'); os.wait() if os.fork() else os.fsync(f)", b"AAAA"),
+}
+
+
+@pytest.mark.parametrize("way", AFTER_POWER_FAILURE)
+def test_a_power_failure_loses_exactly_the_unsynced_data(tmp_path, way):
+    program, expected = AFTER_POWER_FAILURE[way]
+
+    async def run():
+        async with opened(tmp_path) as bench:
+            await bench.run(program, lasting=True)
+            return await bench.disks.lose_writes(1, 0)
+
+    cut = asyncio.run(run())
+    assert (tmp_path / "data" / "log").read_bytes() == expected
+    assert cut.observed and not cut.notes
