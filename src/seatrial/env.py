@@ -1,9 +1,10 @@
-"""The seams: the one place that touches the real clock, randomness, files and threads.
+"""Interfaces to the clock, randomness, files and threads, with their real implementations.
 
-Everything in the server and the simulator takes these as arguments, so that the simulator can give it
-virtual ones.  Rule: no other module imports `time`, `random`, `secrets` or `threading`, or opens a file for the
-server's data.  Sockets and timers come from the running asyncio event loop.
-Knows nothing of Raft, Kafka or trials.
+The server receives these as arguments, so that the simulator can substitute virtual ones. Sockets and timers come from
+the running asyncio event loop.
+
+Invariant: no other module of the server or the simulator imports `time`, `random`, `secrets` or `threading`, or opens a
+file for the server's data.
 """
 
 from __future__ import annotations
@@ -25,27 +26,28 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 Buffer: TypeAlias = bytes | bytearray | memoryview
-_BUFFERS_MAX = 1024  # of one vectored write: IOV_MAX on Linux
-# Fewer syncs than that are not worth waking other threads; more threads than that do not make a journal quicker.
+_BUFFERS_MAX = 1024  # buffers per vectored write (IOV_MAX on Linux)
+# Fewer than SIDE_BY_SIDE_MIN syncs are not worth waking other threads. More than HELPERS threads do not make the file
+# system's journal faster.
 SIDE_BY_SIDE_MIN: Final = 4
 HELPERS: Final = 8
-DESCRIPTOR_WAIT_S: Final = 600.0  # for clients to leave, or idle files to be closed
+DESCRIPTOR_WAIT_S: Final = 600.0  # how long to wait for clients to disconnect or idle files to be closed
 DESCRIPTOR_LOOK_S: Final = 0.05
 _BOOT_CLOCK: Final = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 
 
 class Clock(Protocol):
-    """What time it is, in two senses that must never be mixed."""
+    """A monotonic clock and a wall clock. Their readings must never be mixed."""
 
     def now_us(self) -> int:
-        """Microseconds on a clock that never goes back; its zero means nothing."""
+        """Return monotonic time in microseconds. The origin is arbitrary."""
 
     def wall_ms(self) -> int:
-        """Milliseconds since 1970; may jump in either direction: for people and record timestamps only."""
+        """Return Unix time in milliseconds. It may jump, so use it only for display and record timestamps."""
 
 
 class RealClock:
-    """The machine's own clocks."""
+    """The host's clocks."""
 
     def now_us(self) -> int:
         return time.monotonic_ns() // 1000
@@ -55,18 +57,20 @@ class RealClock:
 
 
 class SteadyClock(RealClock):
-    """Goes on while the machine is suspended, where it has such a clock: a lease has run out by then."""
+    """A clock that keeps running while the host is suspended, if the OS supports that, so that leases still expire."""
 
     def now_us(self) -> int:
         return time.clock_gettime_ns(_BOOT_CLOCK) // 1000
 
 
 class Rng:
-    """A stream of randomness that is decided by its seed alone.
+    """A random number stream that is fully determined by its seed.
 
-    `child(name)` gives an independent stream that is decided by (seed, name) and not by how much of the parent was
-    used: drawing one number more for the disk never moves the network's draws.
-    random: gives a float in [0, 1); an attribute and not a method, because the simulator calls it for every message.
+    `child(name)` returns an independent stream that depends only on (seed, name), not on how much of the parent has
+    been consumed. An extra number generated for the disk therefore never changes the network's numbers.
+
+    `random()` returns a float in [0, 1). It is an attribute rather than a method for speed, because the simulator calls
+    it for every message.
     """
 
     __slots__ = ("_random", "random", "seed")
@@ -81,11 +85,11 @@ class Rng:
         return Rng(int.from_bytes(digest, "big"))
 
     def uniform(self, low: float, high: float) -> float:
-        """A float in [low, high)."""
+        """Return a float in [low, high)."""
         return low + (high - low) * self.random()
 
     def integer(self, low: int, high: int) -> int:
-        """An integer in [low, high], both included."""
+        """Return an integer in [low, high], inclusive."""
         return low + int(self.random() * (high - low + 1))
 
     def chance(self, probability: float) -> bool:
@@ -105,12 +109,12 @@ class Rng:
 
 
 def secret_bytes(count: int) -> bytes:
-    """That nobody can guess, unlike those of an `Rng`, whose seed is in the log."""
+    """Return unpredictable bytes. An `Rng` is unsuitable for secrets because its seed is logged."""
     return os.urandom(count)
 
 
 def fresh_seed() -> int:
-    """A seed from the operating system, for runs that were given none; print it, so that they can be replayed."""
+    """Return a seed from the operating system. The caller should print it so that the run can be replayed."""
     return int.from_bytes(os.urandom(4), "big")
 
 
@@ -118,13 +122,13 @@ class File(Protocol):
     """One open data file.  Every method may raise OSError; none retries."""
 
     def write(self, offset: int, buffers: Sequence[Buffer]) -> None:
-        """Write all bytes of all buffers, one after the other, from `offset` on (a short write is continued)."""
+        """Write all buffers consecutively, starting at `offset`. A short write is continued until complete."""
 
     def read(self, offset: int, size: int) -> bytes:
-        """At most `size` bytes from `offset`; fewer only at the end of the file."""
+        """Read `size` bytes at `offset`, or fewer at the end of the file."""
 
     def sync(self) -> None:
-        """Return only when everything written (and the size) survives a power cut."""
+        """Block until all written data and the file size are durable."""
 
     def size(self) -> int: ...
 
@@ -134,7 +138,7 @@ class File(Protocol):
         """Reserve blocks up to `size` bytes and make the file that long (the new part reads as zeros)."""
 
     def fileno(self) -> int:
-        """The operating system's number of the open file; -1 where it has none, and can only be read."""
+        """Return the file descriptor, or -1 if there is none and the data is only available through `read`."""
 
     def close(self) -> None: ...
 
@@ -143,53 +147,53 @@ class Worker(Protocol):
     """Runs blocking jobs off the event loop, one at a time, in the order they were submitted."""
 
     def submit(self, job: Callable[[], T], done: Callable[[T | BaseException], None]) -> None:
-        """`done` is called on the event loop with the job's result, or with the exception that it raised."""
+        """Queue `job`. `done` is called on the event loop with its result or with the exception that it raised."""
 
     def close(self) -> None:
         """Wait for the submitted jobs, then stop.  Their `done` callbacks still run on the loop."""
 
 
 class Files(Protocol):
-    """The file system below one data directory, and the worker that blocks on it."""
+    """The file system under one data directory, and the workers that run blocking I/O on it."""
 
     def open(self, path: str, *, create: bool = False) -> File: ...
 
     def exists(self, path: str) -> bool: ...
 
     def list_directory(self, path: str) -> list[str]:
-        """Names, sorted; empty if there is no such directory."""
+        """Return the sorted entry names, or an empty list if the directory does not exist."""
 
     def make_directory(self, path: str) -> None:
-        """With its parents; no error if it is there."""
+        """Create the directory and its parents unless it already exists."""
 
     def replace(self, source: str, target: str) -> None:
-        """Atomic rename; durable only after `sync_directory`."""
+        """Rename atomically. The rename is durable only after `sync_directory`."""
 
     def remove(self, path: str) -> None: ...
 
     def remove_directory(self, path: str) -> None:
-        """With everything in it."""
+        """Remove the directory recursively."""
 
     def sync_directory(self, path: str) -> None: ...
 
     def side_by_side(self, jobs: Sequence[Callable[[], None]]) -> None:
-        """Run them all, in any order or at once; blocks until all have ended, then raises the first one's error.
+        """Run the jobs in any order or concurrently, wait for all of them, then raise the first error, if any.
 
-        To be called on a worker: a journal makes the syncs of many files durable together only where they are asked
-        for together.
+        Call this on a worker. A journaling file system commits the syncs of many files together only if they are issued
+        concurrently.
         """
 
     def when_short(self, told: Callable[[], None]) -> None:
-        """`told` is called, on a worker, each time that it looks in vain for a file descriptor: to close idle files."""
+        """Register a callback that closes idle files. A worker calls it whenever no file descriptor is available."""
 
     def lock(self, path: str) -> File:
-        """Take an exclusive lock that ends with this process, or raise BlockingIOError."""
+        """Take an exclusive lock that is released when this process exits, or raise BlockingIOError."""
 
     def worker(self, name: str) -> Worker: ...
 
 
 class RealFile:
-    """A file descriptor used by position, so that reads and writes need no shared cursor."""
+    """A file accessed with positional I/O, so that reads and writes share no file offset."""
 
     __slots__ = ("_fd",)
 
@@ -239,10 +243,10 @@ class RealFile:
 
 
 class ThreadWorker:
-    """A dedicated thread with a queue; results come back by `call_soon_threadsafe`.
+    """A dedicated thread with a job queue. Results are delivered through `call_soon_threadsafe`.
 
-    Rule: where the thread itself breaks off, as when there is no memory left, the process ends: who waits for a result
-    would wait for ever.
+    If the thread itself fails, for example when memory runs out, the process exits. Otherwise callers would wait
+    forever for their results.
     """
 
     def __init__(self, name: str) -> None:
@@ -271,11 +275,11 @@ class ThreadWorker:
             result: Any
             try:
                 result = job()
-            except BaseException as error:  # handed to `done`, which decides; nothing is swallowed
+            except BaseException as error:  # passed to `done`, which handles it
                 result = error
             try:
                 self._loop.call_soon_threadsafe(done, result)
-            except RuntimeError:  # the loop was closed under us: the process is going away
+            except RuntimeError:  # the loop is closed because the process is exiting
                 return
 
 
@@ -283,16 +287,16 @@ class RealFiles:
     """The operating system's file system."""
 
     def __init__(self) -> None:
-        self._helpers: ThreadPoolExecutor | None = None  # made when there is first something to do side by side
+        self._helpers: ThreadPoolExecutor | None = None  # created on first use
         self._short: Callable[[], None] = lambda: None
 
     def when_short(self, told: Callable[[], None]) -> None:
         self._short = told
 
     def _patiently(self, opens: Callable[[], T]) -> T:
-        """What needs a file descriptor; off the event loop that is waited for where the process has none left.
+        """Call `opens`, retrying while no file descriptor is available. On the event loop, fail without retrying.
 
-        A worker's job must not fail for that: what it has begun to write cannot be taken back.
+        A worker's job must not fail for lack of a descriptor, because a partial write cannot be undone.
         """
         deadline_s = time.monotonic() + DESCRIPTOR_WAIT_S
         while True:
@@ -349,7 +353,7 @@ class RealFiles:
                 job()
             return
         if self._helpers is None:
-            from concurrent.futures import ThreadPoolExecutor  # few groups never need it, and nodes should start soon
+            from concurrent.futures import ThreadPoolExecutor  # slow to import and only needed with many groups
 
             self._helpers = ThreadPoolExecutor(HELPERS, thread_name_prefix="files")
         ended = [self._helpers.submit(job) for job in jobs]

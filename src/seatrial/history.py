@@ -1,8 +1,7 @@
-"""What happened in a run, as plain records: operations, faults, node statuses; JSON Lines in and out.
+"""The records of a run (operations, faults and node statuses) and their JSON Lines encoding.
 
-Rule: records are only appended, in the order of one monotonic clock, and are the whole input of every checker:
-whatever a verdict rests on can be read again from the run directory.
-Knows nothing of clients, clusters or checkers.
+Invariant: records are append-only, are ordered by one monotonic clock, and are the only input of every checker. All
+evidence for a verdict can therefore be read back from the run directory.
 """
 
 from __future__ import annotations
@@ -19,26 +18,26 @@ Json: TypeAlias = Any
 
 
 class OpType(StrEnum):
-    """How far an operation has come (Jepsen's words)."""
+    """The type of an operation's event, in Jepsen's terminology."""
 
-    INVOKE = "invoke"  # the client sent it
-    OK = "ok"  # it took effect between invoke and here
-    FAIL = "fail"  # it surely did not take effect, and never will
+    INVOKE = "invoke"  # the client sent the request
+    OK = "ok"  # it took effect between the invocation and this event
+    FAIL = "fail"  # it definitely did not take effect and never will
     INFO = "info"  # unknown: it may take effect at any time after its invocation, or never
 
     @classmethod
     def _missing_(cls, value: object) -> OpType | None:
-        """Others write ":ok", as Clojure's keywords are, or "OK"."""
+        """Accept other tools' spellings, such as the Clojure keyword ":ok" and upper-case "OK"."""
         word = str(value).strip().removeprefix(":").lower()
         return next((kind for kind in cls if kind.value == word), None)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Op:
-    """One event of an operation; an invocation and its completion share `client`, and a client runs one op at a time.
+    """One event of an operation: its invocation or its completion.
 
-    A client whose operation ended as `info` never continues under the same number.
-    `node` is the node that answered, where the client was pinned to one or could tell.
+    Both events have the same `client`, and a client runs one operation at a time. A client number is never reused after
+    an `info` completion. `node` is the node that responded, if the client was pinned to it or could identify it.
     """
 
     index: int
@@ -53,75 +52,75 @@ class Op:
 
     @property
     def place(self) -> str:
-        """How a message names this record."""
+        """The label that identifies this record in messages."""
         return f"op {self.index}"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FaultEvent:
-    """One step in a fault's life, with the evidence that it bit."""
+    """The injection, healing or skipping of a fault, with the evidence that it took effect."""
 
     time_ns: int
-    type: str  # "inject", "heal", "skip" (did not run; `reason` says why)
+    type: str  # "inject", "heal" or "skip" (not injected; see `reason`)
     id: int  # the same for a fault's inject and heal
     fault: str  # "partition", "kill", ...
     description: str
     targets: tuple[int, ...] = ()  # node ids
-    bit: bool | None = None  # on heal: whether evidence was found; None where not yet known
+    bit: bool | None = None  # on heal: whether there is evidence that the fault took effect; None if not yet known
     evidence: Mapping[str, Json] | None = None
     reason: str | None = None
-    majority: tuple[int, ...] | None = None  # after this event: nodes that are up and fully connected, if a majority is
+    majority: tuple[int, ...] | None = None  # the fully connected majority of live nodes after this event, if any
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StatusSample:
-    """What one node said of one Raft group at one time, or that it did not answer (`role` is None)."""
+    """The status that one node reported for one Raft group. `role` is None if the node did not respond."""
 
     time_ns: int
     node: int
-    group: str  # "metadata", "kv", "topic/0"; for other systems one name
+    group: str  # "metadata", "kv" or "topic/0"; other systems use a single name
     role: str | None = None  # "follower", "pre-candidate", "candidate", "leader"
     term: int | None = None
     leader: int | None = None
     commit_index: int | None = None
     last_applied: int | None = None
     last_index: int | None = None
-    digest: str | None = None  # of the state at last_applied
-    incarnation: int | None = None  # rises with every start of the node's process
+    digest: str | None = None  # hash of the state at last_applied
+    incarnation: int | None = None  # increases each time the node's process starts
     error: str | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MessageSeen:
-    """Bytes that one node sent to another, as the proxy between them saw it; what came and went together is one."""
+    """Traffic between two nodes as seen by the proxy. Bytes sent and delivered together form one record."""
 
-    time_ns: int  # when they were sent
+    time_ns: int  # send time
     source: int
     target: int
-    arrived_ns: int | None = None  # None: never
+    arrived_ns: int | None = None  # None if never delivered
     bytes: int = 0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Standstill:
-    """A time in which the harness itself did nothing: it was suspended, starved, or blocked by a user's code."""
+    """An interval in which the harness was stalled: suspended, starved of CPU, or blocked by user code."""
 
     time_ns: int
     end_ns: int
 
 
 AnyRecord = Op | FaultEvent | StatusSample | MessageSeen | Standstill
-# Not `asdict`: it copies every value deeply, which takes longer than all the rest of writing a record down.
+# `asdict` is avoided because its deep copies take longer than the rest of writing a record.
 _FIELDS = {kind: tuple(field.name for field in fields(kind)) for kind in get_args(AnyRecord)}
 
 Record = TypeVar("Record", Op, FaultEvent, StatusSample, MessageSeen, Standstill)
 
 
 class History:
-    """An append-only list of operations' events, in time order.
+    """An append-only list of operation events in time order.
 
-    A whole run's history has the indexes 0, 1, 2, …; a part of it (`select`) keeps the indexes of the whole, so that
-    what a checker says of it names the run's own records.  `history[i]` is the event with the *index* i.
+    A complete history has the indexes 0, 1, 2, … A selection (see `select`) keeps the original indexes, so that a
+    checker's findings refer to the run's records. `history[i]` is the event whose `index` is i.
     """
 
     __slots__ = ("_first_of", "_ops", "_partial", "_requests")
@@ -141,12 +140,14 @@ class History:
         requests: Sequence[int] | None,
         first_of: Mapping[tuple[str, str | None], int] | None = None,
     ) -> Self:
-        """A whole history, or a part of one, of which each answer's request is known: `requests[answer.index]`, or -1.
+        """Build a complete or partial history in which each completion's invocation is already known.
 
-        Without `requests`, a client runs one operation at a time.  `first_of`: what that method tells, if it is known.
+        `requests[completion.index]` is the index of the invocation, or -1. If `requests` is None, each client is
+        assumed to run one operation at a time. `first_of` is an optional precomputed result for the method of that
+        name.
         """
         history = cls()
-        # They may be no list, but what reads each event when it is asked for.
+        # `ops` may be a lazy sequence that reads each event on access.
         history._ops, history._partial, history._requests = cast(list[Op], ops), True, requests
         history._first_of = first_of
         return history
@@ -157,7 +158,7 @@ class History:
         self._ops.append(op)
 
     def select(self, wanted: Callable[[Op], bool]) -> History:
-        """The operations whose invocation is wanted, each with its completion, under their own indexes."""
+        """Return the operations whose invocation satisfies `wanted`, with their completions and original indexes."""
         part = History()
         part._partial, part._requests = True, self._requests
         for op, request in self.answered():
@@ -173,7 +174,7 @@ class History:
         return iter(self._ops)
 
     def __getitem__(self, index: int) -> Op:
-        """The event with this index; negative ones count from the end.  Raises IndexError where there is none."""
+        """Return the event with this index, or raise IndexError. Negative indexes count from the end."""
         if not self._partial or index < 0 or (index < len(self._ops) and self._ops[index].index == index):
             return self._ops[index]
         place = bisect_left(self._ops, index, key=lambda op: op.index)
@@ -182,9 +183,9 @@ class History:
         return self._ops[place]
 
     def answered(self) -> Iterator[tuple[Op, Op | None]]:
-        """Each event in order, a completion with its invocation; None beside what has none."""
+        """Yield (event, invocation) in order. The invocation is None unless the event is a matched completion."""
         requests, invoke = self._requests, OpType.INVOKE
-        open_ops: dict[int, Op] = {}  # by client, or by index where that tells them apart
+        open_ops: dict[int, Op] = {}  # keyed by client, or by index if `requests` is known
         for op in self._ops:
             if op.type is invoke:
                 open_ops[op.client if requests is None else op.index] = op
@@ -193,8 +194,8 @@ class History:
                 yield op, open_ops.pop(op.client if requests is None else requests[op.index], None)
 
     def pairs(self) -> Iterator[tuple[Op, Op | None]]:
-        """Each invocation with its completion, in the order of invocation; None where none was recorded."""
-        requests, invoke = self._requests, OpType.INVOKE  # looking up an enum's member takes longer than the rest
+        """Yield (invocation, completion) in invocation order. The completion is None if none was recorded."""
+        requests, invoke = self._requests, OpType.INVOKE  # enum member lookups would dominate the loop
         if requests is None:
             completions = {request.index: op for op, request in self.answered() if request is not None}
         else:
@@ -204,7 +205,7 @@ class History:
                 yield op, completions.get(op.index)
 
     def first_of(self) -> Mapping[tuple[str, str | None], int]:
-        """By operation and key, the index of the first event; in the order of these."""
+        """Map each (operation, key) to the index of its first event, in order of first occurrence."""
         if self._first_of is not None:
             return self._first_of
         found: dict[tuple[str, str | None], int] = {}
@@ -224,13 +225,13 @@ class MalformedRecord(ValueError):
 
 
 def to_json(record: AnyRecord) -> str:
-    """One line of a JSON Lines file, without fields that are None."""
+    """Encode a record as one line of JSON, omitting fields that are None."""
     told = {name: value for name in _FIELDS[type(record)] if (value := getattr(record, name)) is not None}
     return json.dumps(told, separators=(",", ":"))
 
 
 def load_records(path: Path, kind: type[Record]) -> list[Record]:
-    """Read JSON Lines back.  Raises MalformedRecord that names the file and the line."""
+    """Read records from a JSON Lines file. Raises MalformedRecord with the file name and line number."""
     names = {f.name for f in fields(kind)}
     records: list[Record] = []
     with path.open(encoding="utf-8") as lines:

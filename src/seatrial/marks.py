@@ -1,11 +1,11 @@
-"""Marks: named rare events in the code, counted, so that a test can tell whether a search ever got there.
+"""Coverage marks: counters for named rare events, which show whether a search ever reached a code path.
 
     if truncated_own_suffix:
         reached("leader truncated its own uncommitted suffix")
 
-Rule: a mark changes nothing and costs a dictionary entry; it stands on rare paths only, never on the hot path.  Names
-are sentences in the past tense, unique in the code (the tidy test looks), and listed by their literal text.
-Knows nothing of what the events mean.
+A mark has no effect on behaviour and costs one dictionary update. Use marks only on rare paths, never on the hot path.
+A name is a past-tense sentence, written as a string literal so that it can be listed, and is unique in the code (a tidy
+test checks this).
 """
 
 from __future__ import annotations
@@ -14,12 +14,12 @@ counts: dict[str, int] = {}
 
 
 def reached(name: str) -> None:
-    """Count that the code came here."""
+    """Increment the counter of the mark `name`."""
     counts[name] = counts.get(name, 0) + 1
 
 
 def taken() -> dict[str, int]:
-    """What was counted since the last call, which starts anew."""
+    """Return the counts since the previous call and reset them."""
     seen = dict(counts)
     counts.clear()
     return seen
