@@ -1,4 +1,4 @@
-"""Pure consensus: Raft as a state machine without clock, I/O, threads or randomness of its own."""
+"""The Raft algorithm as a pure state machine, with no clock, I/O, threads or randomness of its own."""
 
 from seatrial.server.raft.config import RaftConfig
 from seatrial.server.raft.describe import describe_message, describe_ready, describe_status

@@ -1,9 +1,10 @@
-"""What a leader does about who takes part: begin a change, leave joint consensus, part with who was removed (§6).
+"""The leader's side of membership changes: start a change, leave joint consensus and drop removed peers (§6).
 
-Rule: at most one change is under way, and none is begun before an entry of the leader's own term is committed.  Without
-that last condition two leaders could each change one member of the same configuration, and the two results would have
-majorities without a common node (the bug of single-server changes that Ongaro announced on raft-dev in 2015).
-A node becomes a voter only after it caught up as a learner (§6, first paragraph on new servers).
+Invariant: at most one change is in progress, and none starts before an entry of the leader's own term is committed.
+Without the second condition, two leaders could each change one member of the same configuration, and the resulting
+majorities might not overlap (the single-server change bug that Ongaro announced on raft-dev in 2015).
+
+A node becomes a voter only after it has caught up as a learner (§6, first paragraph on new servers).
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from seatrial.server.raft.quorum import is_voter
 
 
 def propose(core: Core, change: ConfigurationChange) -> EntryId:
-    """Raises NotLeader, ProposalDropped, ConfigurationRefused."""
+    """Append the entry that starts `change`. Raises NotLeader, ProposalDropped or ConfigurationRefused."""
     leadership = _leadership(core)
     _refuse_if_pending(core, leadership)
     configuration = enter(core.configuration, change)
@@ -31,7 +32,7 @@ def propose(core: Core, change: ConfigurationChange) -> EntryId:
 
 
 def leave_joint(core: Core) -> EntryId:
-    """Raises NotLeader, ProposalDropped, ConfigurationRefused."""
+    """Append the entry that leaves joint consensus. Raises NotLeader, ProposalDropped or ConfigurationRefused."""
     leadership = _leadership(core)
     configuration = leave(core.configuration)
     _refuse_if_pending(core, leadership)
@@ -69,7 +70,7 @@ def _refuse_unless_caught_up(core: Core, leadership: Leadership, node_id: NodeId
             "not-a-learner", f"node {node_id} is no learner: add it as a learner, and promote it once it has caught up"
         )
     if node_id == core.node_id:
-        return  # a leader that is being demoted, and is to stay after all: it has everything
+        return  # a demoted leader that is promoted again already has the whole log
     progress = leadership.progress[node_id]
     silent_us = core.now_us - progress.last_response_us
     heard_of = silent_us <= core.config.election_timeout_us
@@ -83,7 +84,7 @@ def _refuse_unless_caught_up(core: Core, leadership: Leadership, node_id: NodeId
 
 
 def _append(core: Core, leadership: Leadership, configuration: Configuration) -> EntryId:
-    """In effect for this leader from now on; committed, like any entry, by whoever the configuration says."""
+    """Append a configuration entry. It takes effect immediately and is committed by its own quorum."""
     data = encode_configuration(configuration)
     entry_id = EntryId(Term(core.term), Index(core.log.last_index + 1))
     core.log.append(Entry(entry_id.term, entry_id.index, CONFIGURATION, data))
@@ -96,9 +97,9 @@ def _append(core: Core, leadership: Leadership, configuration: Configuration) ->
 
 
 def see_to(core: Core, leadership: Leadership) -> None:
-    """Do what the committed configuration wants of its leader; called while there may be something of that kind.
+    """Act on the committed configuration: drop removed peers, leave joint consensus or resign.
 
-    May end the leadership.
+    This is called while `leadership.unsettled` is set, and may make the leader step down.
     """
     log = core.log
     if core.leadership is not leadership:
@@ -119,9 +120,10 @@ def see_to(core: Core, leadership: Leadership) -> None:
 
 
 def _resign(core: Core, leadership: Leadership) -> None:
-    """This leader is no voter any more, and its removal is committed: hand over and step down (dissertation §4.2.2).
+    """Transfer leadership and step down after this leader's removal as a voter is committed (dissertation §4.2.2).
 
-    It takes nothing new and waits, an election timeout at most, until all it took is committed and a voter has it all.
+    The leader rejects new proposals and waits, for at most one election timeout, until its whole log is committed and
+    replicated to a voter.
     """
     transferee = _transferee(leadership)
     if leadership.resign_deadline_us == 0:
@@ -139,7 +141,7 @@ def _resign(core: Core, leadership: Leadership) -> None:
 
 
 def _transferee(leadership: Leadership) -> Progress:
-    """The voter that has most of the log; of equals, the one with the lowest id."""
+    """Return the voter with the highest match index, breaking ties by lowest id."""
     best = leadership.voters[0]
     for progress in leadership.voters:
         if progress.match_index > best.match_index:

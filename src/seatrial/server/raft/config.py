@@ -1,7 +1,6 @@
-"""What can be set on a node, with safe defaults.
+"""The settings of a Raft node, with safe defaults.
 
-Rule: a configuration that cannot work is refused when it is made, with what to change.  Times are in microseconds.
-Knows nothing of where settings come from.
+Invalid settings are rejected at construction with an error that names the fix. Times are in microseconds.
 """
 
 from __future__ import annotations
@@ -16,15 +15,17 @@ UNSAFE_SWITCHES: Final = frozenset({"forget-vote"})
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RaftConfig:
-    """Settings of one node in one group; all nodes of a group should have the same, `node_id` apart.
+    """The settings of one node in one group. All nodes of a group should use the same values, except `node_id`.
 
-    election_timeout_us: a follower waits a random time in [x, 2x) for its leader; x is also the window of
-        check-quorum, of leader stickiness and of a leadership transfer.
-    max_message_bytes: entries in one AppendEntries, and committed entries in one Ready (always at least one).
-    max_uncommitted_bytes: proposals beyond it are dropped until some of the earlier ones are committed and durable.
-    lease_reads: answer reads without a round trip while a quorum has promised not to elect anyone else; correct
-        only while the clock rates of any two nodes differ by less than `lease_drift_ppm`.
-    unsafe: planted bugs, for tests of the testers: "forget-vote" votes again in a term in which it voted.
+    Attributes:
+        election_timeout_us: A follower waits for its leader for a random time between one and two times this value. It
+            is also the window for CheckQuorum, leader stickiness and leadership transfer.
+        max_message_bytes: The size limit for the entries in one AppendEntries and for the committed entries in one
+            Ready. At least one entry is always included.
+        max_uncommitted_bytes: Proposals over this limit are dropped until earlier ones are committed and durable.
+        lease_reads: Serve reads without a round trip while a quorum has promised not to elect another leader. This is
+            correct only if the clock rates of any two nodes differ by less than `lease_drift_ppm`.
+        unsafe: Deliberate bugs for testing the checkers. "forget-vote" lets a node vote twice in one term.
     """
 
     node_id: NodeId
@@ -68,5 +69,5 @@ class RaftConfig:
 
     @property
     def lease_us(self) -> int:
-        """How long a leader may rely on the promise that a heartbeat's answers give, from the heartbeat's sending."""
+        """The duration of a lease, measured from when the acknowledged heartbeat was sent."""
         return self.election_timeout_us * (1_000_000 - self.lease_drift_ppm) // 1_000_000

@@ -1,8 +1,10 @@
-"""The state of one node that every part of the algorithm works on, and the changes of role.
+"""The node state shared by all parts of the algorithm, and the role transitions.
 
-Rule: a term never goes back; a vote is forgotten only with its term; `messages_after_save` holds whatever promises
-something that must first be durable.  The other modules hold the algorithm's parts as functions of a Core: `election`,
-`replication` (leader), `following` (follower), `snapshots`, `transfer`, `reading`.
+The algorithm itself consists of functions that take a Core, in `election`, `replication` (leader), `follower`,
+`transfer` and `read_requests`.
+
+Invariant: the term never decreases, and a vote is cleared only when the term changes. Every message that depends on
+durable state goes into `messages_after_save`.
 """
 
 from __future__ import annotations
@@ -22,7 +24,7 @@ from seatrial.server.raft.snapshots import IncomingSnapshot
 
 
 class Core:
-    """One node's state: durable (term, voted_for, log), volatile, and the effects that wait for the next Ready."""
+    """One node's persistent state (term, voted_for, log), its volatile state, and the output for the next Ready."""
 
     __slots__ = (
         "_random",
@@ -64,40 +66,40 @@ class Core:
         self.config = config
         self.node_id = config.node_id
         self.log = RaftLog(stable, configuration)
-        self.configuration = self.log.configurations.latest  # in effect: the last in the log, committed or not (§6)
+        self.configuration = self.log.configurations.latest  # the latest in the log, committed or not (§6)
         self.configuration_changed = False  # since the last Ready
-        # It starts without knowing who takes part: perhaps it was a member before, and its disk was replaced.
+        # The node starts without a configuration. It may be a former member whose disk was replaced.
         self.is_joining = not self.configuration.voters
         self.term: int = stable.hard_state.term
         self.voted_for = stable.hard_state.voted_for
         self.role: int = FOLLOWER
         self.leader: NodeId | None = None
-        self.now_us = now_us  # when the node was last called
-        self.lateness_us = 0  # of the machine, by its driver's word
-        self.state_changed = False  # term, vote, role or leader, since the last Ready
+        self.now_us = now_us  # the time of the most recent call
+        self.lateness_us = 0  # the host's current delay, as estimated by the driver
+        self.state_changed = False  # whether the term, vote, role or leader changed since the last Ready
         self._random = random
         self.election_timeout_us = config.election_timeout_us
         self.election_wait_us = 0
         self.election_deadline_us = 0
-        # Until then it helps to elect nobody, for it may have heard from a leader.  A node that restarts may have
-        # promised so just before, and leases rely on it.
+        # Until this time the node grants no votes, because it may have heard from a leader. A restarted node may have
+        # made that promise just before it stopped, and leases rely on it.
         self.sticky_until_us = now_us
         if config.lease_reads and self.term > 0:
             self.sticky_until_us += config.election_timeout_us
-        self.votes: dict[NodeId, bool] = {}  # of a pre-candidate or candidate
-        self.leadership: Leadership | None = None  # of a leader
-        self.led_term = 0  # the last term in which it led, in this life
-        self.incoming_snapshot: IncomingSnapshot | None = None  # of a follower
-        self.forwarded_reads = ForwardedReads()  # of a follower
+        self.votes: dict[NodeId, bool] = {}  # pre-candidates and candidates only
+        self.leadership: Leadership | None = None  # leaders only
+        self.led_term = 0  # the last term in which this incarnation was leader
+        self.incoming_snapshot: IncomingSnapshot | None = None  # followers only
+        self.forwarded_reads = ForwardedReads()  # followers only
         self.messages: list[Message] = []
         self.messages_after_save: list[Message] = []
-        self.read_states: list[ReadState] = []  # confirmed or refused; wait until they are applied
+        self.read_states: list[ReadState] = []  # confirmed or rejected reads, held until their index is applied
         self.wait_anew()
 
     # -- timers ----------------------------------------------------------------------------------------------------
 
     def wait_anew(self) -> None:
-        """Draw a new election timeout, in [x, 2x), and wait for all of it (§5.2)."""
+        """Restart the election timer with a new random timeout of one to two election timeouts (§5.2)."""
         timeout = self.election_timeout_us
         self.election_wait_us = timeout + int(self._random() * timeout)
         self.election_deadline_us = self.now_us + self.election_wait_us
@@ -107,20 +109,23 @@ class Core:
         self.sticky_until_us = self.now_us + self.election_timeout_us
 
     def is_sticky(self) -> bool:
-        """Does it refuse to help a candidate, because a leader is or was alive just now (dissertation §4.2.3)?"""
+        """Return whether the node ignores candidates because a leader was recently alive (dissertation §4.2.3)."""
         return self.config.check_quorum and (self.role == LEADER or self.now_us < self.sticky_until_us)
 
     # -- configuration ---------------------------------------------------------------------------------------------
 
     def adopt_configuration(self) -> None:
-        """The log's latest configuration is another one: it is in effect from now on."""
+        """Switch to the log's latest configuration after it has changed."""
         self.log.configuration_changed = False
         self.configuration = self.log.configurations.latest
         self.configuration_changed = self.state_changed = True
 
     def may_campaign(self) -> bool:
-        """A voter may; so may a node whose removal or demotion is not yet committed, for without its vote or its log
-        nobody else might win (dissertation §4.2.2)."""
+        """Return whether this node may start an election.
+
+        Voters may. So may a node whose removal or demotion is not yet committed, because it may be that no other node
+        can win without its vote or its log (dissertation §4.2.2).
+        """
         configurations = self.log.configurations
         if self.is_joining:
             return False
@@ -143,7 +148,7 @@ class Core:
         self.votes = {}
 
     def become_follower(self, term: int, leader: NodeId | None) -> None:
-        """Step down, enter a later term, or learn who leads; any mixture of them."""
+        """Become a follower of `leader` in `term`, stepping down or advancing the term as needed."""
         assert term >= self.term, f"term {term} is before {self.term}"
         if term > self.term:
             self.term = term
@@ -172,7 +177,7 @@ class Core:
         self.wait_anew()
 
     def become_leader(self) -> None:
-        """Won: open the leadership with an entry of the own term, without which nothing can be committed (§8)."""
+        """Become leader and append a no-op entry. Nothing can be committed without an entry of the new term (§8)."""
         self._change_role(LEADER)
         self.leader = self.node_id
         index = self.log.last_index + 1
@@ -197,7 +202,7 @@ class Core:
     # -- reads -----------------------------------------------------------------------------------------------------
 
     def answer_read(self, requester: NodeId, context: int, index: int) -> None:
-        """Index 0 refuses."""
+        """Deliver a read index to the local or remote requester. Index 0 rejects the read."""
         if requester == self.node_id:
             self.read_states.append(ReadState(context, Index(index)))
         else:

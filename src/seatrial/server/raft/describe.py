@@ -1,7 +1,7 @@
-"""Messages, Readys and nodes as one line of text each, for logs, traces and the golden files of the tests.
+"""One-line text formats of messages, Readys and node statuses for logs, traces and golden files.
 
-Rule: equal things give equal lines, and a line names everything that matters to the algorithm; (term, index) is
-written term/index.  Knows nothing of where the lines go.
+Equal values produce equal lines, and a line includes every field that matters to the algorithm. A (term, index) pair is
+written as term/index.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ _KINDS: Final = {COMMAND: "", NOOP: " noop"}
 
 
 def describe_entry(entry: Entry) -> str:
-    """`2/7 "data"`: term 2, index 7."""
+    """Format an entry, for example `2/7 "data"` for term 2, index 7."""
     if entry.kind == CONFIGURATION:
         return f"{entry.term}/{entry.index} configuration {describe_configuration(decode_configuration(entry.data))}"
     return f"{entry.term}/{entry.index}{_KINDS[entry.kind]}{_data(entry.data)}"
@@ -67,7 +67,7 @@ def _data(data: bytes) -> str:
         return ""
     if len(data) > _DATA_SHOWN:
         return f" ({len(data)} bytes)"
-    return f' "{repr(data)[2:-1]}"'  # as Python writes it, so that no control character reaches a terminal
+    return f' "{repr(data)[2:-1]}"'  # repr escapes control characters, so none reach a terminal
 
 
 def describe_entries(entries: Sequence[Entry]) -> str:
@@ -82,7 +82,7 @@ def describe_meta(meta: SnapshotMeta) -> str:
 
 
 def describe_configuration(configuration: Configuration) -> str:
-    """`(1 2 3)`, during joint consensus `(1 2 4)&(1 2 3)`, with learners `(1 2 3) learners (4)`."""
+    """Format a configuration: `(1 2 3)`, `(1 2 4)&(1 2 3)` if joint, or `(1 2 3) learners (4)`."""
     text = _group(configuration.voters)
     if configuration.voters_outgoing:
         text += f"&{_group(configuration.voters_outgoing)}"
@@ -104,7 +104,7 @@ def describe_hard_state(state: HardState) -> str:
 
 
 def describe_message(message: Message) -> str:
-    """`1->2 AppendEntries term=3 …`."""
+    """Format a message, for example `1->2 AppendEntries term=3 …`."""
     head = f"{message.sender}->{message.to} {type(message).__name__} term={message.term}"
     if isinstance(message, AppendEntries):
         return (
@@ -126,7 +126,7 @@ def _plain(value: object) -> str:
 
 
 def describe_ready(ready: Ready) -> str:
-    """What is to be done, apart from the messages; empty where that is nothing."""
+    """Format everything in a Ready except its messages. The result is empty if there is nothing else."""
     parts = []
     if ready.role_changed is not None:
         role, term, leader = ready.role_changed
@@ -147,7 +147,7 @@ def describe_ready(ready: Ready) -> str:
 
 
 def describe_status(status: Status) -> list[str]:
-    """One line for the node, and one for each peer of a leader."""
+    """Return one line for the node and, on a leader, one line for each peer."""
     lines = [
         f"{status.node_id} {status.role.name.lower()} term={status.term} voted_for={status.voted_for or '-'} "
         f"leader={status.leader or '-'} log={status.first_index}..{status.last_index} commit={status.commit_index} "

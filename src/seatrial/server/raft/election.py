@@ -1,8 +1,10 @@
-"""Elections: terms, pre-votes and votes (§5.2, §5.4.1; PreVote: dissertation §9.6).
+"""Leader election: terms, pre-votes and votes (§5.2, §5.4.1; PreVote: dissertation §9.6).
 
-Rule: at most one vote in a term, durable before it leaves; a candidate counts its own vote only once it is durable.
-RequestVote too waits for the save: a candidate that forgot its term and the end of its log could otherwise ask again
-in the same term with a shorter log, and count answers that were given for the longer one.
+Invariant: a node casts at most one vote per term, and the vote is durable before it is sent. A candidate counts its own
+vote only once that is durable.
+
+RequestVote is also sent only after the save. Otherwise a candidate that lost its term and the end of its log in a crash
+could campaign again in the same term with a shorter log, and count votes granted for the longer one.
 """
 
 from __future__ import annotations
@@ -29,24 +31,28 @@ from seatrial.server.raft.roles import CANDIDATE, FOLLOWER, PRE_CANDIDATE
 
 
 def admit(core: Core, message: Message) -> bool:
-    """The rules for a message of another term; True if it is to be handled (in its term, if that is later)."""
+    """Handle a message whose term differs from this node's, advancing the term if required.
+
+    Return True if the message should then be passed to its handler.
+    """
     if message.term < core.term:
         return _admit_earlier(core, message)
     if isinstance(message, PreVote) or (isinstance(message, PreVoteResponse) and message.vote_granted):
-        return True  # these name a term that nobody has entered yet
+        return True  # these carry a future term that no node has entered yet
     if isinstance(message, RequestVote) and core.is_sticky() and not message.leadership_transfer:
         reached("a candidate of a later term was ignored out of loyalty to the leader")
-        return False  # a node that lost touch, or was removed, must not depose a leader that works (§6)
+        return False  # a partitioned or removed node must not depose a working leader (§6)
     leads = isinstance(message, AppendEntries | Heartbeat | InstallSnapshot)
     core.become_follower(message.term, message.sender if leads else None)
     return True
 
 
 def _admit_earlier(core: Core, message: Message) -> bool:
-    """Mostly it is answered with the term that the sender lacks, and otherwise ignored.
+    """Handle a message from an earlier term.
 
-    Answering an old leader matters with PreVote or CheckQuorum: a node whose term is ahead of its cluster's could not
-    win, nor follow, if the leader did not learn of that term here, and step down.
+    Most requests get a response with the current term, and the rest are ignored.
+    Responding to a stale leader matters with PreVote or CheckQuorum. A node whose term is ahead of the cluster's could
+    neither win nor follow unless the leader learns that term from this response and steps down.
     """
     if isinstance(message, PreVote):
         return True
@@ -62,7 +68,7 @@ def _admit_earlier(core: Core, message: Message) -> bool:
 
 
 def timed_out(core: Core) -> None:
-    """Nothing was heard from a leader for a whole election timeout."""
+    """Handle an election timeout by campaigning, or by restarting the timer if the node may not campaign."""
     if core.may_campaign():
         campaign(core)
     else:
@@ -70,7 +76,7 @@ def timed_out(core: Core) -> None:
 
 
 def campaign(core: Core) -> None:
-    """Ask for votes; with PreVote, first whether that would make sense."""
+    """Start an election, beginning with a pre-vote round if PreVote is enabled."""
     if not core.config.pre_vote:
         _request_votes(core, leadership_transfer=False)
         return
@@ -98,7 +104,7 @@ def _other_voters(core: Core) -> list[NodeId]:
 
 
 def own_vote_is_durable(core: Core) -> None:
-    """The candidate's own vote in its term has reached the disk."""
+    """Count the candidate's own vote now that it is durable."""
     _count_vote(core, core.node_id, granted=True)
 
 
@@ -123,10 +129,12 @@ def _count_vote(core: Core, voter: NodeId, *, granted: bool) -> None:
 
 
 def _may_vote(core: Core, candidate: NodeId) -> bool:
-    """One vote in a term, and none once a leader of the term is known; whether either is a member is no matter (§6).
+    """Return whether this node may vote for `candidate` in the current term.
 
-    None, too, while it is joining: a node whose disk was replaced does not know for whom it voted, nor what it had
-    acknowledged.  It gets its vote back when it holds all that its leader knew to be committed.
+    A node votes once per term, and not after it knows the term's leader. Neither node has to be a member (§6).
+
+    A joining node never votes. If its disk was replaced, it has lost its earlier vote and the entries that it
+    acknowledged. It may vote again once it has every entry up to its leader's commit index.
     """
     if core.is_joining:
         reached("a joining node was asked for its vote")
@@ -148,7 +156,7 @@ def on_pre_vote(core: Core, message: PreVote) -> None:
 
 
 def on_pre_vote_response(core: Core, message: PreVoteResponse) -> None:
-    # A grant names the term that was asked for; an older one belongs to an earlier attempt.
+    # A grant carries the requested term, so a grant with an older term belongs to an earlier attempt.
     if core.role == PRE_CANDIDATE and (not message.vote_granted or message.term == core.term + 1):
         _count_pre_vote(core, message.sender, granted=message.vote_granted)
 
@@ -183,7 +191,7 @@ def on_request_vote_response(core: Core, message: RequestVoteResponse) -> None:
 
 
 def on_timeout_now(core: Core, message: TimeoutNow) -> None:
-    """The leader hands over: campaign at once, without asking whether that makes sense (dissertation §3.10)."""
+    """Campaign immediately, without a pre-vote, to complete a leadership transfer (dissertation §3.10)."""
     if core.role in (FOLLOWER, PRE_CANDIDATE) and core.may_campaign():
         _request_votes(core, leadership_transfer=True)
     else:

@@ -1,7 +1,6 @@
-"""Why a node refuses what it was asked.
+"""The errors with which a node rejects a request.
 
-Rule: each of these means that nothing was appended, so a client may record a definite failure and try again.
-Knows nothing of clients or of protocols.
+Invariant: each of them means that nothing was appended, so a client may record a definite failure and retry.
 """
 
 from __future__ import annotations
@@ -12,13 +11,13 @@ from seatrial.server.raft.ids import NodeId
 
 
 class ProposalRefused(Exception):
-    """Nothing was appended and nothing was sent."""
+    """Base class for rejected proposals. Nothing was appended or sent."""
 
     definite: ClassVar[bool] = True
 
 
 class NotLeader(ProposalRefused):
-    """This node cannot do it; ask `leader`, or try later where that is None."""
+    """This node is not the leader. Retry at `leader`, or later if `leader` is None."""
 
     def __init__(self, leader: NodeId | None) -> None:
         super().__init__("no leader is known" if leader is None else f"node {leader} leads")
@@ -26,7 +25,7 @@ class NotLeader(ProposalRefused):
 
 
 class ProposalDropped(ProposalRefused):
-    """This node leads but does not take it now: too much is uncommitted, or it hands its leadership over."""
+    """The leader dropped the proposal because too much is uncommitted or a leadership transfer is in progress."""
 
     def __init__(self, reason: str) -> None:
         super().__init__(reason)
@@ -34,11 +33,12 @@ class ProposalDropped(ProposalRefused):
 
 
 class ConfigurationRefused(ProposalRefused):
-    """The change of members is not begun, and why; the message says what to do.
+    """A membership change was rejected. The message explains how to proceed.
 
-    code: for programs, one of "pending" (another change is under way), "no-own-commit" (the leader is too new),
-    "unknown-node", "already" (it is what it would become), "no-voter" (none would be left), "not-a-learner" and
-    "not-caught-up" (of a voter to be), "not-joint", "repeated", "empty".
+    `code` is the machine-readable reason: "pending" (another change is in progress), "no-own-commit" (the leader has
+    not yet committed an entry of its term), "unknown-node", "already" (the node already has that role), "no-voter" (no
+    voter would remain), "not-a-learner" or "not-caught-up" (the node cannot be promoted), "not-joint", "repeated" or
+    "empty".
     """
 
     def __init__(self, code: str, message: str) -> None:

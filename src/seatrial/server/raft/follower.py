@@ -1,7 +1,7 @@
-"""What a node does for its leader: append, commit, keep calm, install snapshots (§5.3, §7).
+"""The follower's side of replication: append entries, commit, handle heartbeats and install snapshots (§5.3, §7).
 
-Rule: an acknowledgement leaves only after what it acknowledges is durable; refusals and heartbeat answers, which
-promise nothing of the log, leave at once.
+Invariant: an acknowledgement is sent only after the acknowledged data is durable. Rejections and heartbeat responses
+guarantee nothing about the log and are sent immediately.
 """
 
 from __future__ import annotations
@@ -23,12 +23,12 @@ from seatrial.server.raft.snapshots import IncomingSnapshot
 
 
 def _accept_leader(core: Core, leader: NodeId) -> bool:
-    """A node that speaks as the leader of this term is the leader of this term (§5.2)."""
+    """Accept the sender as leader of the current term (§5.2). Return False if this node leads that term itself."""
     if core.role == FOLLOWER and core.leader == leader:
         core.heard_from_leader()
         return True
     if core.role == LEADER:
-        # Only votes given twice make this happen, which the planted bug does; go on, so that testers can see it.
+        # Only a double vote, as with "forget-vote", can cause this. Continue, so that the checkers can detect it.
         assert core.config.unsafe, f"nodes {leader} and {core.node_id} both lead term {core.term}"
         return False
     if core.role == CANDIDATE:
@@ -42,7 +42,7 @@ def _accept_leader(core: Core, leader: NodeId) -> bool:
 
 def on_append_entries(core: Core, message: AppendEntries) -> None:
     if core.leader == message.sender and core.role == FOLLOWER:
-        now_us = core.now_us  # as Core.heard_from_leader, without the call
+        now_us = core.now_us  # Core.heard_from_leader, inlined
         core.election_deadline_us = now_us + core.election_wait_us
         core.sticky_until_us = now_us + core.election_timeout_us
     elif not _accept_leader(core, message.sender):
@@ -71,7 +71,7 @@ def on_append_entries(core: Core, message: AppendEntries) -> None:
 
 
 def _refuse(core: Core, message: AppendEntries) -> None:
-    """With the last position at which the logs may agree, so that the leader skips whole terms (§5.3, end)."""
+    """Reject with a hint of the last index at which the logs may match, so that the leader skips whole terms (§5.3)."""
     log = core.log
     last = min(message.prev_log_index, log.last_index)
     hint = log.last_not_after(last, message.prev_log_term, floor=log.commit_index)
@@ -90,7 +90,7 @@ def _refuse(core: Core, message: AppendEntries) -> None:
 
 def on_heartbeat(core: Core, message: Heartbeat) -> None:
     if core.leader == message.sender and core.role == FOLLOWER:
-        now_us = core.now_us  # as in on_append_entries
+        now_us = core.now_us  # Core.heard_from_leader, inlined
         core.election_deadline_us = now_us + core.election_wait_us
         core.sticky_until_us = now_us + core.election_timeout_us
     elif not _accept_leader(core, message.sender):
@@ -109,7 +109,7 @@ def on_install_snapshot(core: Core, message: InstallSnapshot) -> None:
     if message.meta.last_included_index <= core.log.commit_index:
         core.incoming_snapshot = None
         reached("a snapshot came too late to be of use")
-        _answer_chunk(core, message, message.total_size)  # stale: all that it replaces is here, and committed
+        _answer_chunk(core, message, message.total_size)  # stale: its entries are already committed here
         return
     incoming = core.incoming_snapshot
     if incoming is None or not incoming.belongs(message):
@@ -130,7 +130,7 @@ def _install(core: Core, snapshot: Snapshot) -> None:
         reached("a snapshot arrived during joint consensus")
     if core.log.term(meta.last_included_index) == meta.last_included_term:
         reached("an installed snapshot kept the log's suffix")
-        core.log.commit_to(meta.last_included_index)  # the log holds it all: keep the entries that follow (§7)
+        core.log.commit_to(meta.last_included_index)  # the log already has these entries; keep the later ones (§7)
         return
     core.log.restore(snapshot)
     core.adopt_configuration()

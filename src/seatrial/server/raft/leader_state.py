@@ -1,7 +1,6 @@
-"""What a node knows only while it leads: its peers' progress, reads, lease and a transfer under way.
+"""Leader-only state: the peers' progress, pending reads, the lease and any leadership transfer.
 
-Rule: made when a node wins an election, dropped when it steps down; nothing of it is ever saved.
-Knows nothing of messages or of the log.
+It is created when a node wins an election and discarded when the node steps down. It is never persisted.
 """
 
 from __future__ import annotations
@@ -18,13 +17,13 @@ from seatrial.server.raft.progress import SNAPSHOT, Progress, Window
 from seatrial.server.raft.quorum import joint_reached, majority_reached
 from seatrial.server.raft.read_index import Lease, ReadQueue
 
-_FAREWELL_TIMEOUTS: Final = 4  # election timeouts in which a removed node is told that it was
+_FAREWELL_TIMEOUTS: Final = 4  # how many election timeouts a leader spends notifying a removed node
 
 
 class Batch:
-    """Entries that go out together, often to several peers; nobody changes the list.
+    """Entries that are sent in one message, often to several peers. The list must not be modified.
 
-    prev_term: of the entry before `first_index`.
+    `prev_term` is the term of the entry before `first_index`.
     """
 
     __slots__ = ("entries", "first_index", "prev_term", "size")
@@ -67,31 +66,32 @@ class Leadership:
     )
 
     def __init__(self, config: RaftConfig, next_index: int, now_us: int) -> None:
-        """`reconfigure` follows, which says who takes part."""
+        """Initialize without members. The caller must call `reconfigure` next."""
         self.config = config
-        self.first_index = next_index  # of the entry that opens this leadership
-        self.own = Progress(config.node_id, next_index, now_us, Window(1, 1))  # match_index: durable here
-        self.progress: dict[NodeId, Progress] = {}  # of the members, and for a while of those that were removed
-        self.former: set[NodeId] = set()  # who was removed during this leadership
-        self.peers: list[Progress] = []  # everyone that it sends to
+        self.first_index = next_index  # the index of this leader's no-op entry
+        # Its match_index is the local durable index.
+        self.own = Progress(config.node_id, next_index, now_us, Window(1, 1))
+        self.progress: dict[NodeId, Progress] = {}  # members and, temporarily, removed nodes
+        self.former: set[NodeId] = set()  # nodes removed during this leadership
+        self.peers: list[Progress] = []  # every node that the leader sends to
         self.voters: list[Progress] = []
         self.outgoing: list[Progress] = []
-        self.unsettled = True  # the configuration may want something of the leader (`reconfiguring.see_to`)
+        self.unsettled = True  # whether `conf_change.see_to` may have work to do
         self.heartbeat_deadline_us = now_us + config.heartbeat_us
-        self.round = 0  # of heartbeats
+        self.round = 0  # the current heartbeat round
         self.reads = ReadQueue()
         self.lease = Lease(config.lease_us if config.lease_reads else 0)
-        self.snapshot: Snapshot | None = None  # shared by all peers that are being sent one
+        self.snapshot: Snapshot | None = None  # shared by all peers that are receiving a snapshot
         self.transfer_to: NodeId | None = None
         self.transfer_deadline_us = 0
-        self.resign_deadline_us = 0  # of a leader that is no voter any more; 0: not yet
+        self.resign_deadline_us = 0  # set once the leader is no longer a voter; 0 until then
         self.uncommitted_bytes = 0
-        self.batch: Batch | None = None  # the last one cut, while sending
+        self.batch: Batch | None = None  # the most recent batch, cached during a flush
         self.dirty = True  # there may be something to send to any peer
-        self.due: list[Progress] = []  # to these there is
+        self.due: list[Progress] = []  # specific peers for which there is something to send
 
     def reconfigure(self, configuration: Configuration, *, index: int, now_us: int) -> None:
-        """Send to, and count, whoever takes part by the configuration that entry `index` brought."""
+        """Update the peers and voters to match `configuration`, which is the entry at `index`."""
         config, own_id = self.config, self.own.node_id
         taking_part = members(configuration)
         for node_id, progress in self.progress.items():
@@ -115,7 +115,7 @@ class Leadership:
         self.forget_snapshot_unless_needed()
 
     def dismiss(self, now_us: int) -> bool:
-        """Part with removed nodes that know of it, or that were given time enough; True if some still do not know."""
+        """Drop removed peers that have been notified or have timed out. Return True if any removed peers remain."""
         waits = False
         for progress in [progress for progress in self.peers if progress.is_leaving()]:
             knows = progress.knows_that_it_left()
@@ -133,22 +133,22 @@ class Leadership:
         return self.own if node_id == self.own.node_id else self.progress[node_id]
 
     def quorum_match(self) -> int:
-        """The highest index that is durable on a quorum."""
+        """Return the highest index that is durable on a quorum."""
         matched = [p.match_index for p in self.voters]
         if not self.outgoing:
             return majority_reached(matched)
         return joint_reached(matched, [p.match_index for p in self.outgoing])
 
     def quorum_round(self) -> int:
-        """The latest heartbeat round that a quorum answered."""
+        """Return the latest heartbeat round that a quorum has acknowledged."""
         return joint_reached([p.acked_round for p in self.voters], [p.acked_round for p in self.outgoing])
 
     def quorum_contact_us(self, now_us: int) -> int:
-        """The latest time since which a quorum has been heard of."""
+        """Return the latest time at or after which a quorum was in contact."""
         self.own.last_response_us = now_us
         return joint_reached([p.contact_us for p in self.voters], [p.contact_us for p in self.outgoing])
 
     def forget_snapshot_unless_needed(self) -> None:
-        """A snapshot's bytes stay in memory only as long as a peer is being sent them."""
+        """Release the cached snapshot if no peer is receiving it."""
         if self.snapshot is not None and not any(p.state == SNAPSHOT for p in self.peers):
             self.snapshot = None

@@ -1,13 +1,13 @@
-"""The log of one node: what is durable, read from storage, and the tail that is kept in memory.
+"""A node's Raft log, made up of a durable part in storage and an in-memory tail.
 
     first_index … last_applied … commit_index …      last_index
     └──── StableLog ─────────┘└──── tail (in memory) ────────┘
                                   … durable_index … unsaved
 
-With it goes what its entries say of who takes part (`configurations`), which follows every append and truncation.
+The log also tracks its membership entries (`configurations`) across appends and truncations.
 
-Rule: an entry leaves the tail only when it is durable, committed and handed out to be applied; committed entries are
-never replaced.  Knows nothing of roles, terms' meaning or other nodes.
+Invariant: an entry leaves the tail only when it is durable, committed and handed to the driver to be applied. Committed
+entries are never replaced.
 """
 
 from __future__ import annotations
@@ -25,9 +25,9 @@ ENTRY_OVERHEAD_BYTES: Final = 16  # so that a batch of empty commands is bounded
 
 
 class StableLog(Protocol):
-    """What the core reads of its storage; `seatrial.server.storage.base.GroupStorage` is one.
+    """The read-only view of storage that the core needs. `seatrial.server.storage.base.GroupStorage` implements it.
 
-    Reads see every entry that was passed to `save`, also before it is durable.
+    Reads see every entry that was passed to `save`, even before it is durable.
     """
 
     @property
@@ -47,18 +47,18 @@ class StableLog(Protocol):
     def entries(self, first: Index, last: Index, max_bytes: int) -> list[Entry]: ...
 
     def configuration_indexes(self) -> Sequence[Index]:
-        """Of the entries of kind CONFIGURATION, ascending; asked for once, at the start, to spare a read of the log."""
+        """Return the ascending indexes of CONFIGURATION entries. Called once at startup to avoid scanning the log."""
 
     def read_snapshot(self) -> Snapshot | None: ...
 
 
-# One save on its way to the disk: what will be durable when it is done, the last entry (0: none) and a snapshot's last
-# index (0: no snapshot).  A tuple, because one is made for every entry.
+# An in-flight save: the last entry index and the snapshot index that it will make durable, each 0 if absent. It is a
+# plain tuple because one is created for every entry.
 Save: TypeAlias = tuple[int, int]
 
 
 class RaftLog:
-    """Entries [first_index, last_index], of which [.., durable_index] survive a crash."""
+    """The entries [first_index, last_index]. Those up to durable_index survive a crash."""
 
     __slots__ = (
         "_base_term",
@@ -81,7 +81,7 @@ class RaftLog:
     )
 
     def __init__(self, stable: StableLog, initial: Configuration) -> None:
-        """`initial`: who takes part where neither a snapshot nor an entry says so."""
+        """Load the log from `stable`. `initial` is the configuration to use if no snapshot or entry provides one."""
         meta = stable.snapshot_meta
         snapshot_index = 0 if meta is None else meta.last_included_index
         last = max(stable.last_index, snapshot_index)
@@ -89,19 +89,19 @@ class RaftLog:
         self._tail: list[Entry] = []
         self.tail_first = last + 1
         self.last_index = last  # always tail_first + len(_tail) - 1
-        self._base_term: int = self._stable_term(last, meta)  # of the entry before the tail
+        self._base_term: int = self._stable_term(last, meta)  # the term of the entry before the tail
         self.last_term: int = self._base_term
-        self.unsaved = False  # is there anything to save?
+        self.unsaved = False  # whether there is anything to save
         self.unsaved_first = last + 1
         self._saves: deque[Save] = deque()
         self.snapshot_to_save: Snapshot | None = None
         self.installing: SnapshotMeta | None = None  # received, and not yet durable
         self.durable_index = last
         self.commit_index = min(max(stable.hard_state.commit_index, snapshot_index), last)
-        self.last_applied = snapshot_index  # up to where committed entries were handed out
+        self.last_applied = snapshot_index  # the last committed entry handed to the driver
         self.configurations = ConfigurationHistory(initial)
-        self.replaced_term = 0  # of the first entry that a leader replaced, since the last look at it; 0: none
-        self.configuration_changed = False  # since the last look at it: the latest of `configurations` is another
+        self.replaced_term = 0  # the term of the first overwritten entry, or 0; reset by the reader
+        self.configuration_changed = False  # whether `configurations.latest` changed; reset by the reader
         if meta is not None:
             self.configurations.restart_at(snapshot_index, meta.configuration)
         for index in stable.configuration_indexes():
@@ -116,7 +116,7 @@ class RaftLog:
         return self.installing.last_included_index + 1 if self.installing is not None else self._stable.first_index
 
     def _stable_term(self, index: int, meta: SnapshotMeta | None) -> int:
-        """Of an entry that storage must know."""
+        """Return the term of an entry that must be in storage."""
         if index == 0:
             return 0
         if meta is not None and index == meta.last_included_index:
@@ -127,14 +127,17 @@ class RaftLog:
 
     @property
     def snapshot_meta(self) -> SnapshotMeta | None:
-        """Of the newest snapshot, installed or being installed."""
+        """The metadata of the newest snapshot, including one that is still being installed."""
         return self.installing if self.installing is not None else self._stable.snapshot_meta
 
     def read_snapshot(self) -> Snapshot | None:
         return self._stable.read_snapshot()
 
     def term(self, index: int) -> int | None:
-        """Of an entry or of the snapshot's last one; 0 before the first; None where it is compacted or not there."""
+        """Return the term at `index`, which may be the snapshot's last index.
+
+        The term at index 0 is 0. Return None if the entry is compacted or does not exist.
+        """
         if index == self.last_index:
             return self.last_term
         first = self.tail_first
@@ -151,7 +154,10 @@ class RaftLog:
         return self._stable.term(Index(index))
 
     def entries(self, first: int, max_bytes: int) -> list[Entry]:
-        """From `first` on, at least one (where there is one), then as many as fit.  `first` must not be compacted."""
+        """Return the entries from `first` that fit in `max_bytes`, and at least one if any exist.
+
+        `first` must not be compacted.
+        """
         return self._read(first, self.last_index, max_bytes)
 
     def _read(self, first: int, last: int, max_bytes: int) -> list[Entry]:
@@ -171,15 +177,15 @@ class RaftLog:
         return found
 
     def is_up_to_date(self, last_log_index: int, last_log_term: int) -> bool:
-        """Is a log that ends so at least as up-to-date as this one (§5.4.1)?"""
+        """Return whether a log with this last index and term is at least as up-to-date as this one (§5.4.1)."""
         own = self.last_term
         return last_log_term > own or (last_log_term == own and last_log_index >= self.last_index)
 
     def last_not_after(self, index: int, term: int, *, floor: int) -> int:
-        """The last position in [floor, index] whose term is at most `term`; `floor` is known to agree.
+        """Return the last index in [floor, index] whose term is at most `term`. The logs are known to match at `floor`.
 
-        Below it two logs cannot agree, given that one has `term` at `index` and the other has not (§5.3, end).  Stops
-        where the log is compacted.
+        If the other log has `term` at `index`, the logs cannot match between the result and `index` (§5.3, end). The
+        search stops at a compacted entry.
         """
         while index > floor:
             own = self.term(index)
@@ -191,7 +197,7 @@ class RaftLog:
     # -- writing ---------------------------------------------------------------------------------------------------
 
     def append(self, entry: Entry) -> None:
-        """A leader's own new entry, at last_index + 1."""
+        """Append an entry that this node created as leader, at last_index + 1."""
         assert entry.index == self.last_index + 1, f"{entry} does not follow {self.last_index}"
         self._tail.append(entry)
         self.unsaved = True
@@ -201,7 +207,7 @@ class RaftLog:
             self._take_configuration(entry)
 
     def _take_configuration(self, entry: Entry) -> None:
-        """In effect from here on, committed or not (§6)."""
+        """Record a configuration entry, which takes effect whether or not it is committed (§6)."""
         meta = self.snapshot_meta
         if meta is not None:
             self.configurations.forget_before(meta.last_included_index)
@@ -209,14 +215,14 @@ class RaftLog:
         self.configuration_changed = True
 
     def try_append(self, prev_index: int, prev_term: int, entries: Sequence[Entry]) -> int | None:
-        """A leader's entries after (`prev_index`, `prev_term`): the last index known to be equal to the leader's.
+        """Append the leader's entries after (`prev_index`, `prev_term`) and return the last index known to match.
 
-        None if there is no such previous entry.  Entries that are already there stay; from the first that conflicts
-        on, all are replaced (§5.3).
+        Return None if the log has no such previous entry. Matching entries are kept, and everything from the first
+        conflict onwards is replaced (§5.3).
         """
         commit_index = self.commit_index
         if prev_index < commit_index:
-            # What is committed here is in every later leader's log (§5.4), so it needs no look, and may be compacted.
+            # Committed entries are in every later leader's log (§5.4), so they need no check. They may be compacted.
             entries = entries[commit_index - prev_index :]
             prev_index = commit_index
         elif self.term(prev_index) != prev_term:
@@ -237,7 +243,7 @@ class RaftLog:
         return prev_index + len(entries)
 
     def _extend(self, entries: Sequence[Entry]) -> None:
-        """A leader's new entries, behind the last one."""
+        """Append entries from the leader at the end of the log."""
         if not entries:
             return
         self._tail.extend(entries)
@@ -272,14 +278,14 @@ class RaftLog:
             self.unsaved_first = index
 
     def _forget_saves_from(self, index: int) -> None:
-        # A save under way still writes the replaced entries.  When it is done they say nothing about their successors,
-        # not even about equal ones that came back later: those are in a later save.
+        # In-flight saves still write the replaced entries. Their completion does not make the replacements durable,
+        # even if identical entries are appended again later, because those belong to a later save.
         self._saves = deque((min(durable_index, index - 1), snapshot) for durable_index, snapshot in self._saves)
         if self.durable_index >= index:
             self.durable_index = index - 1
 
     def commit_to(self, index: int) -> bool:
-        """True if that moved the commit index, which never goes back."""
+        """Advance the commit index and return whether it moved. It never decreases."""
         if index <= self.commit_index:
             return False
         assert index <= self.last_index, f"commit index {index} is beyond the last entry {self.last_index}"
@@ -287,7 +293,7 @@ class RaftLog:
         return True
 
     def restore(self, snapshot: Snapshot) -> None:
-        """Replace everything by a snapshot that is ahead of the commit index and not in the log."""
+        """Replace the whole log with a snapshot that is ahead of the commit index and does not match the log."""
         meta = snapshot.meta
         assert meta.last_included_index > self.commit_index, f"{meta} is not ahead of {self.commit_index}"
         self.snapshot_to_save = snapshot
@@ -303,15 +309,15 @@ class RaftLog:
         self.configurations.restart_at(meta.last_included_index, meta.configuration)
         self.configuration_changed = True
 
-    # -- what the driver does for it ---------------------------------------------------------------------------------
+    # -- driver interface --------------------------------------------------------------------------------------------
 
     def has_committed(self) -> bool:
-        """Is there anything to apply?"""
+        """Return whether there are entries to apply."""
         applied = self.last_applied
         return self.commit_index > applied and self.durable_index > applied and self.installing is None
 
     def begin_save(self) -> tuple[list[Entry], Snapshot | None]:
-        """What was not yet handed out to be saved; if that is anything, a `finish_save` follows, in order."""
+        """Take the entries and snapshot to save. Each non-empty result needs one `finish_save` call, in order."""
         if not self.unsaved:
             return [], None
         self.unsaved = False
@@ -330,7 +336,7 @@ class RaftLog:
         return entries, snapshot
 
     def finish_save(self) -> None:
-        """The oldest save is durable."""
+        """Record that the oldest in-flight save is durable."""
         durable_index, snapshot_index = self._saves.popleft()
         if snapshot_index:
             if snapshot_index > self.last_applied:
@@ -342,12 +348,12 @@ class RaftLog:
             self.durable_index = durable_index
 
     def take_committed(self, max_bytes: int) -> list[Entry]:
-        """The next entries to apply: committed, durable here, not behind a snapshot that is being installed."""
+        """Take the next entries that are committed and locally durable. Take none while installing a snapshot."""
         last = self.commit_index if self.commit_index < self.durable_index else self.durable_index
         if last <= self.last_applied or self.installing is not None:
             return []
         first = self.last_applied + 1
-        if first == last == self.tail_first:  # the usual case; the rest of this function does the same for it
+        if first == last == self.tail_first:  # fast path for the common case of a single entry
             entry = self._tail.pop(0)
             self._base_term = entry.term
             self.tail_first = first + 1
@@ -365,7 +371,7 @@ class RaftLog:
 
 
 def _fitting(entries: list[Entry], start: int, stop: int, max_bytes: int) -> list[Entry]:
-    """entries[start:stop], cut so that their size fits, but never to none."""
+    """Return the longest prefix of entries[start:stop] that fits in `max_bytes`, but at least one entry."""
     size = 0
     for position in range(start, stop):
         size += len(entries[position].data) + ENTRY_OVERHEAD_BYTES

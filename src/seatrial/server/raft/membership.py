@@ -1,12 +1,11 @@
-"""Changes of who takes part: the arithmetic, as pure functions (§6; dissertation §4).
+"""Pure functions that compute, validate and encode membership changes (§6; dissertation §4).
 
-A change that alters at most one voter is entered directly: majorities of two configurations that differ by one voter
-always overlap (dissertation §4.1).  Every other change goes through joint consensus, which is left by a second entry.
-Either way the whole resulting configuration is the data of one entry, and is in effect on a node as soon as it is in
-its log, committed or not.
+A change of at most one voter is applied directly, because the majorities of two configurations that differ by one voter
+always overlap (dissertation §4.1). Any other change goes through joint consensus, which a second entry ends. In both
+cases the entry holds the complete new configuration, which takes effect on a node as soon as it is in the node's log,
+committed or not. The checks that depend on terms, commits and progress are in `conf_change`.
 
-Rule: nothing here knows terms, commits or progress; what a leader has to see to is in `reconfiguring`.  A
-configuration that these functions return has at least one voter, and no node in two places that contradict.
+Invariant: every configuration computed here has at least one voter and gives no node conflicting roles.
 """
 
 from __future__ import annotations
@@ -19,8 +18,8 @@ from seatrial.server.raft.errors import ConfigurationRefused
 from seatrial.server.raft.ids import NodeId
 from seatrial.server.raft.messages import Configuration
 
-ADD_VOTER: Final = 0  # of a learner: its promotion
-ADD_LEARNER: Final = 1  # of a voter: its demotion
+ADD_VOTER: Final = 0  # promotes the node if it is a learner
+ADD_LEARNER: Final = 1  # demotes the node if it is a voter
 REMOVE: Final = 2
 _OPERATIONS: Final = ("add as a voter", "add as a learner", "remove")
 
@@ -30,10 +29,10 @@ _NODE_BYTES: Final = 8
 
 
 class ConfigurationChange:
-    """What to change, all of it at once.
+    """A set of membership changes that are applied atomically.
 
-    changes: pairs (operation, node id), each node at most once.  explicit_leave: go through joint consensus whatever
-    the change, and stay there until `RaftNode.leave_joint`.
+    `changes` holds (operation, node id) pairs, with each node at most once. With `explicit_leave`, the change always
+    uses joint consensus and stays in it until `RaftNode.leave_joint` is called.
     """
 
     __slots__ = ("changes", "explicit_leave")
@@ -48,7 +47,7 @@ class ConfigurationChange:
 
 
 def enter(configuration: Configuration, change: ConfigurationChange) -> Configuration:
-    """The configuration that begins the change.  Raises ConfigurationRefused where the change makes no sense."""
+    """Return the configuration that starts the change. Raises ConfigurationRefused if the change is invalid."""
     if configuration.voters_outgoing:
         raise ConfigurationRefused(
             "pending", f"{configuration} is joint: wait until it is left, or leave it, before the next change"
@@ -57,7 +56,7 @@ def enter(configuration: Configuration, change: ConfigurationChange) -> Configur
     voters, learners = _applied(configuration, change)
     if len(voters ^ old) <= 1 and not change.explicit_leave:
         return Configuration(sorted(voters), (), sorted(learners))
-    # Who still votes in the outgoing majority cannot be a learner yet.
+    # A voter of the outgoing configuration cannot become a learner until joint consensus ends.
     return Configuration(
         sorted(voters),
         sorted(old),
@@ -68,7 +67,7 @@ def enter(configuration: Configuration, change: ConfigurationChange) -> Configur
 
 
 def _applied(configuration: Configuration, change: ConfigurationChange) -> tuple[set[NodeId], set[NodeId]]:
-    """Voters and learners when all of the change is done."""
+    """Return the voters and learners after the change has completed."""
     voters, learners = set(configuration.voters), set(configuration.learners)
     if not change.changes:
         raise ConfigurationRefused("empty", "the change names no node: say whom to add or remove")
@@ -102,20 +101,26 @@ def _refuse_if(condition: bool, code: str, message: str) -> None:
 
 
 def leave(configuration: Configuration) -> Configuration:
-    """The configuration after joint consensus.  Raises ConfigurationRefused where it is not joint."""
+    """Return the configuration after joint consensus. Raises ConfigurationRefused if it is not joint."""
     if not configuration.voters_outgoing:
         raise ConfigurationRefused("not-joint", f"{configuration} is not joint: there is nothing to leave")
     return Configuration(configuration.voters, (), (*configuration.learners, *configuration.learners_next))
 
 
 def members(configuration: Configuration) -> list[NodeId]:
-    """Everyone that the leader sends to, itself included: voters of either majority and learners, sorted."""
+    """Return the sorted ids of all incoming voters, outgoing voters and learners."""
     return sorted({*configuration.voters, *configuration.voters_outgoing, *configuration.learners})
 
 
 def violation(configuration: Configuration) -> str | None:
-    """1. there are voters; 2. learners do not vote; 3. learners-to-be are outgoing voters and vote no longer;
-    4. only what is joint is left by itself; 5. nobody is named twice."""
+    """Describe the first invariant that the configuration violates, or return None.
+
+    1. There is at least one voter.
+    2. Learners are not voters.
+    3. Future learners are outgoing voters and not incoming voters.
+    4. Only a joint configuration has `auto_leave`.
+    5. No list contains a node twice.
+    """
     voters, outgoing = set(configuration.voters), set(configuration.voters_outgoing)
     learners, learners_next = set(configuration.learners), set(configuration.learners_next)
     if not voters:
@@ -134,9 +139,9 @@ def violation(configuration: Configuration) -> str | None:
 
 
 def encode_configuration(configuration: Configuration) -> bytes:
-    """The data of a CONFIGURATION entry; snapshots carry it in the same form, on the wire and on disk.
+    """Encode a configuration for a CONFIGURATION entry or a snapshot, both on the wire and on disk.
 
-    Flags (bit 0: leaves by itself), the four lengths (16 bits each), then the node ids (64 bits), little-endian.
+    The little-endian layout is a flags byte (bit 0: `auto_leave`), four 16-bit list lengths, and the 64-bit node ids.
     """
     groups = (configuration.voters, configuration.voters_outgoing, configuration.learners, configuration.learners_next)
     voters, outgoing, learners, learners_next = groups
@@ -147,7 +152,7 @@ def encode_configuration(configuration: Configuration) -> bytes:
 
 
 def decode_configuration(data: bytes) -> Configuration:
-    """What `encode_configuration` wrote, the unknown configuration included.  Raises ValueError for anything else."""
+    """Decode the output of `encode_configuration`, which may have no nodes. Raises ValueError for invalid data."""
     if len(data) < _HEAD.size:
         raise ValueError(f"a configuration of {len(data)} bytes is cut off in its head")
     flags, *counts = _HEAD.unpack_from(data)
@@ -170,10 +175,10 @@ def decode_configuration(data: bytes) -> Configuration:
 
 
 class ConfigurationHistory:
-    """The configurations of one log: the one in effect at its beginning, and each that an entry brought.
+    """The configuration at the start of a log and the one introduced by each configuration entry.
 
-    Rule: entries are in the order of their indexes; the last one is in effect, and the one before it again if the log
-    loses that entry.  initial: what holds where no entry and no snapshot says anything.
+    They are ordered by index, and the last one is in effect. If its entry is truncated, the previous one takes effect
+    again. `initial` applies until an entry or a snapshot provides a configuration.
     """
 
     __slots__ = ("_configurations", "_indexes", "_initial")
@@ -189,12 +194,12 @@ class ConfigurationHistory:
 
     @property
     def latest_index(self) -> int:
-        """Of the entry that brought it, or of the snapshot; 0: the initial one."""
+        """The index of the entry or snapshot that introduced `latest`, or 0 for the initial configuration."""
         return self._indexes[-1]
 
     @property
     def previous(self) -> Configuration | None:
-        """What is in effect again if the log loses the entry that brought the latest."""
+        """The configuration that takes effect again if the latest one is truncated."""
         return self._configurations[-2] if len(self._configurations) > 1 else None
 
     def append(self, index: int, configuration: Configuration) -> None:
@@ -203,7 +208,7 @@ class ConfigurationHistory:
         self._configurations.append(configuration)
 
     def truncate_from(self, index: int) -> bool:
-        """The entries from `index` on are gone; True if a configuration went with them."""
+        """Discard the configurations at or after `index` and return whether there were any."""
         kept = len(self._indexes)
         while kept > 1 and self._indexes[kept - 1] >= index:
             kept -= 1
@@ -213,13 +218,16 @@ class ConfigurationHistory:
         return gone
 
     def restart_at(self, index: int, configuration: Configuration) -> None:
-        """A snapshot up to `index` stands for the log.  One without voters was made before any entry changed them, by
-        a node that did not know who took part at the start: then what this node knows of that still holds."""
+        """Reset the history to a snapshot that ends at `index`.
+
+        A snapshot without voters was taken before any membership change, by a node that did not know the initial
+        members. In that case this node's initial configuration still applies.
+        """
         self._indexes = [index]
         self._configurations = [configuration if configuration.voters else self._initial]
 
     def forget_before(self, index: int) -> None:
-        """Nobody will ask for what was in effect before `index`, nor can an entry up to it be lost."""
+        """Discard the configurations superseded at or before `index`. They can no longer be queried or restored."""
         kept = 0
         while kept + 1 < len(self._indexes) and self._indexes[kept + 1] <= index:
             kept += 1
@@ -227,7 +235,7 @@ class ConfigurationHistory:
         del self._configurations[:kept]
 
     def at(self, index: int) -> Configuration:
-        """What was in effect when `index` was the last entry.  Raises ValueError where that is forgotten."""
+        """Return the configuration in effect at `index`. Raises ValueError if it has been discarded."""
         for position in range(len(self._indexes) - 1, -1, -1):
             if self._indexes[position] <= index:
                 return self._configurations[position]

@@ -1,9 +1,10 @@
-"""What nodes say to each other, and what is in the log: plain classes with slots, because they are the hot path.
+"""Raft messages and log entries, as plain slotted classes because they are on the hot path.
 
-Rule: every message names its sender, its receiver and a term; nothing here has behaviour.  The constructors of what
-is made for every entry take plain numbers: calling `Term` or `Index` costs a third of what making the object does.
-Names and meanings are those of the Raft paper (figure 2, §7, §9.6 of the dissertation for PreVote, §6.4 for
-ReadIndex, §3.10 for TimeoutNow).  Knows nothing of how messages are encoded or sent.
+Every message has a sender, a receiver and a term. Constructors that run for every entry take plain integers, because
+calling `Term` or `Index` costs a third as much as creating the object.
+
+Names and meanings follow the Raft paper (figure 2, §7) and the dissertation (§9.6 for PreVote, §6.4 for ReadIndex,
+§3.10 for TimeoutNow).
 """
 
 from __future__ import annotations
@@ -15,9 +16,9 @@ from seatrial.server.raft.ids import Index, NodeId, Term
 
 COMMAND: Final = 0  # an entry for the state machine
 NOOP: Final = 1  # a new leader's first entry (§5.4.2, §8)
-CONFIGURATION: Final = 2  # an entry that holds who takes part from it on (`membership.encode_configuration`)
+CONFIGURATION: Final = 2  # an entry that holds a new configuration (`membership.encode_configuration`)
 
-ENTRY_BYTES_MAX: Final = (64 << 20) - 4096  # of an entry's data: whoever proposes sees to it, and transports carry it
+ENTRY_BYTES_MAX: Final = (64 << 20) - 4096  # limit on an entry's data; proposers enforce it and transports support it
 
 
 class Entry:
@@ -44,7 +45,7 @@ class Entry:
 
 
 class HardState:
-    """What must be durable before a message that depends on it leaves (figure 2, "persistent state")."""
+    """The state that must be durable before a message that depends on it is sent (figure 2, "persistent state")."""
 
     __slots__ = ("commit_index", "term", "voted_for")
 
@@ -66,10 +67,11 @@ class HardState:
 
 
 class Configuration:
-    """Who takes part.  `voters_outgoing` is not empty only during joint consensus (§6).
+    """The members of a group. `voters_outgoing` is non-empty only during joint consensus (§6).
 
-    learners_next: outgoing voters that become learners when joint consensus is left.  auto_leave: the leader leaves it
-    by itself once it is committed.  Without voters it is unknown: of a new node that no leader has told yet.
+    `learners_next` are the outgoing voters that become learners when joint consensus ends. With `auto_leave`, the
+    leader ends joint consensus automatically once it is committed. A configuration without voters means "unknown", as
+    on a new node that has not yet received one from a leader.
     """
 
     __slots__ = ("auto_leave", "learners", "learners_next", "voters", "voters_outgoing")
@@ -103,7 +105,7 @@ class Configuration:
 
 
 class SnapshotMeta:
-    """What a snapshot replaces: everything up to and including `last_included_index` (§7)."""
+    """The metadata of a snapshot, which replaces all entries up to and including `last_included_index` (§7)."""
 
     __slots__ = ("configuration", "last_included_index", "last_included_term")
 
@@ -126,7 +128,7 @@ class SnapshotMeta:
 
 
 class SnapshotData(Protocol):
-    """A state machine's bytes, which may be too many to be read but in parts; plain `bytes` are such data."""
+    """A serialized state machine, read in slices because it may be large. `bytes` satisfies this protocol."""
 
     def __len__(self) -> int: ...
 
@@ -134,7 +136,7 @@ class SnapshotData(Protocol):
 
 
 class Snapshot:
-    """A whole snapshot: its meta and the state machine's bytes."""
+    """A complete snapshot: its metadata and the serialized state machine."""
 
     __slots__ = ("data", "meta")
 
@@ -144,7 +146,10 @@ class Snapshot:
 
 
 class PreVote:
-    """Would you vote for me in `term`?  Changes nobody's term (dissertation §9.6)."""
+    """A request that asks whether the receiver would grant a vote in `term`.
+
+    It changes no node's term (dissertation §9.6).
+    """
 
     __slots__ = ("last_log_index", "last_log_term", "sender", "term", "to")
 
@@ -157,7 +162,7 @@ class PreVote:
 
 
 class PreVoteResponse:
-    """`term` is the asked-for term when granted, the responder's own when not."""
+    """The response to PreVote. `term` is the requested term if granted, and the responder's term otherwise."""
 
     __slots__ = ("sender", "term", "to", "vote_granted")
 
@@ -169,7 +174,7 @@ class PreVoteResponse:
 
 
 class RequestVote:
-    """Figure 2.  `leadership_transfer` tells voters to ignore leader stickiness (dissertation §4.2.3)."""
+    """A vote request (figure 2). `leadership_transfer` overrides leader stickiness (dissertation §4.2.3)."""
 
     __slots__ = ("last_log_index", "last_log_term", "leadership_transfer", "sender", "term", "to")
 
@@ -201,7 +206,7 @@ class RequestVoteResponse:
 
 
 class AppendEntries:
-    """Figure 2; never empty of meaning: with no entries it probes or moves the commit index."""
+    """A replication request (figure 2). Without entries, it probes the follower's log or advances its commit index."""
 
     __slots__ = ("entries", "leader_commit", "prev_log_index", "prev_log_term", "sender", "term", "to")
 
@@ -225,10 +230,11 @@ class AppendEntries:
 
 
 class AppendEntriesResponse:
-    """On success `match_index` is durable and equal to the leader's log up to there.
+    """The response to AppendEntries.
 
-    On refusal `match_index` is the refused `prev_log_index`, and (`hint_index`, `hint_term`) the last position at
-    which the follower's log could still agree (fast back-off, §5.3 end).
+    On success, the follower's log is durable and matches the leader's up to `match_index`. On rejection, `match_index`
+    is the rejected `prev_log_index`, and (`hint_index`, `hint_term`) is the last position at which the logs could still
+    match (fast back-off, end of §5.3).
     """
 
     __slots__ = ("hint_index", "hint_term", "match_index", "sender", "success", "term", "to")
@@ -253,9 +259,9 @@ class AppendEntriesResponse:
 
 
 class Heartbeat:
-    """Keeps followers from campaigning and carries a read round.  `leader_commit` ≤ the receiver's match index.
+    """A message that resets a follower's election timer and carries a read round.
 
-    Round 0 is not to be answered: it only brings the commit index.
+    `leader_commit` is at most the receiver's match index. Round 0 only delivers the commit index and gets no response.
     """
 
     __slots__ = ("leader_commit", "read_round", "sender", "term", "to")
@@ -303,7 +309,7 @@ class InstallSnapshot:
 
 
 class InstallSnapshotResponse:
-    """`next_offset` is the first byte still missing; equal to the total size when the snapshot is installed."""
+    """The response to a chunk. `next_offset` is the first missing byte, or the total size once installed."""
 
     __slots__ = ("last_included_index", "next_offset", "sender", "term", "to")
 
@@ -316,7 +322,7 @@ class InstallSnapshotResponse:
 
 
 class TimeoutNow:
-    """Campaign at once: the leader hands over (dissertation §3.10)."""
+    """A leader's instruction to campaign immediately, used for leadership transfer (dissertation §3.10)."""
 
     __slots__ = ("sender", "term", "to")
 
@@ -327,7 +333,7 @@ class TimeoutNow:
 
 
 class ReadIndexRequest:
-    """A follower asks its leader for a read index (dissertation §6.4); `context` names the read at the follower."""
+    """A follower's request for a read index (dissertation §6.4). `context` identifies the read on the follower."""
 
     __slots__ = ("context", "sender", "term", "to")
 
@@ -339,7 +345,7 @@ class ReadIndexRequest:
 
 
 class ReadIndexResponse:
-    """`index` 0: refused (no longer leader, or not yet sure of its commit index)."""
+    """The response to ReadIndexRequest. Index 0 rejects the read, for example if the sender is no longer leader."""
 
     __slots__ = ("context", "index", "sender", "term", "to")
 
@@ -352,7 +358,7 @@ class ReadIndexResponse:
 
 
 class ForwardProposal:
-    """A follower passes commands on to its leader; may be lost or refused without an answer."""
+    """A command that a follower forwards to its leader. It may be lost or dropped without a response."""
 
     __slots__ = ("data", "sender", "term", "to")
 

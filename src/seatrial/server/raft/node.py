@@ -1,15 +1,17 @@
-"""One Raft node: what a driver calls.
+"""The interface between one Raft node and its driver.
 
     node.step(message, now_us) | tick | propose | forward | read_index | transfer_leadership | campaign
     while (ready := node.take_ready()) is not None:
-        # do what it says, in the order that `seatrial.server.raft.ready` gives
+        # process it in the order documented in `seatrial.server.raft.ready`
         …
         node.advance(ready, now_us)
 
-Rule: nothing here blocks, sends, saves or looks at a clock; `now_us` never goes back, and its zero means nothing.
-An exception that no docstring here names (out of `stable`, a failed assertion) leaves the node of no use: what it was
-about to hand out may be lost, a vote among it.  The driver must not call it again.
-This module keeps the contract with the driver; the algorithm is in `election`, `replication` and `following`.
+No method blocks, sends, saves or reads a clock. `now_us` must never decrease, and its origin is arbitrary.
+
+After an undocumented exception (from `stable`, or a failed assertion), the driver must not call the node again, because
+pending output such as a vote may have been lost.
+
+The algorithm is in `election`, `replication` and `follower`.
 """
 
 from __future__ import annotations
@@ -50,7 +52,7 @@ from seatrial.server.raft.ready import Ready, SoftState
 from seatrial.server.raft.roles import CANDIDATE, LEADER, Role
 from seatrial.server.raft.status import Follower, Status, followers_of, is_occupied, status_of
 
-# Nobody changes a Ready's lists.
+# These can be shared because the lists in a Ready are never modified.
 _NO_ENTRIES: Final[list[Entry]] = []
 _NO_MESSAGES: Final[list[Message]] = []
 _NO_READS: Final[list[ReadState]] = []
@@ -59,11 +61,12 @@ _NO_READS: Final[list[ReadState]] = []
 class RaftNode:
     """A member of one Raft group.
 
-    stable: what survived of an earlier life; the driver restores the machine from its snapshot and hands the node's
-        `ready.committed` on from there.
-    configuration: the members when the group began, the same on each of them; without voters on a node that is to be
-        added later.  A snapshot in `stable` knows better, and so does an entry that changed them.
-    random: floats in [0, 1), for election timeouts.
+    Args:
+        stable: The state persisted by earlier incarnations. The driver restores the state machine from its snapshot and
+            then applies `ready.committed`.
+        configuration: The group's initial members, identical on each of them. It has no voters on a node that will be
+            added later. A snapshot or configuration entry in `stable` takes precedence.
+        random: Returns floats in [0, 1) for election timeouts.
     """
 
     __slots__ = ("_core", "_saved", "_taken", "_told", "_told_configuration")
@@ -78,15 +81,15 @@ class RaftNode:
         now_us: int,
     ) -> None:
         self._core = Core(config, stable, configuration, random, now_us)
-        self._saved = stable.hard_state  # handed out to be saved, or found saved
-        self._told = self._soft_state()  # handed out as `role_changed`
+        self._saved = stable.hard_state  # the last state loaded or handed out for saving
+        self._told = self._soft_state()  # the last state reported as `role_changed`
         self._told_configuration = self._core.configuration
-        self._taken: deque[Ready] = deque()  # handed out, of those that wait, and not yet advanced
+        self._taken: deque[Ready] = deque()  # Readys with `waits` set that are not yet advanced
 
-    # -- what happens to it ------------------------------------------------------------------------------------------
+    # -- events ------------------------------------------------------------------------------------------------------
 
     def step(self, message: Message, now_us: int) -> None:
-        """A message came in.  One for or from the wrong node is ignored."""
+        """Process an incoming message. It is ignored if it is addressed to another node or sent by this one."""
         core = self._core
         core.now_us = now_us
         if message.to != core.node_id or message.sender == core.node_id:
@@ -95,9 +98,9 @@ class RaftNode:
             _HANDLERS[type(message)](core, message)
 
     def tick(self, now_us: int, *, lateness_us: int = 0) -> None:
-        """Time passed: call at or after `next_deadline()`, or at any fixed interval.
+        """Fire any timers that are due. Call this at or after `next_deadline()`, or at a fixed interval.
 
-        lateness_us: by so much answers may be late that are there; a leader bears with its followers for longer.
+        `lateness_us` is how much responses may currently be delayed. A leader extends its CheckQuorum timeout by it.
         """
         core = self._core
         core.now_us, core.lateness_us = now_us, lateness_us
@@ -111,34 +114,37 @@ class RaftNode:
             read_requests.expire_forwarded(core)
 
     def next_deadline(self) -> int:
-        """When `tick` will next have something to do, in µs; changes with every call of anything else."""
+        """Return the time in µs at which `tick` next has work to do. Any other call may change it."""
         core = self._core
         leadership = core.leadership
         deadline = core.election_deadline_us if leadership is None else leadership.heartbeat_deadline_us
         expiry = core.forwarded_reads.next_expiry()
         return deadline if expiry is None or deadline < expiry else expiry
 
-    # -- what is asked of it -----------------------------------------------------------------------------------------
+    # -- requests ----------------------------------------------------------------------------------------------------
 
     def propose(self, data: bytes, now_us: int) -> EntryId:
-        """Append a command; it is committed when an entry with this very id comes in `ready.committed`.
+        """Append a command. It is committed once an entry with the returned id appears in `ready.committed`.
 
-        Raises NotLeader, and ProposalDropped during a transfer or while too much is uncommitted.
+        Raises NotLeader, or ProposalDropped during a leadership transfer or while too much is uncommitted.
         """
         core = self._core
         core.now_us = now_us
         return proposals.propose(core, data)
 
     def forward(self, data: bytes, now_us: int) -> None:
-        """Propose here or at the leader; may be lost without a word.  Raises NotLeader(None), and as `propose`."""
+        """Propose a command locally or forward it to the leader, in which case it may be lost silently.
+
+        Raises NotLeader(None) if no leader is known, or ProposalDropped as `propose` does.
+        """
         core = self._core
         core.now_us = now_us
         proposals.forward(core, data)
 
     def read_index(self, context: int, now_us: int) -> None:
-        """Ask for a linearizable read: `ready.reads` answers with `context`, which the caller must not have in use.
+        """Request a linearizable read. The result appears in `ready.reads` under `context`, which must not be in use.
 
-        Works on a leader and on a follower, which asks its leader.  Raises NotLeader(None) where none is known.
+        A follower forwards the request to its leader. Raises NotLeader(None) if no leader is known.
         """
         core = self._core
         core.now_us = now_us
@@ -150,9 +156,9 @@ class RaftNode:
             read_requests.forward(core, core.leader, context)
 
     def transfer_leadership(self, to: NodeId, now_us: int) -> None:
-        """Hand leadership over to a voter; given up after an election timeout.
+        """Start transferring leadership to a voter. The transfer is aborted after an election timeout.
 
-        Raises NotLeader, and ValueError where `to` is no voter.
+        Raises NotLeader, or ValueError if `to` is not a voter.
         """
         core = self._core
         core.now_us = now_us
@@ -161,26 +167,27 @@ class RaftNode:
         transfer.begin(core, core.leadership, to)
 
     def propose_configuration(self, change: ConfigurationChange, now_us: int) -> EntryId:
-        """Change who takes part; the result is in effect here at once, and done when its entry is committed.
+        """Propose a membership change. It takes effect locally at once and is complete when its entry is committed.
 
-        Of joint consensus this is the entry that begins it; a further one leaves it.  Add nodes as learners first, and
-        make them voters once they have caught up.  Raises NotLeader, ProposalDropped during a transfer, and
-        ConfigurationRefused, of which nothing was appended.
+        For a joint change, the returned entry enters joint consensus and a later entry leaves it. Add nodes as learners
+        first, and promote them once they have caught up.
+
+        Raises NotLeader, ProposalDropped (during a leadership transfer) or ConfigurationRefused, without appending.
         """
         core = self._core
         core.now_us = now_us
         return conf_change.propose(core, change)
 
     def leave_joint(self, now_us: int) -> EntryId:
-        """Leave joint consensus that was entered with `explicit_leave`.  Raises as `propose_configuration`."""
+        """Leave a joint consensus entered with `explicit_leave`. Raises the same errors as `propose_configuration`."""
         core = self._core
         core.now_us = now_us
         return conf_change.leave_joint(core)
 
     def campaign(self, now_us: int) -> None:
-        """Stand for election now.
+        """Start an election now.
 
-        Ignored on a leader, a learner, who was removed, or where a lease may rely on this node.
+        This has no effect on a leader, a learner or a removed node, or while a lease may depend on this node.
         """
         core = self._core
         core.now_us = now_us
@@ -190,24 +197,27 @@ class RaftNode:
             election.campaign(core)
 
     def report_unreachable(self, peer: NodeId) -> None:
-        """The transport lost its connection: what was sent last probably did not arrive."""
+        """Record that the connection to the peer was lost, so recent messages probably did not arrive."""
         replication.report_unreachable(self._core, peer)
 
     def vouch(self, peer: NodeId, now_us: int) -> None:
-        """The peer's machine answers, by whatever way: a leader that hears nothing of its group stays in office."""
+        """Record that the peer's host is alive. This counts as contact for CheckQuorum even if the group is silent."""
         core = self._core
         core.now_us = now_us
         replication.vouch(core, peer)
 
     def hold(self, peer: NodeId, probes: int) -> None:
-        """The peer takes no entries now, for want of room: once it has refused some, send it so many messages more
-        and then none, until this is called again.  -1: it takes them, as everybody at first."""
+        """Limit the probes sent to a peer that cannot accept entries for lack of space.
+
+        Once the peer has rejected entries, it is sent `probes` more messages and then none until the next call. A value
+        of -1, the initial state, removes the limit.
+        """
         replication.hold(self._core, peer, probes)
 
-    # -- the contract with the driver --------------------------------------------------------------------------------
+    # -- driver contract ---------------------------------------------------------------------------------------------
 
     def has_ready(self) -> bool:
-        """May be true although `ready` then has nothing; never the other way round."""
+        """Return whether a Ready may be available. False positives are possible, but false negatives are not."""
         core, log = self._core, self._core.log
         if core.messages or core.messages_after_save or core.state_changed or log.unsaved or log.has_committed():
             return True
@@ -216,10 +226,9 @@ class RaftNode:
         return bool(core.read_states) and bool(self._answerable(core.read_states))
 
     def take_ready(self) -> Ready | None:
-        """`ready` if there is anything to do, else None: `has_ready` and `ready` in one.
+        """Return the next Ready, or None if there is nothing to do. This combines `has_ready` and `ready`.
 
-        Right after one, and without any other call between, there is another only where more was committed than
-        `max_message_bytes` lets into one.
+        An immediate second call returns another Ready only if the committed entries exceeded `max_message_bytes`.
         """
         core = self._core
         leadership = core.leadership
@@ -252,14 +261,14 @@ class RaftNode:
         return ready
 
     def ready(self) -> Ready:
-        """What to do now.  Each effect is handed out once; earlier Readys may still be on their way to the disk."""
+        """Return the next Ready, which may be empty. Each effect is returned once. Earlier saves may be in flight."""
         ready = self.take_ready()
         if ready is None:
             return Ready(None, _NO_ENTRIES, None, _NO_MESSAGES, _NO_MESSAGES, _NO_ENTRIES, _NO_READS, None, None)
         return ready
 
     def _tell_changes(self, ready: Ready) -> None:
-        """Who leads and who takes part now."""
+        """Add any changes of role, leader or configuration to `ready`."""
         core = self._core
         ready.role_changed = self._untold_soft_state()
         core.state_changed = False
@@ -267,7 +276,7 @@ class RaftNode:
             ready.configuration_changed = self._untold_configuration()
 
     def advance(self, ready: Ready, now_us: int) -> None:
-        """`ready` and all earlier ones are durable.  Call once for each, in order."""
+        """Record that `ready` and all earlier Readys are durable. Call this once for each Ready, in order."""
         core = self._core
         core.now_us = now_us
         taken = self._taken
@@ -283,7 +292,10 @@ class RaftNode:
             election.own_vote_is_durable(core)
 
     def _unsaved_hard_state(self, something_is_saved: bool) -> HardState | None:
-        """Term and vote must be durable; the commit index (volatile in figure 2) goes along with what is saved."""
+        """Return the hard state if it must be saved, otherwise None.
+
+        A changed term or vote forces a save. The commit index (volatile in figure 2) only accompanies other saves.
+        """
         core, saved, commit_index = self._core, self._saved, self._core.log.commit_index
         unchanged = core.term == saved.term and core.voted_for == saved.voted_for
         if unchanged and (not something_is_saved or commit_index == saved.commit_index):
@@ -296,7 +308,7 @@ class RaftNode:
         return [state for state in states if state.index <= applied]
 
     def _take_answerable(self) -> list[ReadState]:
-        """Reads are answered from a state that has applied their index."""
+        """Remove and return the reads whose index has been applied."""
         states = self._core.read_states
         answerable = self._answerable(states)
         applied = self._core.log.last_applied
@@ -322,7 +334,7 @@ class RaftNode:
         self._told_configuration = core.configuration
         return core.configuration
 
-    # -- looking at it -----------------------------------------------------------------------------------------------
+    # -- inspection --------------------------------------------------------------------------------------------------
 
     @property
     def node_id(self) -> NodeId:
@@ -354,7 +366,7 @@ class RaftNode:
 
     @property
     def last_applied(self) -> Index:
-        """Up to where `committed` was handed out."""
+        """The index of the last entry returned in `ready.committed`."""
         return Index(self._core.log.last_applied)
 
     @property
@@ -367,12 +379,12 @@ class RaftNode:
 
     @property
     def configuration(self) -> Configuration:
-        """In effect: the latest in the log, committed or not.  Without voters it is not known yet."""
+        """The latest configuration in the log, committed or not. It has no voters if it is not yet known."""
         return self._core.configuration
 
     @property
     def configuration_index(self) -> Index:
-        """Of the entry that brought `configuration`, or of the snapshot that did; 0: the one at the start."""
+        """The index of the entry or snapshot that introduced `configuration`, or 0 for the initial one."""
         return Index(self._core.log.configurations.latest_index)
 
     @property
@@ -381,16 +393,19 @@ class RaftNode:
 
     @property
     def is_installing(self) -> bool:
-        """A leader's snapshot is on its way to the disk: what the machine has applied so far is of no use any more."""
+        """Whether a snapshot from the leader is being saved, which makes the state machine's current state obsolete."""
         return self._core.log.installing is not None
 
     def configuration_at(self, index: Index) -> Configuration:
-        """What a snapshot up to `index` must carry.  Raises ValueError for an index before the newest snapshot's, as
-        that of the machine's state is while `is_installing`."""
+        """Return the configuration for a snapshot that ends at `index`.
+
+        Raises ValueError if `index` is before the newest snapshot, as the state machine's index is while
+        `is_installing`.
+        """
         return self._core.log.configurations.at(index)
 
     def entry_term(self, index: Index) -> Term | None:
-        """Of an entry in the log, durable or not, or of the snapshot's last; None where it is not known."""
+        """Return the term of a log entry (durable or not) or of the snapshot's last entry, or None if unknown."""
         term = self._core.log.term(index)
         return None if term is None else Term(term)
 
@@ -398,12 +413,12 @@ class RaftNode:
         return status_of(self._core)
 
     def followers(self) -> list[Follower]:
-        """On a leader, of each peer what `status` says of its log and its last answer, for a tenth of the cost."""
+        """Return each peer's match index and last response time on a leader, at a tenth of the cost of `status`."""
         return followers_of(self._core)
 
     @property
     def is_occupied(self) -> bool:
-        """Reads, a leadership transfer or a change of members are under way."""
+        """Whether reads, a leadership transfer or a membership change are in progress."""
         return is_occupied(self._core)
 
 

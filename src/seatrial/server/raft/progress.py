@@ -1,11 +1,10 @@
-"""What a leader knows of one peer's log, and how much it may send to it.
+"""A leader's replication state and flow control for one peer.
 
-    PROBE       where the logs agree is unknown: one message at a time until the peer accepts one
-    REPLICATE   pipelining: `next_index` runs ahead of the answers, as far as the window allows
-    SNAPSHOT    what the peer needs is compacted: chunks of a snapshot go out, entries wait
+    PROBE       the match point is unknown, so one message is sent at a time until the peer accepts one
+    REPLICATE   pipelining: `next_index` runs ahead of the responses as far as the window allows
+    SNAPSHOT    the entries that the peer needs are compacted, so snapshot chunks are sent instead
 
-Rule: match_index < next_index always; match_index never goes back within one leadership.
-Knows nothing of messages, of the log or of time's meaning.
+Invariant: match_index < next_index, and match_index never decreases within one leadership.
 """
 
 from __future__ import annotations
@@ -29,7 +28,7 @@ class Window:
     __slots__ = ("_max_bytes", "_max_messages", "bytes", "sent")
 
     def __init__(self, max_messages: int, max_bytes: int) -> None:
-        self.sent: deque[tuple[int, int]] = deque()  # (last index, bytes) of each message; for others to look at
+        self.sent: deque[tuple[int, int]] = deque()  # (last index, bytes) of each in-flight message
         self.bytes = 0
         self._max_messages = max_messages
         self._max_bytes = max_bytes
@@ -46,7 +45,7 @@ class Window:
 
 
 class Progress:
-    """One peer, seen from its leader."""
+    """The leader's view of one peer."""
 
     __slots__ = (
         "acked_round",
@@ -76,31 +75,32 @@ class Progress:
         self.match_index = 0
         self.next_index = next_index
         self.window = window
-        self.paused = False  # PROBE: one message is out and not yet answered
-        self.probes = -1  # PROBE: how many messages it may be sent until the driver says more; -1: no such bound
-        self.responded = True  # has anything been acknowledged since the last beat that it was not asked to answer?
-        self.sent_us = 0  # when it was last sent anything but a beat
+        self.paused = False  # in PROBE: a message is in flight
+        self.probes = -1  # in PROBE: the remaining messages allowed by `hold`, or -1 for no limit
+        self.responded = True  # whether the peer has acknowledged entries or chunks since the last heartbeat check
+        self.sent_us = 0  # when it was last sent a message other than a routine heartbeat
         self.commit_sent = 0  # the highest commit index it was sent
-        self.acked_round = 0  # the highest heartbeat round that it answered
+        self.acked_round = 0  # the highest heartbeat round that it acknowledged
         self.last_response_us = now_us
-        self.vouched_us = now_us  # when the driver last knew the peer's machine to be there
-        self.snapshot: Snapshot | None = None  # being sent
-        self.snapshot_offset = 0  # where the chunk that is out begins
-        self.caught_up = False  # has it acknowledged, in one stretch, all that was committed when its answer came?
-        self.left_index = 0  # of the configuration that removed it; 0: it takes part
+        self.vouched_us = now_us  # when the driver last reported the peer's host alive
+        self.snapshot: Snapshot | None = None  # the snapshot being sent
+        self.snapshot_offset = 0  # the offset of the in-flight chunk
+        self.caught_up = False  # whether it has acknowledged the then-current commit index in this state
+        self.left_index = 0  # the index of the configuration that removed it, or 0 for a member
         self.leave_deadline_us = 0
-        # Of a node that comes back: an acknowledgement below may be one of its former life, whose disk may be lost.
+        # For a re-added node, acknowledgements below this index may come from its previous incarnation, whose disk may
+        # have been lost.
         self.proven_from = 0
 
     @property
     def contact_us(self) -> int:
-        """When it was last known to be there."""
+        """The last time at which the peer was known to be alive."""
         return max(self.last_response_us, self.vouched_us)
 
-    # -- leaving and coming back -------------------------------------------------------------------------------------
+    # -- removal and re-adding ---------------------------------------------------------------------------------------
 
     def left_at(self, index: int, deadline_us: int) -> None:
-        """The configuration at `index` removed it: it is to be told, and not counted."""
+        """Mark the peer as removed by the configuration at `index`. It is still notified but no longer counted."""
         self.left_index = index
         self.leave_deadline_us = deadline_us
 
@@ -108,12 +108,15 @@ class Progress:
         return self.left_index > 0
 
     def knows_that_it_left(self) -> bool:
-        """It has the configuration that removed it, and was sent word that this is committed."""
+        """Return whether the peer has the entry that removed it and was sent a commit index that covers it."""
         return self.match_index >= self.left_index and self.commit_sent >= self.left_index
 
     def unproven(self, match_index: int) -> bool:
-        """An acknowledgement below `proven_from`: not counted, but gone on from; if it was wrong, the peer refuses
-        what follows.  False if it says nothing new."""
+        """Handle an acknowledgement below `proven_from`. Return False if it carries no new information.
+
+        It does not count towards a commit, but probing continues from it. If it was stale, the peer rejects the next
+        append.
+        """
         if self.state != PROBE or match_index < self.next_index:
             return False
         self.next_index = match_index + 1
@@ -121,7 +124,7 @@ class Progress:
         self.responded = True
         return True
 
-    # -- its log -----------------------------------------------------------------------------------------------------
+    # -- replication -------------------------------------------------------------------------------------------------
 
     def is_paused(self) -> bool:
         if self.state == REPLICATE:
@@ -129,7 +132,7 @@ class Progress:
         return self.state == SNAPSHOT or self.paused
 
     def become_probe(self) -> None:
-        """The peer is out of reach, or has just installed a snapshot."""
+        """Return to probing, because the peer is unreachable or has just installed a snapshot."""
         self._enter(PROBE)
         self.next_index = self.match_index + 1
 
@@ -151,7 +154,7 @@ class Progress:
         self.caught_up = False
 
     def sent(self, last_index: int, size: int) -> None:
-        """Entries up to `last_index` went out."""
+        """Record that entries up to `last_index` were sent."""
         if self.state == REPLICATE:
             self.next_index = last_index + 1
             window = self.window
@@ -161,13 +164,13 @@ class Progress:
             self.paused = True
 
     def acknowledged(self, match_index: int) -> bool:
-        """The peer's durable log equals the leader's up to there.  False if that was known."""
+        """Record that the peer's durable log matches up to `match_index`. Return False if that was already known."""
         self.responded = True
         if match_index >= self.next_index:
             self.next_index = match_index + 1
         window = self.window
         sent = window.sent
-        while sent and sent[0][0] <= match_index:  # an answer also answers every message before its own
+        while sent and sent[0][0] <= match_index:  # acknowledgements are cumulative
             window.bytes -= sent.popleft()[1]
         if match_index <= self.match_index:
             return False
@@ -175,7 +178,7 @@ class Progress:
         return True
 
     def refused(self, prev_log_index: int, agreed_at_most: int) -> bool:
-        """The peer has no such previous entry; try at `agreed_at_most` next.  False if the refusal is out of date."""
+        """Handle a rejected append by probing at `agreed_at_most` next. Return False if the rejection is stale."""
         if self.state == SNAPSHOT or prev_log_index <= self.match_index or prev_log_index >= self.next_index:
             return False
         if self.state == PROBE and prev_log_index != self.next_index - 1:

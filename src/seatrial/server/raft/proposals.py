@@ -1,7 +1,7 @@
-"""How commands get into a leader's log, and how many bytes of them may wait there.
+"""Append proposed commands to the leader's log, subject to a limit on uncommitted bytes.
 
-Rule: a leader takes no more than `max_uncommitted_bytes` of commands that are not yet committed and handed out (one
-command is always taken, however large), so that a leader without a quorum does not fill its memory.
+Invariant: a leader holds at most `max_uncommitted_bytes` of commands that are not yet committed and handed to the
+driver, so that a leader without a quorum cannot exhaust its memory. A single command is accepted at any size.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from seatrial.server.raft.messages import COMMAND, Entry, ForwardProposal
 
 
 def propose(core: Core, data: bytes) -> EntryId:
-    """Raises NotLeader, and ProposalDropped during a transfer or while too much is uncommitted."""
+    """Append a command. Raises NotLeader, or ProposalDropped during a transfer or while too much is uncommitted."""
     entry = _append(core, data)
     return EntryId(entry.term, entry.index)
 
@@ -40,7 +40,7 @@ def _append(core: Core, data: bytes) -> Entry:
 
 
 def forward(core: Core, data: bytes) -> None:
-    """Propose here, or pass it on to the leader.  Raises NotLeader(None), and ProposalDropped as `propose`."""
+    """Propose locally or forward to the leader. Raises NotLeader(None), or ProposalDropped as `propose` does."""
     if core.leadership is not None:
         _append(core, data)
     elif core.leader is None:
@@ -50,7 +50,7 @@ def forward(core: Core, data: bytes) -> None:
 
 
 def on_forward_proposal(core: Core, message: ForwardProposal) -> None:
-    """Takes it if it can; otherwise it is lost, which its sender must expect anyway."""
+    """Append a forwarded command if possible. Otherwise drop it, which the sender must tolerate."""
     if core.leadership is None or core.leadership.transfer_to is not None:
         reached("a forwarded proposal was lost")
         return
@@ -61,7 +61,7 @@ def on_forward_proposal(core: Core, message: ForwardProposal) -> None:
 
 
 def handed_out(leadership: Leadership, committed: list[Entry]) -> None:
-    """Committed entries went to the state machine: those of this leadership no longer wait."""
+    """Subtract this leader's entries from the uncommitted bytes once they are handed to the state machine."""
     for entry in committed:
         if entry.index > leadership.first_index:
             leadership.uncommitted_bytes -= len(entry.data)

@@ -1,7 +1,7 @@
-"""Majorities, plain and joint.
+"""Quorum calculations for simple and joint configurations.
 
-Rule: during joint consensus (§6) whatever needs a quorum needs one of the incoming and one of the outgoing voters;
-learners never count.  Knows nothing of what is being counted: log indexes, read rounds, times of contact or votes.
+Invariant: during joint consensus (§6), a quorum requires a majority of both the incoming and the outgoing voters.
+Learners never count.
 """
 
 from __future__ import annotations
@@ -18,20 +18,20 @@ LOST: Final = 2
 
 
 def majority_size(voters: int) -> int:
-    """The smallest number of `voters` of which any two sets overlap."""
+    """Return the size of the smallest majority of `voters`."""
     return voters // 2 + 1
 
 
 def majority_reached(values: list[int]) -> int:
-    """The highest number that a majority of `values` is at or above; sorts `values`, which is not empty."""
+    """Return the highest value that a majority has reached. `values` must be non-empty and is sorted in place."""
     values.sort()
     return values[(len(values) - 1) // 2]
 
 
 def joint_reached(incoming: list[int], outgoing: list[int]) -> int:
-    """The highest number that both majorities are at or above; outside joint consensus `outgoing` is empty.
+    """Return the highest value that both majorities have reached, or 0 if there are no incoming voters.
 
-    With no incoming voters nothing is ever reached: 0.
+    `outgoing` is empty outside joint consensus.
     """
     if not incoming:
         return 0
@@ -43,7 +43,7 @@ def joint_reached(incoming: list[int], outgoing: list[int]) -> int:
 
 
 def vote_outcome(configuration: Configuration, votes: Mapping[NodeId, bool]) -> int:
-    """WON, LOST or PENDING; `votes` may hold answers of nodes that are no voters, which do not count."""
+    """Return WON, LOST or PENDING. Votes from non-voters are ignored."""
     incoming = _majority_outcome(configuration.voters, votes)
     if not configuration.voters_outgoing:
         return incoming

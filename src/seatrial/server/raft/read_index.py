@@ -1,9 +1,10 @@
-"""Linearizable reads without log entries: ReadIndex and leases (dissertation §6.4).
+"""Bookkeeping for linearizable reads that bypass the log: ReadIndex and leases (dissertation §6.4).
 
-A leader's read waits until (1) an entry of the leader's own term is committed, so that its commit index is up to date,
-and (2) a quorum answered a heartbeat round that was sent after the read came, so that nobody else led then.  Reads that
-come together share one round.  Rule: a read is answered once, with an index or with a refusal (index 0).
-Knows nothing of messages; the caller sends the rounds.
+A read on the leader waits for two conditions. First, an entry of the leader's own term must be committed, so that its
+commit index is up to date. Second, a quorum must acknowledge a heartbeat round sent after the read arrived, which
+proves that there was no newer leader. Reads that arrive together share a round. The caller sends the heartbeats.
+
+Invariant: each read gets exactly one result, either an index or a rejection (index 0).
 """
 
 from __future__ import annotations
@@ -15,14 +16,14 @@ from seatrial.server.raft.ids import Index, NodeId
 
 
 class ReadState(NamedTuple):
-    """A read may be served from a state that has applied `index`; index 0: refused, ask again."""
+    """The result of a read request. The read may be served once `index` is applied. Index 0 means rejected; retry."""
 
     context: int
-    index: Index  # type: ignore[assignment]  # hides tuple.index, which nobody misses
+    index: Index  # type: ignore[assignment]  # shadows the unused tuple.index
 
 
 class Read:
-    """One read at its leader."""
+    """A pending read on the leader."""
 
     __slots__ = ("context", "index", "requester", "round")
 
@@ -34,7 +35,7 @@ class Read:
 
 
 class ReadQueue:
-    """The reads of one leadership that are not yet answered."""
+    """The pending reads of one leadership."""
 
     __slots__ = ("_confirming", "_waiting")
 
@@ -52,7 +53,7 @@ class ReadQueue:
         return bool(self._waiting)
 
     def begin_round(self, number: int, commit_index: int) -> None:
-        """Heartbeats of round `number` go out now; every read that waits is confirmed by them."""
+        """Assign all waiting reads to heartbeat round `number`, which is about to be sent."""
         for read in self._waiting:
             read.round = number
             read.index = commit_index
@@ -60,14 +61,14 @@ class ReadQueue:
         self._waiting = []
 
     def confirmed(self, number: int) -> list[Read]:
-        """A quorum answered round `number`: the reads of it and of all earlier rounds."""
+        """Remove and return the reads of all rounds up to `number`, which a quorum has acknowledged."""
         answered = []
         while self._confirming and self._confirming[0].round <= number:
             answered.append(self._confirming.popleft())
         return answered
 
     def abandon(self) -> list[Read]:
-        """The leadership ended: all of them, to be refused."""
+        """Remove and return all reads, so that they can be rejected when the leader steps down."""
         abandoned = [*self._confirming, *self._waiting]
         self._confirming.clear()
         self._waiting = []
@@ -75,7 +76,7 @@ class ReadQueue:
 
 
 class ForwardedReads:
-    """Reads that a follower sent to its leader: refused when they expire or the leader changes, so that none hangs."""
+    """Reads that a follower forwarded. They are rejected on timeout or leader change, so that none waits forever."""
 
     __slots__ = ("_expiry",)
 
@@ -89,7 +90,7 @@ class ForwardedReads:
         self._expiry[context] = expires_us
 
     def answered(self, context: int) -> bool:
-        """False if nobody waits for it (any more)."""
+        """Remove the read and return whether it was still pending."""
         return self._expiry.pop(context, None) is not None
 
     def next_expiry(self) -> int | None:
@@ -112,9 +113,9 @@ class ForwardedReads:
 
 
 class Lease:
-    """Until when no other leader can have been elected: a quorum promised so by answering a heartbeat round.
+    """The period in which no other leader can be elected, because a quorum has acknowledged a heartbeat round.
 
-    The promise counts from the round's sending, and is shortened by the clocks' greatest drift (`RaftConfig.lease_us`).
+    The lease starts when the round is sent and is shortened by the maximum clock drift (`RaftConfig.lease_us`).
     """
 
     __slots__ = ("_broken", "_duration_us", "_sent", "_until_us", "is_on")
@@ -135,7 +136,7 @@ class Lease:
             self._until_us = self._sent.popleft()[1] + self._duration_us
 
     def give_up(self) -> None:
-        """For the rest of the leadership: a TimeoutNow that was sent may arrive, and break the promise, at any time."""
+        """Disable the lease for the rest of the leadership, because a TimeoutNow in flight can void it at any time."""
         self._broken = True
 
     def holds(self, now_us: int) -> bool:

@@ -1,4 +1,4 @@
-"""Linearizable reads at leader and follower; the bookkeeping is in `reads` (dissertation §6.4)."""
+"""Linearizable read handling on leaders and followers (dissertation §6.4). The bookkeeping is in `read_index`."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from seatrial.server.raft.read_index import Read, ReadState
 
 
 def request(core: Core, leadership: Leadership, requester: NodeId, context: int) -> None:
-    """A read at the leader, of its own or of a follower."""
+    """Handle a local or forwarded read on the leader."""
     if leadership.lease.holds(core.now_us) and _knows_its_commit_index(core, leadership):
         reached("a lease read was answered")
         core.answer_read(requester, context, core.log.commit_index)
@@ -23,12 +23,12 @@ def request(core: Core, leadership: Leadership, requester: NodeId, context: int)
 
 
 def _knows_its_commit_index(core: Core, leadership: Leadership) -> bool:
-    """A new leader's commit index may lag behind what its predecessor committed, until it commits an own entry."""
+    """Return whether the leader has committed an entry of its own term. Until then, its commit index may be stale."""
     return core.log.commit_index >= leadership.first_index
 
 
 def begin_round_if_due(core: Core, leadership: Leadership) -> bool:
-    """Open the next heartbeat round if a read waits for one that can be; the caller broadcasts it then."""
+    """Start a heartbeat round if a waiting read can use one. If this returns True, the caller broadcasts it."""
     if not leadership.reads.has_waiting() or not _knows_its_commit_index(core, leadership):
         return False
     begin_round(core, leadership)
@@ -36,7 +36,7 @@ def begin_round_if_due(core: Core, leadership: Leadership) -> bool:
 
 
 def begin_round(core: Core, leadership: Leadership) -> None:
-    """Every heartbeat sent from now on is of a new round."""
+    """Start a new heartbeat round, which all later heartbeats belong to."""
     leadership.round += 1
     leadership.own.acked_round = leadership.round
     leadership.lease.round_sent(leadership.round, core.now_us)
@@ -46,7 +46,7 @@ def begin_round(core: Core, leadership: Leadership) -> None:
 
 
 def round_answered(core: Core, leadership: Leadership) -> None:
-    """More of the peers answered a round: confirm what waits for a quorum of them, where anything does."""
+    """Extend the lease and complete the reads for the rounds that a quorum has acknowledged."""
     if not (leadership.lease.is_on or len(leadership.reads)):
         return
     reached = leadership.quorum_round()
@@ -56,7 +56,7 @@ def round_answered(core: Core, leadership: Leadership) -> None:
 
 
 def forward(core: Core, leader: NodeId, context: int) -> None:
-    """A read at a follower: ask the leader, and give up after an election timeout."""
+    """Forward a follower's read to the leader. The read expires after an election timeout."""
     core.forwarded_reads.add(context, core.now_us + core.config.election_timeout_us)
     core.messages.append(ReadIndexRequest(core.node_id, leader, Term(core.term), context))
 

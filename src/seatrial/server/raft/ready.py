@@ -1,15 +1,15 @@
-"""What the driver of a node is told to do.
+"""Ready, the batch of work that a node hands to its driver.
 
-Rule: the order of effects is in the data.  For each Ready, in order:
+The driver must process each Ready in this order:
 
-    send(ready.messages)                                   at once
-    save(ready.hard_state, ready.entries, ready.snapshot)  begin at once, behind the saves of earlier Readys
-    apply(ready.committed), then answer(ready.reads)       at once
+    send(ready.messages)                                   immediately
+    save(ready.hard_state, ready.entries, ready.snapshot)  start immediately, after the saves of earlier Readys
+    apply(ready.committed), then answer(ready.reads)       immediately
     …when the saves of this Ready and of all earlier ones are durable:
     restore(ready.snapshot) if there is one; send(ready.messages_after_save); node.advance(ready)
 
-More Readys may be taken while saves are under way; each that `waits` is advanced once, in the order they were taken,
-also those that had nothing to save; for the others `advance` has no effect.  Knows nothing of how any of it is done.
+More Readys may be taken while saves are in flight. Every Ready with `waits` set must be advanced exactly once, in the
+order taken, even if it had nothing to save. For other Readys, `advance` has no effect.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from seatrial.server.raft.roles import Role
 
 
 class SoftState(NamedTuple):
-    """What a node is just now; never saved."""
+    """A node's current role, term and leader. It is not persisted."""
 
     role: Role
     term: Term
@@ -31,16 +31,18 @@ class SoftState(NamedTuple):
 
 
 class Ready:
-    """The effects of everything that happened since the last one; see the module's rule for their order.
+    """The node's output since the previous Ready. The module docstring gives the processing order.
 
-    hard_state: to save, or None.  entries: to save; `entries[0].index` may be at or before the last one saved, and
-        then replaces it and all after it.  snapshot: received from the leader, to save in the place of the whole log,
-        and to restore the machine from once durable.
-    committed: to apply, in order; durable here.  reads: may be answered once `committed` is applied; index 0: refused.
-    configuration_changed: who takes part from now on, where that is another configuration than was told last, or
-        None: add peers that are new to the transport.  Keep the way to one that was removed open for a while, for its
-        leader is still telling it.
-    role_changed: the new role, term and leader where one of them changed, or None.
+    Attributes:
+        hard_state: The state to save, or None.
+        entries: The entries to save. If `entries[0].index` is already saved, they replace the log from that index.
+        snapshot: A snapshot from the leader. It replaces the whole log, and the state machine is restored from it once
+            it is durable.
+        committed: The entries to apply, in order. They are already durable on this node.
+        reads: The reads that may be served once `committed` is applied. Index 0 means rejected.
+        configuration_changed: The new configuration if it differs from the last one reported, or None. Add new peers to
+            the transport. Keep removed peers reachable for a while, because the leader still has to notify them.
+        role_changed: The new role, term and leader if any of them changed, or None.
     """
 
     __slots__ = (
@@ -79,10 +81,10 @@ class Ready:
 
     @property
     def waits(self) -> bool:
-        """Is anything of it only done when saves are durable?"""
+        """Whether any part of this Ready has to wait for saves to become durable."""
         return bool(self.messages_after_save) or self.must_sync
 
     @property
     def must_sync(self) -> bool:
-        """Is there anything to save?"""
+        """Whether there is anything to save."""
         return bool(self.entries) or self.hard_state is not None or self.snapshot is not None

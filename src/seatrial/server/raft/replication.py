@@ -1,8 +1,9 @@
-"""What a leader does: send entries, commit, beat, recover what was lost (§5.3, §5.4.2).
+"""The leader's side of replication: send entries and heartbeats, commit, and retransmit (§5.3, §5.4.2).
 
-Rule: only an entry of the leader's own term is committed by counting; the leader counts itself as far as its own disk
-has come.  Entries are not sent when they are proposed but when the driver takes the next Ready, so that those that
-came together go together.
+Entries are sent when the driver takes the next Ready rather than when they are proposed, so that they are batched.
+
+Invariant: only entries of the leader's own term are committed by counting replicas. The leader counts itself only up to
+its durable index.
 """
 
 from __future__ import annotations
@@ -28,11 +29,11 @@ from seatrial.server.raft.read_requests import begin_round, begin_round_if_due, 
 from seatrial.server.raft.transfer import abort_if_late, hand_over_if_ready
 
 _NOTHING: list[Entry] = []
-_GONE_TIMEOUTS: Final = 3  # election timeouts after which a peer that answers nothing is asked less often
+_GONE_TIMEOUTS: Final = 3  # election timeouts after which an unresponsive peer gets heartbeats less often
 
 
 def flush(core: Core, leadership: Leadership) -> None:
-    """Send whatever may be sent; the driver is about to take a Ready."""
+    """Queue all messages that flow control allows. This runs just before the driver takes a Ready."""
     peers = leadership.due
     leadership.due = []
     if leadership.dirty:
@@ -57,7 +58,7 @@ def flush(core: Core, leadership: Leadership) -> None:
 
 
 def _send_append(core: Core, leadership: Leadership, progress: Progress) -> bool:
-    """One AppendEntries from `next_index` on; False if the entries there are compacted and a snapshot was begun."""
+    """Send one AppendEntries from `next_index`. If those entries are compacted, try a snapshot and return False."""
     log, first, batch = core.log, progress.next_index, leadership.batch
     if batch is None or batch.first_index != first:
         prev_term = log.term(first - 1)
@@ -75,16 +76,16 @@ def _send_append(core: Core, leadership: Leadership, progress: Progress) -> bool
 
 
 def _send_commit(core: Core, progress: Progress) -> None:
-    """Nothing else is on its way to the peer that would bring the commit index."""
+    """Send the commit index in a heartbeat, because no other message will carry it to the peer."""
     progress.commit_sent = core.log.commit_index
     progress.sent_us = core.now_us
     _send_heartbeat(core, progress, 0)
 
 
 def _send_empty(core: Core, progress: Progress) -> bool:
-    """No entries: is refused if anything before `next_index` was lost, and acknowledged if all is there.
+    """Send an empty AppendEntries, which the peer rejects if any entry before `next_index` was lost.
 
-    False where the log no longer knows the term of the entry before `next_index`.
+    Return False if the term of the entry before `next_index` is no longer known.
     """
     prev_index = progress.next_index - 1
     prev_term = core.log.term(prev_index)
@@ -123,7 +124,7 @@ def on_append_entries_response(core: Core, message: AppendEntriesResponse) -> No
         if match_index > log.commit_index:
             maybe_commit(core, leadership)
             if core.leadership is not leadership:
-                return  # committed its own removal, and stepped down
+                return  # the leader committed its own removal and stepped down
         if match_index >= log.commit_index:
             progress.caught_up = True
         if leadership.transfer_to == progress.node_id:
@@ -133,7 +134,7 @@ def on_append_entries_response(core: Core, message: AppendEntriesResponse) -> No
             if core.leadership is not leadership:
                 return
     elif match_index >= log.commit_index:
-        progress.caught_up = True  # by a snapshot that left nothing to append: no further acknowledgement will come
+        progress.caught_up = True  # a snapshot left nothing to append, so no further acknowledgement will come
     if progress.next_index <= log.last_index or progress.commit_sent < log.commit_index:
         leadership.due.append(progress)
 
@@ -141,7 +142,7 @@ def on_append_entries_response(core: Core, message: AppendEntriesResponse) -> No
 def _refused(core: Core, leadership: Leadership, progress: Progress, message: AppendEntriesResponse) -> None:
     agreed = message.hint_index
     if message.hint_term > 0:
-        # The follower skipped its entries of later terms; skip this log's too (§5.3, end).
+        # The follower skipped its entries of later terms. Do the same in this log (§5.3, end).
         agreed = Index(core.log.last_not_after(agreed, message.hint_term, floor=progress.match_index))
         if agreed < message.hint_index:
             reached("a conflict was backed off by term")
@@ -152,7 +153,7 @@ def _refused(core: Core, leadership: Leadership, progress: Progress, message: Ap
 
 
 def maybe_commit(core: Core, leadership: Leadership) -> None:
-    """Commit what a quorum has durable, if that ends in an entry of this term (§5.4.2, figure 8)."""
+    """Commit up to the highest index that is durable on a quorum, if that entry is of this term (§5.4.2, figure 8)."""
     index = leadership.quorum_match()
     if index > core.log.commit_index:
         if core.log.term(index) != core.term:
@@ -165,7 +166,7 @@ def maybe_commit(core: Core, leadership: Leadership) -> None:
 
 
 def own_disk_advanced(core: Core, leadership: Leadership) -> None:
-    """More of the leader's own log is durable."""
+    """Update the leader's own match index after a save, and commit if possible."""
     durable_index = core.log.durable_index
     if durable_index > leadership.own.match_index:
         leadership.own.match_index = durable_index
@@ -177,9 +178,9 @@ def own_disk_advanced(core: Core, leadership: Leadership) -> None:
 
 
 def beat(core: Core, leadership: Leadership) -> None:
-    """The heartbeat is due: step down if a quorum is out of touch, else tell everyone that the leader is alive."""
+    """Handle the heartbeat timer: step down if contact with a quorum is lost, and otherwise send heartbeats."""
     config = core.config
-    # At multiples of the interval, for then those of all groups that a node leads leave together.
+    # Align to multiples of the interval, so that the heartbeats of all groups led by this node are sent together.
     leadership.heartbeat_deadline_us = core.now_us + config.heartbeat_us - core.now_us % config.heartbeat_us
     silent_us = core.now_us - leadership.quorum_contact_us(core.now_us)
     if config.check_quorum and silent_us > config.election_timeout_us + core.lateness_us:
@@ -199,14 +200,18 @@ def beat(core: Core, leadership: Leadership) -> None:
 
 
 def _beat_where_needed(core: Core, leadership: Leadership) -> None:
-    """Nothing waits for this very round: a beat is for idle times (§5.2), an answer for when there was none lately."""
+    """Send only the heartbeats that are needed, given that nothing is waiting for this round.
+
+    Only idle peers need a heartbeat (§5.2), and a response is requested only from peers that have not responded
+    recently.
+    """
     config, now_us = core.config, core.now_us
-    enough_us = config.election_timeout_us // 2 - config.heartbeat_us  # the next beat may be late to ask, or get lost
+    enough_us = config.election_timeout_us // 2 - config.heartbeat_us  # the next heartbeat may be late or lost
     just_now_us = now_us - config.heartbeat_us // 2
     gone_us, knock_us = _GONE_TIMEOUTS * config.election_timeout_us, config.election_timeout_us - config.heartbeat_us
     for progress in leadership.peers:
         if now_us - progress.last_response_us >= gone_us:
-            # It is down, or has not opened this group yet; and thousands of groups may be waiting for it.
+            # The peer is down or has not opened this group yet. Back off, as thousands of groups may be waiting for it.
             if now_us - progress.sent_us >= knock_us:
                 progress.sent_us = now_us
                 _send_heartbeat(core, progress, leadership.round)
@@ -220,19 +225,19 @@ def _beat_where_needed(core: Core, leadership: Leadership) -> None:
             _send_heartbeat(core, progress, leadership.round)
             continue
         if waits:
-            progress.responded = False  # by the next beat it should have answered something
+            progress.responded = False  # it should acknowledge something before the next heartbeat
         if progress.sent_us <= just_now_us:
             _send_heartbeat(core, progress, 0)
 
 
 def broadcast_heartbeat(core: Core, leadership: Leadership) -> None:
-    """Ask everyone for an answer to the present round."""
+    """Send every peer a heartbeat that requests a response to the current round."""
     for progress in leadership.peers:
         _send_heartbeat(core, progress, leadership.round)
 
 
 def _send_heartbeat(core: Core, progress: Progress, round_: int) -> None:
-    """round_: to answer; 0: no answer is needed."""
+    """Send a heartbeat for `round_`. Round 0 requests no response."""
     # Beyond its match index a peer may still hold entries that conflict with the leader's.
     commit_index, match_index = core.log.commit_index, progress.match_index
     known = match_index if match_index < commit_index else commit_index
@@ -256,7 +261,7 @@ def on_heartbeat_response(core: Core, message: HeartbeatResponse) -> None:
 
 
 def _recover_lost(core: Core, leadership: Leadership, progress: Progress) -> None:
-    """The peer answers heartbeats; if nothing else was answered since the last beat, it or its answer was lost."""
+    """Retransmit if the peer responds to heartbeats but has acknowledged nothing else since the previous one."""
     if progress.state == PROBE:
         progress.paused = False
         leadership.dirty = True
@@ -271,17 +276,17 @@ def _recover_lost(core: Core, leadership: Leadership, progress: Progress) -> Non
 
 
 def report_unreachable(core: Core, peer: NodeId) -> None:
-    """What was sent to the peer lately is probably lost: find out where it stands before sending more."""
+    """Assume that recent messages to the peer were lost, and probe it before sending more."""
     if core.leadership is None:
         return
     progress = core.leadership.progress.get(peer)
     if progress is not None and progress.state == REPLICATE:
         progress.become_probe()
-        progress.paused = True  # until it answers a heartbeat
+        progress.paused = True  # until it responds to a heartbeat
 
 
 def vouch(core: Core, peer: NodeId) -> None:
-    """The peer's machine is there, which says nothing of its log."""
+    """Record that the peer's host is alive. Replication progress is not changed."""
     if core.leadership is None:
         return
     progress = core.leadership.progress.get(peer)
@@ -290,7 +295,7 @@ def vouch(core: Core, peer: NodeId) -> None:
 
 
 def hold(core: Core, peer: NodeId, probes: int) -> None:
-    """Probe the peer so many times and then no more, until this is called again; -1: as often as it answers."""
+    """Allow only `probes` more probes to the peer until the next call. A value of -1 removes the limit."""
     if core.leadership is None:
         return
     progress = core.leadership.progress.get(peer)
@@ -311,7 +316,7 @@ def _begin_snapshot(core: Core, leadership: Leadership, progress: Progress) -> N
         if progress.state == REPLICATE:
             progress.become_probe()
         reached("no snapshot that helps a follower was there yet")
-        progress.paused = True  # none that would help is there yet: try again at the peer's next heartbeat answer
+        progress.paused = True  # no usable snapshot yet; retry on the peer's next heartbeat response
         return
     reached("a follower was too far behind for the log")
     leadership.snapshot = snapshot

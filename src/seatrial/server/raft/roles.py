@@ -1,8 +1,8 @@
-"""The four roles of a node, and which may follow which.
+"""The four Raft roles and the legal transitions between them.
 
-Rule: every change of role goes through `LEGAL`; the documentation and the tests read the same table.
-The plain integers are what the core compares on its hot path; `Role` is the same numbers with names, for everyone else.
-Knows nothing of why a role changes.
+Invariant: every role change is checked against `LEGAL`, which the documentation and the tests also read.
+
+The core compares plain integers on its hot path. `Role` gives the same values names for all other code.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ LEADER: Final = 3
 
 
 class Role(IntEnum):
-    """What a node is in its current term (Raft §5.1; PRE_CANDIDATE: dissertation §9.6)."""
+    """A node's role in its current term (Raft §5.1; PRE_CANDIDATE: dissertation §9.6)."""
 
     FOLLOWER = 0
     PRE_CANDIDATE = 1

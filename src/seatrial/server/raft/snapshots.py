@@ -1,8 +1,7 @@
-"""A snapshot on its way from leader to follower, in chunks (§7).
+"""Reassemble a snapshot from the chunks that a leader sends (§7).
 
-Rule: one chunk is out at a time, and the follower says which byte it wants next, so a lost, repeated or late chunk
-costs time and never correctness.  Chunks of different leaders' snapshots are never put together.
-Knows nothing of the state machine's bytes.
+Invariant: one chunk is in flight at a time and the follower reports the next offset that it needs, so a lost,
+duplicated or late chunk costs time but never correctness. Chunks from different leaders are never combined.
 """
 
 from __future__ import annotations
@@ -14,7 +13,7 @@ from seatrial.server.raft.messages import InstallSnapshot, Snapshot, SnapshotMet
 
 
 class ChunkedData:
-    """Chunks that came one after the other, as one `SnapshotData`; none of them is ever copied to a larger place."""
+    """Consecutive chunks exposed as one `SnapshotData`, without copying them into a single buffer."""
 
     __slots__ = ("_chunks", "_ends")
 
@@ -43,7 +42,7 @@ class ChunkedData:
 
 
 class IncomingSnapshot:
-    """What a follower has of a snapshot so far."""
+    """A snapshot that a follower has partially received."""
 
     __slots__ = ("_data", "_meta", "_sender", "_term", "_total_size")
 
@@ -55,7 +54,7 @@ class IncomingSnapshot:
         self._data = ChunkedData()
 
     def belongs(self, chunk: InstallSnapshot) -> bool:
-        """Is it a chunk of this very snapshot?"""
+        """Return whether the chunk belongs to this snapshot transfer."""
         return (chunk.sender, chunk.term, chunk.total_size, chunk.meta) == (
             self._sender,
             self._term,
@@ -65,11 +64,11 @@ class IncomingSnapshot:
 
     @property
     def next_offset(self) -> int:
-        """The first byte that is missing."""
+        """The offset of the first missing byte."""
         return len(self._data)
 
     def add(self, chunk: InstallSnapshot) -> None:
-        """Takes a chunk that begins where the last one ended; ignores any other."""
+        """Append the chunk if it starts at `next_offset`, and ignore it otherwise."""
         if chunk.offset == len(self._data):
             self._data.append(chunk.data[: self._total_size - chunk.offset])
 

@@ -1,6 +1,6 @@
-"""A look at a node from outside, for people, metrics and checkers.
+"""Read-only views of a node's state for operators, metrics and checkers.
 
-Rule: what is returned is a copy that does not change; looking changes nothing.
+The results are immutable copies, and taking them has no side effects.
 """
 
 from __future__ import annotations
@@ -27,13 +27,13 @@ class PeerProgress:
     inflight_bytes: int
     last_response_us: int
     is_learner: bool
-    caught_up: bool  # it acknowledged all that was committed, so that it may become a voter
-    snapshot_offset: int | None  # bytes of the snapshot that it is known to have; None unless one is being sent
+    caught_up: bool  # it has acknowledged all committed entries, so it may be promoted
+    snapshot_offset: int | None  # acknowledged bytes of the snapshot; None unless one is being sent
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Status:
-    """One node of one group."""
+    """The status of one node in one group."""
 
     node_id: NodeId
     role: Role
@@ -41,21 +41,21 @@ class Status:
     voted_for: NodeId | None
     leader: NodeId | None
     commit_index: Index
-    last_applied: Index  # up to where committed entries were handed out
+    last_applied: Index  # the last committed entry handed to the driver
     durable_index: Index
     first_index: Index
     last_index: Index
-    snapshot_index: Index  # 0: there is no snapshot
+    snapshot_index: Index  # 0 if there is no snapshot
     transfer_to: NodeId | None
     uncommitted_bytes: int
     pending_reads: int
-    configuration: Configuration  # in effect: the latest in the log
-    configuration_index: Index  # of the entry that brought it, or of the snapshot; 0: as at the start
-    peers: Mapping[NodeId, PeerProgress] = field(default_factory=dict)  # of a leader, in the order of node ids
+    configuration: Configuration  # the latest in the log, which is the one in effect
+    configuration_index: Index  # the entry or snapshot that introduced it; 0 for the initial configuration
+    peers: Mapping[NodeId, PeerProgress] = field(default_factory=dict)  # leaders only; ordered by node id
 
 
 class Follower(NamedTuple):
-    """What a leader knows of a peer that hosts of a thousand groups ask for again and again."""
+    """A subset of a peer's progress that is cheap enough to poll on a host with thousands of groups."""
 
     node_id: NodeId
     match_index: int

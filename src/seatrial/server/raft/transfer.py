@@ -1,8 +1,10 @@
-"""Handing leadership over (dissertation §3.10).
+"""Leadership transfer (dissertation §3.10).
 
-Rule: while a transfer is under way the leader takes no proposals; the target is caught up first; after an election
-timeout the transfer is given up.  A TimeoutNow that was sent may arrive at any later time, and its receiver is elected
-in spite of every promise: so the leader reads by lease no more.
+During a transfer the leader rejects proposals and brings the target up to date. The transfer is aborted after an
+election timeout.
+
+Invariant: the leader stops serving lease reads once it has sent TimeoutNow. That message may arrive at any later time,
+and its receiver can be elected despite the lease.
 """
 
 from __future__ import annotations
@@ -16,11 +18,11 @@ from seatrial.server.raft.quorum import is_voter
 
 
 def begin(core: Core, leadership: Leadership, to: NodeId) -> None:
-    """Raises ValueError where `to` cannot lead."""
+    """Start a transfer to `to`. Raises ValueError if `to` is not a voter."""
     if not is_voter(core.configuration, to):
         raise ValueError(f"leadership cannot go to node {to}: the voters are {core.configuration.voters}")
     if to == core.node_id:
-        leadership.transfer_to = None  # stay: also ends a transfer that is under way
+        leadership.transfer_to = None  # a transfer to self cancels any transfer in progress
         return
     if leadership.transfer_to == to:
         return
@@ -30,7 +32,7 @@ def begin(core: Core, leadership: Leadership, to: NodeId) -> None:
 
 
 def hand_over_if_ready(core: Core, leadership: Leadership) -> None:
-    """Tell the target to campaign, again if need be, once it has the whole log."""
+    """Send or resend TimeoutNow to the target once it has the whole log."""
     to = leadership.transfer_to
     if to is not None and leadership.progress[to].match_index == core.log.last_index:
         leadership.lease.give_up()
