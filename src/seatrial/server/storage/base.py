@@ -1,7 +1,6 @@
-"""What the server wants of durable storage: one log, one HardState and one snapshot for each Raft group.
+"""The storage interface: one log, one HardState and one snapshot for each Raft group.
 
-Rule: `done` is called only after everything that the save wrote survives a power cut (with durability "fsync").
-Knows nothing of elections or of what entries mean.
+Invariant: with durability "fsync", `done` is called only after everything that the save wrote is durable.
 """
 
 from __future__ import annotations
@@ -15,9 +14,9 @@ from seatrial.server.storage.file_regions import StoredEntry
 
 
 class GroupStorage(Protocol):
-    """One group's durable state; also the `StableLog` that the Raft core reads.
+    """One group's durable state. It is also the `StableLog` that the Raft core reads.
 
-    Reads see every entry passed to `save`, also before it is durable.
+    Reads see every entry passed to `save`, even before it is durable.
     """
 
     @property
@@ -28,36 +27,36 @@ class GroupStorage(Protocol):
 
     @property
     def snapshot_bytes(self) -> int:
-        """Of the state machine's data in the newest durable snapshot; 0 where there is none."""
+        """The size of the state machine data in the newest durable snapshot, or 0 if there is none."""
 
     @property
     def first_index(self) -> Index:
-        """Index of the first entry kept; `last_index + 1` when there is none."""
+        """The index of the first retained entry, or `last_index + 1` if the log is empty."""
 
     @property
     def last_index(self) -> Index: ...
 
     def term(self, index: Index) -> Term | None:
-        """Of an entry that is kept, or of the snapshot's last; None otherwise."""
+        """Return the term of a retained entry or of the snapshot's last entry, otherwise None."""
 
     def entries(self, first: Index, last: Index, max_bytes: int) -> list[Entry]:
-        """Entries [first, last], at least one, then as many as fit `max_bytes`.
+        """Return as many of the entries [first, last] as fit in `max_bytes`, but at least one.
 
-        Raises DamagedLog where one that was written cannot be read back.
+        Raises DamagedLog if a written entry cannot be read back.
         """
 
     def stored(self, index: Index, head_bytes: int) -> StoredEntry | None:
-        """A large entry to be sent from its file, with the first bytes of its data; None: use `entries`.
+        """Return a large entry as its first `head_bytes` plus a file region for zero-copy sending.
 
-        The file's checksums are not looked at, as that would be to read it.  Raises DamagedLog where the entry is not
-        there.
+        If this returns None, use `entries` instead. Checksums are not verified, because that would require reading the
+        data. Raises DamagedLog if the entry is missing from the file.
         """
 
     def configuration_indexes(self) -> Sequence[Index]:
-        """Of the entries of kind CONFIGURATION that are kept, ascending; known without reading the log."""
+        """Return the ascending indexes of the retained CONFIGURATION entries, without reading the log."""
 
     def read_snapshot(self) -> Snapshot | None:
-        """The newest durable snapshot; of a large one, the data is read from disk as it is asked for."""
+        """Return the newest durable snapshot. The data of a large one is read from disk on demand."""
 
     def save(
         self,
@@ -67,39 +66,39 @@ class GroupStorage(Protocol):
         snapshot: Snapshot | None,
         done: Callable[[], None],
     ) -> None:
-        """Queue it behind earlier saves.  `entries[0].index` may be ≤ last_index: the suffix from there is replaced.
+        """Queue a save after all earlier ones. If `entries[0].index` ≤ last_index, the log is replaced from there.
 
-        `snapshot` here is one received from a leader: it replaces the log up to its index (all of the log where
-        the log does not hold its last entry).
+        `snapshot` is one received from a leader. It replaces the log up to its index, or the whole log if the log does
+        not contain its last entry.
         """
 
     def write_aside(self, snapshot: Snapshot, *, done: Callable[[], None]) -> None:
-        """Write a leader's snapshot before it is saved: `save` then has little left to do, and holds up no other group.
+        """Write a leader's snapshot ahead of `save`, so that the save is quick and does not delay other groups.
 
-        Until then it replaces nothing.
+        The snapshot replaces nothing until it is saved.
         """
 
     def save_snapshot(self, meta: SnapshotMeta, parts: Iterable[bytes], *, done: Callable[[], None]) -> None:
-        """Keep a snapshot that the local state machine makes; the log stays until `compact`.
+        """Store a snapshot of the local state machine. The log is retained until `compact` is called.
 
-        `parts` are its bytes.  They are asked for one after the other, off the event loop and later.
+        `parts` yields the snapshot's bytes. It is consumed later, off the event loop.
         """
 
     def compact(self, first_kept: Index) -> None:
-        """Forget entries before `first_kept`; at most the snapshot's index + 1.  Never blocks."""
+        """Discard entries before `first_kept`, which is at most the snapshot's index + 1. This never blocks."""
 
 
 class LogStorage(Protocol):
-    """All groups of one node, with group commit across them."""
+    """The storage of all groups on one node, with group commit across them."""
 
     def groups(self) -> Sequence[GroupId]:
-        """Groups found at start, sorted."""
+        """Return the sorted ids of the groups found at startup."""
 
     def open_group(self, group: GroupId) -> GroupStorage:
-        """Open or create.  Raises DamagedLog (file and offset) where damage is not a torn tail."""
+        """Open or create a group. Raises DamagedLog (with file and offset) for any damage other than a torn tail."""
 
     def remove_group(self, group: GroupId, *, done: Callable[[], None] = lambda: None) -> None:
-        """Forget it and what is stored of it; `done` is called when that survives a power cut."""
+        """Remove a group and its data. `done` is called once the removal is durable."""
 
     def close(self) -> None:
         """Finish queued saves, then close the files."""

@@ -1,7 +1,9 @@
-"""One batch of one group on its way to disk: all values decided on the loop, all blocking done here on the worker
-(or, where a write is quick, see inline_writes.py, on the loop).
+"""The blocking I/O for one batch of one group.
 
-Rule: a batch touches nothing that the loop still changes.  Knows nothing of what the bytes mean.
+The event loop decides all values. The I/O runs on the worker, or on the loop if the write is quick (see
+`inline_writes`).
+
+Invariant: a batch accesses nothing that the loop may still modify.
 """
 
 from __future__ import annotations
@@ -22,7 +24,7 @@ from seatrial.server.storage.watermarks import Watermarks
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Settings:
-    """What all groups of a storage share."""
+    """The settings and services shared by all groups of one storage."""
 
     files: Files
     synced: bool  # durability "fsync"
@@ -30,19 +32,19 @@ class Settings:
     cache: TailCache
     watermarks: Watermarks
     opened: OpenSegments
-    enqueue: Callable[[GroupId, bool, Callable[[], None]], None]  # whose; if it is to be written; what then
-    background: Callable[[Callable[[], None], Callable[[], None]], None]  # a job for the slow worker; what then
+    enqueue: Callable[[GroupId, bool, Callable[[], None]], None]  # (group, must write, callback)
+    background: Callable[[Callable[[], None], Callable[[], None]], None]  # (job for the slow worker, callback)
 
 
 @dataclass(slots=True, kw_only=True)  # one for each save: frozen, it takes half as long again to make
 class GroupWrite:
-    """`write`, then, in "fsync" mode, `settle_all`; both raise OSError."""
+    """One batch to write. Call `write` and then, in "fsync" mode, `settle_all`. Both may raise OSError."""
 
     group: GroupId
     directory: str
     settings: Settings
     snapshot: Snapshot | None
-    stored: StoredData | None  # the snapshot's, once it is written
+    stored: StoredData | None  # the snapshot's location, once it is written
     segment: Segment
     offset: int
     end: int
@@ -53,7 +55,7 @@ class GroupWrite:
     creates_directory: bool
 
     def write(self) -> None:
-        """Everything but the log's sync.  A snapshot is durable before the log that begins behind it is written."""
+        """Write the batch without syncing the log. A snapshot is made durable before the log that follows it."""
         files = self.settings.files
         if self.creates_directory:
             files.make_directory(self.directory)
@@ -66,20 +68,20 @@ class GroupWrite:
             self.segment.is_new = False
 
     def sync(self) -> None:
-        """All but the directory that the groups' own directories are in."""
+        """Sync the segment and, if it is new, the group's directory. `settle_all` syncs the parent directory."""
         self.segment.sync()
         if self.segment.is_new:
             self.settings.files.sync_directory(self.directory)
             self.segment.is_new = False
 
     def note(self) -> None:
-        """Write down apart what is durable from here on."""
+        """Record in the watermark file that the batch is durable."""
         place = Place(self.segment.sequence, self.end)
         self.settings.watermarks.write(self.watermark_slot, self.group, place, self.last_index)
 
 
 def settle_all(files: Files, writes: Sequence[GroupWrite]) -> None:
-    """Sync what was written; and then write down apart what is durable."""
+    """Sync the written batches, then update their watermarks."""
     files.side_by_side([write.sync for write in writes])
     for parent in sorted({write.directory.rpartition("/")[0] for write in writes if write.creates_directory}):
         files.sync_directory(parent)

@@ -1,4 +1,4 @@
-"""CRC32C, the checksum of everything on disk; the one place that names the library which computes it."""
+"""CRC32C, the checksum of all data on disk."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ class _Extend(Protocol):
     def __call__(self, checksum: int, data: bytes, /) -> int: ...
 
 
-# `extend(extend(0, a), b)` is the checksum of a + b.  Takes `bytes` only.
+# `extend(extend(0, a), b)` is the checksum of a + b. It accepts only `bytes`.
 extend: Final[_Extend] = google_crc32c.extend
 
-_POLYNOMIAL: Final = 0x82F63B78  # of CRC32C; the highest bit stands for 1, the lowest for x^31
+_POLYNOMIAL: Final = 0x82F63B78  # CRC32C, reflected: the highest bit is x^0 and the lowest is x^31
 
 
 def joined(first: int, second: int, size: int) -> int:
-    """The checksum of a + b, from those of a and of b and from the size of b: first * x^(8 * size) + second."""
+    """Return the checksum of a + b, given both checksums and the size of b: first * x^(8 * size) + second."""
     for bit in range(size.bit_length()):
         if size >> bit & 1:
             first = _product(first, _shift(bit))
@@ -28,12 +28,12 @@ def joined(first: int, second: int, size: int) -> int:
 
 @cache
 def _shift(bit: int) -> int:
-    """x^(8 * 2^bit): what 2^bit further bytes do to a checksum."""
+    """Return x^(8 * 2^bit), the factor that 2^bit further bytes apply to a checksum."""
     return 1 << 23 if bit == 0 else _product(_shift(bit - 1), _shift(bit - 1))
 
 
 def _product(a: int, b: int) -> int:
-    """Of two polynomials over GF(2), modulo the checksum's."""
+    """Multiply two polynomials over GF(2), modulo the CRC polynomial."""
     product = 0
     while a:
         if a & 1 << 31:

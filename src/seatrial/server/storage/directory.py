@@ -1,7 +1,6 @@
-"""Whose data directory this is, and that nobody else is using it.
+"""Lock a data directory and verify which node owns it.
 
-Rule: nothing in the directory is read or changed before its lock is held and its identity was checked.
-Knows nothing of what else is in the directory.
+Invariant: no data in the directory is read or changed until its lock is held and its identity has been verified.
 """
 
 from __future__ import annotations
@@ -18,9 +17,9 @@ _KEYS: Final = {"cluster_id", "format", "node_id"}
 
 
 def claim_directory(files: Files, directory: str, *, node_id: NodeId, cluster_id: str) -> File:
-    """Lock the directory, and check that it is this node's, or make it so if it is new; returns the lock.
+    """Lock the directory, verify its identity (or write one if the directory is new), and return the lock.
 
-    Raises DataDirectoryInUse, or WrongDataDirectory for that of another node, cluster or format.
+    Raises DataDirectoryInUse, or WrongDataDirectory if it belongs to another node, cluster or format.
     """
     _make_durably(files, directory)
     try:
@@ -38,7 +37,7 @@ def claim_directory(files: Files, directory: str, *, node_id: NodeId, cluster_id
 
 
 def _make_durably(files: Files, directory: str) -> None:
-    """Make the directory; the name of each one that is new, parents too, survives a power cut as what is in it does."""
+    """Create the directory and any missing parents, and make each new directory entry durable."""
     made, at = [], directory.rstrip("/")
     while at and not files.exists(at):
         parent = at.rpartition("/")[0]

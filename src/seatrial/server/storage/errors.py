@@ -1,6 +1,6 @@
-"""What goes wrong in storage, each with the file to look at and what to do.
+"""Storage errors. Their messages name the affected file and the remedy.
 
-Rule: a torn tail is not an error (it is cut and reported); everything here stops a group or the process.
+These errors stop a group or the process. A torn tail is not an error, and is truncated and reported instead.
 """
 
 from __future__ import annotations
@@ -11,14 +11,14 @@ from seatrial.server.raft.ids import GroupId
 
 
 class StorageError(Exception):
-    """Something outside went wrong with the data directory."""
+    """Base class for external failures of the data directory."""
 
 
 class DamagedLog(StorageError):
-    """Bytes that were durable cannot be read back; the group must not be served from this copy.
+    """Durable data cannot be read back, so the group must not be served from this replica.
 
-    Nothing was changed on disk.  The group's other replicas still have the data: remove this copy and let it be
-    filled again from them (after the node was taken out of the group's voters: its vote may be lost too).
+    Nothing was changed on disk, and the other replicas still have the data. Remove the node from the group's voters,
+    because its vote may be lost too. Then delete this replica and let it be rebuilt from the others.
     """
 
     def __init__(self, file: str, offset: int, reason: str) -> None:
@@ -37,14 +37,14 @@ class DataDirectoryInUse(StorageError):
 
 
 class GroupBeingRemoved(StorageError):
-    """The group's files are still being removed; open it again once that is done, or use a new group id."""
+    """The group's files are still being removed. Retry once that has finished, or use a new group id."""
 
     def __init__(self, group: GroupId) -> None:
         super().__init__(f"group {group} is being removed; try again when that is done, or use a new group id")
 
 
 class StorageFailed(StorageError):
-    """A write or sync failed: what reached the disk is unknown, so the process must stop and recover from it."""
+    """A write or sync failed. The state of the disk is unknown, so the process must stop and run recovery."""
 
 
 class DiskFull(StorageFailed):
@@ -52,17 +52,17 @@ class DiskFull(StorageFailed):
 
 
 class OutOfFiles(StorageError):
-    """The process can open no more files for now; nothing was changed.  Try again when some were closed."""
+    """The process has run out of file descriptors. Nothing was changed, so retry after some have been closed."""
 
 
 def is_out_of_files(error: BaseException) -> bool:
-    """Whether that is what went wrong, or what made a file look damaged."""
+    """Return whether running out of file descriptors caused the error, either directly or as a DamagedLog."""
     cause = error.__cause__ if isinstance(error, DamagedLog) else error
     return isinstance(cause, OSError) and cause.errno in (errno.EMFILE, errno.ENFILE)
 
 
 def failure_of(error: BaseException, directory: str) -> StorageError:
-    """The error to stop the process with, after `error` came out of a write, sync, rename or removal."""
+    """Convert an error from a write, sync, rename or removal into the fatal error that stops the process."""
     if isinstance(error, StorageError):
         return error
     if isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT):

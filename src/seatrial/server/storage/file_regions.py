@@ -1,7 +1,7 @@
-"""Stored data that is sent from its file: it never comes into this process's memory.
+"""File regions for zero-copy sends, in which stored data never enters this process's memory.
 
-Rule: a file that is lent stays open while anybody refers to it, also when it is closed or deleted here meanwhile; what
-was written of a segment never changes.
+Invariant: a shared file stays open while it is referenced, even if its segment is closed or deleted. The written part
+of a segment never changes.
 """
 
 from __future__ import annotations
@@ -13,25 +13,25 @@ from seatrial.server.raft.messages import Entry
 
 
 class LentFile:
-    """An open file, closed when nobody refers to it any more.  is_broken: it could not be read."""
+    """A shared open file that is closed when its last reference is dropped. `is_broken` is set if a read failed."""
 
     __slots__ = ("_file", "is_broken", "number")
 
     def __init__(self, file: File, number: int) -> None:
         self._file = file
-        self.number = number  # the operating system's
+        self.number = number  # the file descriptor
         self.is_broken = False
 
     def __del__(self) -> None:
         self._file.close()
 
     def read(self, offset: int, size: int) -> bytes:
-        """Raises OSError."""
+        """Read `size` bytes at `offset`. Raises OSError."""
         return self._file.read(offset, size)
 
 
 class FilePart:
-    """So many bytes of a file, as a part of an answer."""
+    """A byte range of a file, used as part of a response."""
 
     __slots__ = ("file", "offset", "size")
 
@@ -44,7 +44,7 @@ class FilePart:
         return self.size
 
     def read(self) -> bytes:
-        """All of it.  Raises OSError."""
+        """Read the whole region. Raises OSError."""
         content = self.file.read(self.offset, self.size)
         if len(content) < self.size:
             raise OSError(f"a stored file ends {self.size - len(content)} bytes too early")
@@ -52,7 +52,7 @@ class FilePart:
 
 
 class StoredEntry(NamedTuple):
-    """entry: with the first of its data's bytes alone.  rest: where the others are."""
+    """An entry split in two: `entry` holds only the first bytes of the data, and `rest` locates the remainder."""
 
     entry: Entry
     rest: FilePart

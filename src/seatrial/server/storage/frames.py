@@ -1,16 +1,15 @@
-"""The bytes of a segment file: entry frames and batch frames, packed and read back.
+"""The format of a segment file: encoding and decoding of entry frames and batch frames.
 
-A frame is a 28-byte header (CRC32C, data length, kind, term, index) and its data; the CRC covers all but itself and
-is seeded with the group and the segment's sequence number, so that a frame that strayed from another file never
-passes.  Kind 0 is the zero that preallocated space reads as: it ends the log.
+A frame is a 28-byte header (CRC32C, data length, kind, term, index) followed by its data. The CRC covers the rest of
+the frame and is seeded with the group id and the segment's sequence number, so a frame from another file fails the
+check. Kind 0 marks the end of the log, because preallocated space reads as zeros.
 
-Every write of a group begins with one *batch frame*.  It carries
-- the group's HardState, so that one sync covers votes and entries (as in etcd's WAL);
-- how far the log was known durable when the batch was written: a later batch proves an earlier one (see recovery);
-- its own position, and the index that the log expects next: a stale or misplaced batch is not taken for a real one.
+Every write starts with one *batch frame*, which holds:
+- the group's HardState, so that one sync covers both votes and entries (as in etcd's WAL);
+- the position up to which the log was known to be durable, so that a later batch proves an earlier one (`recovery`);
+- its own position and the next expected index, so that a stale or misplaced batch is detected.
 
-Rule: reading never raises on any bytes; it yields what is whole and says where and why it stopped.
-Knows nothing of files, of groups' states or of what is to be done about damage.
+Invariant: decoding never raises, whatever the input. It yields the intact frames and reports where and why it stopped.
 """
 
 from __future__ import annotations
@@ -26,23 +25,23 @@ from seatrial.server.raft.messages import Entry, HardState
 from seatrial.server.storage.checksum import extend
 
 FRAME: Final = struct.Struct("<IIBxxxQQ")  # crc, data length, kind, term, index
-_CHECKED: Final = struct.Struct("<IBxxxQQ")  # the part of it that the crc covers
+_CHECKED: Final = struct.Struct("<IBxxxQQ")  # the part of the header that the CRC covers
 _CRC: Final = struct.Struct("<I")
 _BATCH: Final = struct.Struct("<8sBxxxIQIQIQQQQ")
 _SEED: Final = struct.Struct("<QQ")
 BATCH_MAGIC: Final = b"\x93SeaBat\n"
 FORMAT_VERSION: Final = 1
 BATCH_KIND: Final = 0xB7
-_FIRST_ENTRY_KIND: Final = 1  # on disk an entry's kind is one more, so that zeros are no frame
+_FIRST_ENTRY_KIND: Final = 1  # entry kinds are stored plus one, so that zeros are never a valid frame
 _LAST_ENTRY_KIND: Final = 127
 BATCH_SIZE: Final = FRAME.size + _BATCH.size
 _ZEROS: Final = bytes(FRAME.size)
 
 
 class Place(NamedTuple):
-    """A position in a group's chain of segments; compares in the order of writing."""
+    """A position in a group's sequence of segments. Positions compare in write order."""
 
-    sequence: int  # of the segment, from 1
+    sequence: int  # the segment's number, starting at 1
     offset: int  # bytes
 
 
@@ -51,13 +50,13 @@ NOWHERE: Final = Place(0, 0)  # before every place
 
 @dataclass(slots=True, kw_only=True)  # one for each save: frozen, it takes half as long again to make
 class Batch:
-    """What a batch frame says."""
+    """The contents of a batch frame."""
 
     group: GroupId
-    place: Place  # of this frame itself
-    durable: Place  # everything before it survived a power cut when this was written
-    previous_end: int  # in a segment's first batch: where the segment before it ended
-    resets: bool  # the log begins anew here, behind a snapshot; earlier segments mean nothing
+    place: Place  # the position of this frame
+    durable: Place  # everything before this position was durable when the batch was written
+    previous_end: int  # in a segment's first batch: the end offset of the previous segment
+    resets: bool  # the log restarts here after a snapshot, and earlier segments are obsolete
     next_index: Index  # the log's last index + 1 before this batch
     hard_state: HardState
 
@@ -81,7 +80,7 @@ class Batch:
 
 
 class Frame(NamedTuple):
-    """One whole frame of a segment; `kind` is an entry's kind, or BATCH_KIND with `batch`."""
+    """One intact frame of a segment. `kind` is an entry kind, or BATCH_KIND if `batch` is set."""
 
     offset: int
     length: int  # header and data, bytes
@@ -92,12 +91,12 @@ class Frame(NamedTuple):
 
 
 def seed_of(group: GroupId, sequence: int) -> int:
-    """The checksum that frames of this segment start from."""
+    """Return the initial checksum value for the frames of a segment."""
     return extend(0, _SEED.pack(group, sequence))
 
 
 def pack_entries(entries: Sequence[Entry], seed: int, into: list[Buffer]) -> list[int]:
-    """Append the frames' buffers to `into`, payloads as they are (not copied); returns each frame's length."""
+    """Append the entries' frames to `into` without copying their payloads, and return the frame lengths."""
     pack, pack_crc, header_size = _CHECKED.pack, _CRC.pack, FRAME.size
     append = into.append
     lengths: list[int] = []
@@ -112,7 +111,7 @@ def pack_entries(entries: Sequence[Entry], seed: int, into: list[Buffer]) -> lis
 
 
 def unpack_entry(content: bytes, start: int, length: int, seed: int) -> Entry | None:
-    """The entry in a frame of exactly `length` bytes that begins at `start`; None where its checksum does not hold."""
+    """Decode the entry frame of exactly `length` bytes at `start`. Return None if it is invalid."""
     begin, end = start + FRAME.size, start + length
     if length < FRAME.size or end > len(content):
         return None
@@ -126,9 +125,9 @@ def unpack_entry(content: bytes, start: int, length: int, seed: int) -> Entry | 
 
 
 def unpack_head(content: bytes, length: int) -> Entry | None:
-    """The entry whose frame, of so many bytes, begins with these: with the data that is there, and unchecked.
+    """Decode the start of an entry frame of `length` bytes, without verifying the checksum.
 
-    None where they do not begin such a frame.
+    The entry holds only the data in `content`. Return None if `content` does not start such a frame.
     """
     if len(content) < FRAME.size:
         return None
@@ -139,9 +138,10 @@ def unpack_head(content: bytes, length: int) -> Entry | None:
 
 
 class FrameScan:
-    """Iterates over the whole frames of a segment; afterwards `end` is where they stopped and `problem` why.
+    """An iterator over the intact frames of a segment.
 
-    `problem` is None when the segment ends with the file or with nothing but zeros.
+    After iteration, `end` is the offset at which it stopped and `problem` is the reason. `problem` is None if it
+    reached the end of the file or only zeros remain.
     """
 
     def __init__(self, content: bytes, group: GroupId, sequence: int) -> None:
@@ -186,7 +186,7 @@ class FrameScan:
 
 
 def whole_batches(content: bytes, group: GroupId, sequence: int, start: int) -> Iterator[Batch]:
-    """Batch frames at or after `start`, found by their magic: what can still be read behind damage."""
+    """Yield the intact batch frames at or after `start`. They are found by their magic, so this works past damage."""
     seed = seed_of(group, sequence)
     at = content.find(BATCH_MAGIC, start + FRAME.size)
     while at >= 0:
@@ -204,7 +204,7 @@ def whole_batches(content: bytes, group: GroupId, sequence: int, start: int) -> 
 
 
 def first_batch(content: bytes, group: GroupId, sequence: int) -> Batch | None:
-    """The batch frame that a segment begins with, or None where there is no whole one."""
+    """Return the batch frame at the start of a segment, or None if it is not intact."""
     for frame in FrameScan(content[:BATCH_SIZE], group, sequence):
         return frame.batch
     return None

@@ -1,8 +1,8 @@
-"""One Raft group's log on disk: what was saved, what of it is written, and where.
+"""One Raft group's on-disk log, which tracks what has been saved, what has been written, and where.
 
-Runs on the event loop, which also decides every position, so that the worker only writes and syncs.
-Rule: an entry is in `_recent` from its save until after it was written; from then on its place on disk is known.
-Knows nothing of other groups.
+This code runs on the event loop and assigns all file positions, so that the worker only writes and syncs.
+
+Invariant: an entry stays in `_recent` from its save until after it is written. From then on, its position is known.
 """
 
 from __future__ import annotations
@@ -33,9 +33,9 @@ from seatrial.server.storage.scrubber import StoredRun
 from seatrial.server.storage.segment import Segment
 from seatrial.server.storage.snapshots import StoredData, parts_of, snapshot_name, sync_files, write_snapshot
 
-_GAP_MAX: Final = 4096  # bytes of batch frames that a read of neighbouring entries may span
+_GAP_MAX: Final = 4096  # the largest gap (batch frames) that one read of adjacent entries may span, in bytes
 _NEVER: Final = 1 << 63
-_LENT_MIN: Final = 16 << 10  # bytes of an entry: to send smaller ones by themselves costs more than to read them
+_LENT_MIN: Final = 16 << 10  # entries smaller than this are cheaper to read than to send zero-copy
 
 
 class SegmentGroup:
@@ -49,25 +49,25 @@ class SegmentGroup:
         self._index = LogIndex()
         self._hard_state = HardState(Term(0), None, Index(0))
         self._meta: SnapshotMeta | None = None
-        self._held: Snapshot | None = None  # recovered and not yet asked for, or not yet durable
+        self._held: Snapshot | None = None  # a snapshot that is not yet durable, or recovered but not yet read
         self._held_is_durable = False
-        self._stored: StoredData | None = None  # of the newest one that is durable
+        self._stored: StoredData | None = None  # the location of the newest durable snapshot
         self._snapshots: list[int] = []  # indexes of snapshot files
         self._segments: dict[int, Segment] = {}  # by sequence, in order
-        self._sequence = 0  # of the segment being written
-        self._offset = 0  # where its next batch goes
-        self._written = NOWHERE  # as of the last batch that was written; in "fsync" mode, durable
+        self._sequence = 0  # the segment being written
+        self._offset = 0  # the offset of the next batch
+        self._written = NOWHERE  # the end of the last written batch; durable in "fsync" mode
         self._durable = NOWHERE
-        self._next_index = 1  # of the frame that would be written next
-        self._synced = 0  # segments before it are on disk, with durability "os" too
-        self._resets = False  # the next batch begins the log anew
+        self._next_index = 1  # the index of the next entry to write
+        self._synced = 0  # segments before this one are synced, even with durability "os"
+        self._resets = False  # the next batch restarts the log
         self._recent: dict[int, Entry] = {}
-        self._damaged: set[int] = set()  # entries that the scrubber found so
+        self._damaged: set[int] = set()  # entries that the scrubber found damaged
         self._pending: list[Entry] = []
-        self.pending_bytes = 0  # of its data
+        self.pending_bytes = 0  # the data size of `_pending`
         self._pending_first = self._in_flight_first = _NEVER
         self._pending_snapshot: Snapshot | None = None
-        self._aside: tuple[SnapshotMeta, StoredData] | None = None  # written, and not saved yet
+        self._aside: tuple[SnapshotMeta, StoredData] | None = None  # written by `write_aside`, not yet saved
         self._state_on_disk: HardState | None = None
         if recovered is not None:
             self._take_over(recovered)
@@ -122,7 +122,7 @@ class SegmentGroup:
         return None if term is None else Term(term)
 
     def entries(self, first: Index, last: Index, max_bytes: int) -> list[Entry]:
-        """As in GroupStorage; raises DamagedLog where an entry cannot be read back."""
+        """See GroupStorage. Raises DamagedLog if an entry cannot be read back."""
         assert self._index.first <= first <= last <= self._index.last, (
             f"entries {first} to {last} of [{self._index.first}, {self._index.last}]"
         )
@@ -139,7 +139,7 @@ class SegmentGroup:
         return found
 
     def _read(self, first: int, last: int, max_bytes: int) -> list[Entry]:
-        """Entries from disk, from `first` on: at least one, then its neighbours on disk, of about `max_bytes`."""
+        """Read entry `first` from disk, plus the entries that follow it in the file, up to about `max_bytes`."""
         index, recent = self._index, self._recent
         sequence, start = index.place(first)
         spans = [(start, index.length(first))]
@@ -167,9 +167,8 @@ class SegmentGroup:
         return found
 
     def stored(self, index: Index, head_bytes: int) -> StoredEntry | None:
-        """As in GroupStorage."""
         if index >= self._unwritten_from or index in self._damaged:
-            return None  # in memory alone; or whoever reads it is to be told of the damage
+            return None  # only in memory, or damaged and the reader must get the error
         length = self._index.length(index)
         if length < max(_LENT_MIN, FRAME.size + head_bytes):
             return None
@@ -188,11 +187,10 @@ class SegmentGroup:
 
     @property
     def _unwritten_from(self) -> int:
-        """Places of entries from there on hold something else, or nothing."""
+        """The first index whose position on disk does not hold the entry yet."""
         return min(self._pending_first, self._in_flight_first, self._index.last + 1)
 
     def stored_run(self, first: Index, *, max_bytes: int, max_entries: int) -> StoredRun | None:
-        """As in Scrubbed."""
         end = min(self._unwritten_from, first + max_entries)
         if self.removed or not self._index.first <= first < end:
             return None
@@ -207,7 +205,6 @@ class SegmentGroup:
         return StoredRun(path=path, sequence=sequence, seed=seed, first=first, spans=spans)
 
     def note_damaged(self, run: StoredRun, index: Index) -> bool:
-        """As in Scrubbed."""
         place = Place(run.sequence, run.spans[index - run.first][0])
         if self.removed or not self._index.first <= index < self._unwritten_from or self._index.place(index) != place:
             return False
@@ -218,13 +215,13 @@ class SegmentGroup:
         return [Index(index) for index in self._index.configurations]
 
     def read_snapshot(self) -> Snapshot | None:
-        """Raises DamagedLog where it cannot be read back."""
+        """Return the newest snapshot, if any. Raises DamagedLog if it cannot be read back."""
         if self._meta is None:
             return None
         held = self._held
         if held is not None:
             if self._held_is_durable:
-                self._held = None  # read on start to check it; not worth its memory for longer
+                self._held = None  # it was loaded at startup for verification; release its memory
             return held
         stored, settings = self._stored, self._settings
         assert stored is not None, f"nothing is known of the snapshot {self._meta}"
@@ -240,7 +237,7 @@ class SegmentGroup:
         snapshot: Snapshot | None,
         done: Callable[[], None],
     ) -> None:
-        """As in GroupStorage.  A commit index alone is not worth a write: it goes with the next one."""
+        """See GroupStorage. A new commit index alone causes no write and is included in the next one."""
         assert not self.removed, f"group {self.id} was removed"
         must_write = bool(entries) or snapshot is not None
         if hard_state is not None:
@@ -278,7 +275,7 @@ class SegmentGroup:
         self._pending_snapshot = snapshot
 
     def _begin_behind(self, last: int) -> None:
-        """The log is empty from here on, and its next entry is `last` + 1."""
+        """Empty the log, so that its next entry is `last` + 1."""
         self._index.reset(last + 1)
         self._recent.clear()
         self._pending.clear()
@@ -288,7 +285,7 @@ class SegmentGroup:
         self._resets = True
 
     def write_aside(self, snapshot: Snapshot, *, done: Callable[[], None]) -> None:
-        """As in GroupStorage.  After a crash before its save the log begins behind it, as after one in the middle."""
+        """See GroupStorage. After a crash before the save, the log restarts at this snapshot, as for a partial save."""
 
         def written(stored: StoredData) -> None:
             self._aside = (snapshot.meta, stored)
@@ -297,13 +294,13 @@ class SegmentGroup:
         self._write_snapshot(snapshot.meta, parts_of(snapshot.data), [], written)
 
     def save_snapshot(self, meta: SnapshotMeta, parts: Iterable[bytes], *, done: Callable[[], None]) -> None:
-        """As in GroupStorage.  Goes by the slow worker, so that it holds up no save; ends in no order with them.
+        """See GroupStorage. This uses the slow worker, so it neither delays saves nor is ordered with them.
 
-        With durability "os" the log is synced first: after a power cut it must not end before a snapshot of its own.
+        With durability "os" the log is synced first, so that after a power loss it cannot end before its own snapshot.
         """
         assert not self.removed, f"group {self.id} was removed"
         if self._stored is not None and self._meta == meta:
-            self._settings.background(lambda: None, done)  # the same state is there; its file may be being read
+            self._settings.background(lambda: None, done)  # already stored, and the file may be in use
             return
         unsynced = [] if self._settings.synced else self._written_since(self._synced)
         self._synced = self._written.sequence
@@ -322,7 +319,7 @@ class SegmentGroup:
     def _write_snapshot(
         self, meta: SnapshotMeta, parts: Iterable[bytes], unsynced: list[str], then: Callable[[StoredData], None]
     ) -> None:
-        """On the slow worker, once these segments are synced."""
+        """Sync the `unsynced` segments and then write the snapshot, on the slow worker."""
         files, directory, stored = self._settings.files, self._directory, list[StoredData]()
 
         def job() -> None:
@@ -351,11 +348,11 @@ class SegmentGroup:
 
     @property
     def has_unwritten_state(self) -> bool:
-        """Whether the last known commit index is not on disk."""
+        """Whether the latest commit index has not been written yet."""
         return self._state_on_disk is not None and self._state_on_disk != self._hard_state
 
     def take(self) -> GroupWrite:
-        """Everything saved since the last one, as one write."""
+        """Combine everything saved since the previous call into one write."""
         entries, self._pending, self.pending_bytes = self._pending, [], 0
         size = BATCH_SIZE + sum([FRAME.size + len(entry.data) for entry in entries])
         previous_end, resets, creates = self._offset, self._resets, not self._segments
@@ -412,7 +409,7 @@ class SegmentGroup:
         return segment
 
     def written(self, write: GroupWrite) -> None:
-        """The write is done, and durable in "fsync" mode."""
+        """Record that a write has completed. In "fsync" mode it is also durable."""
         write.segment.written()
         if self.removed:
             return
@@ -434,7 +431,7 @@ class SegmentGroup:
             self._remove_old_segments()
 
     def forget(self, entry: Entry) -> None:
-        """Of the cache: the entry is on disk, so it need not stay in memory."""
+        """Evict an entry from memory if it is on disk. The tail cache calls this."""
         index = entry.index
         if index < self._pending_first and index < self._in_flight_first and self._recent.get(index) is entry:
             del self._recent[index]
@@ -442,7 +439,7 @@ class SegmentGroup:
     # Removing what is no longer needed.
 
     def _remove_old_segments(self) -> None:
-        """Those before the first entry's, once a later one is written: it holds the HardState."""
+        """Delete the segments before the first retained entry, once a later segment holds the HardState."""
         keep = self._index.sequence_of_first_place() or self._sequence
         limit = min(keep, self._written.sequence)
         doomed = [sequence for sequence in self._segments if sequence < limit]
@@ -482,13 +479,14 @@ class SegmentGroup:
 
     @property
     def is_empty(self) -> bool:
-        """Nothing was ever written."""
+        """Whether nothing has ever been written."""
         return not self._segments
 
     def settle(self) -> None:
-        """On a clean shutdown with durability "os", on the worker while the loop waits: sync all, and note it apart.
+        """Sync all segments and write the watermark, for a clean shutdown with durability "os".
 
-        Files are closed as it goes, for there may be more than can be open at once.
+        This runs on the worker while the loop waits. Each file is closed after its sync, because there may be more than
+        can be open at once.
         """
         for sequence, segment in self._segments.items():
             if sequence >= self._durable.sequence:

@@ -1,11 +1,12 @@
-"""Whether a group commit's bytes are handed to the page cache on the event loop itself, or on the worker.
+"""Decide whether a group commit is written to the page cache on the event loop or on the worker.
 
-A write of some hundred kilobytes into the page cache takes tens of microseconds; handing it to a thread and back costs
-more than that: two thread switches, and a fight for the interpreter's lock at each call that releases it (measured: a
-third of a follower's CPU time with durability "os").  But where the kernel makes writers wait (dirty pages above its
-limit, a journal that is full) a write takes long, and a loop that waits misses heartbeats.
-Rule: only small writes to segments that exist stay on the loop, and after one that took long none does for a while:
-the worker waits instead.  Syncs never run on the loop.  Knows nothing of groups.
+Writing a few hundred kilobytes to the page cache takes tens of microseconds. Handing the write to a thread costs more:
+two thread switches, plus contention for the GIL at each call that releases it (measured at a third of a follower's CPU
+time with durability "os"). However, a write is slow when the kernel throttles writers (too many dirty pages, or a full
+journal), and a blocked loop misses heartbeats.
+
+Invariant: only small writes to existing segments run on the loop, and after a slow one all writes go to the worker for
+a while. Syncs never run on the loop.
 """
 
 from __future__ import annotations
@@ -16,12 +17,12 @@ from typing import Final
 from seatrial.server.storage.batch_write import GroupWrite
 
 INLINE_BYTES_MAX: Final = 1 << 20
-SLOW_US: Final = 20_000  # well below the time after which a silent leader is given up
+SLOW_US: Final = 20_000  # well below the election timeout
 REST_US: Final = 1_000_000
 
 
 class InlineWrites:
-    """`now_us` None: every write goes to the worker."""
+    """The policy for writes on the event loop. If `now_us` is None, every write goes to the worker."""
 
     __slots__ = ("_now_us", "_rests_until_us")
 
@@ -40,7 +41,7 @@ class InlineWrites:
         return size <= INLINE_BYTES_MAX and self._now_us() >= self._rests_until_us
 
     def write(self, writes: Sequence[GroupWrite]) -> None:
-        """All of them; raises OSError."""
+        """Perform the writes on the calling thread. Raises OSError."""
         assert self._now_us is not None
         begun_us = self._now_us()
         for write in writes:

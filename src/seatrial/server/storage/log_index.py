@@ -1,8 +1,9 @@
-"""Where each entry of a group lies on disk, and its term: 20 bytes of memory an entry; and which are configurations.
+"""The in-memory index of a group's log: each entry's term and position (20 bytes), and the configuration entries.
 
-The terms are those of the log as it was last saved; the places are filled in as entries are written, so they may
-lag behind (an entry without its place is in memory).  A lower index than the last supersedes everything from it on.
-Rule: indexes are contiguous from `first`.  Knows nothing of bytes or files.
+Terms reflect the latest save. Positions are filled in as entries are written, so they may lag, and an entry without a
+position is still in memory. Adding an entry at an existing index supersedes everything from that index on.
+
+Invariant: indexes are contiguous from `first`.
 """
 
 from __future__ import annotations
@@ -12,12 +13,12 @@ from collections.abc import Iterable
 
 from seatrial.server.storage.frames import Place
 
-_OFFSET_BITS = 40  # a terabyte a segment; the sequence number has the upper 24 bits
+_OFFSET_BITS = 40  # up to a terabyte per segment; the upper 24 bits hold the sequence number
 _OFFSET_MASK = (1 << _OFFSET_BITS) - 1
 
 
 class LogIndex:
-    """Terms of entries [first, last], and places of those that were written."""
+    """The terms of entries [first, last] and the positions of those that have been written."""
 
     __slots__ = ("_configurations", "_lengths", "_places", "_terms", "first")
 
@@ -26,7 +27,7 @@ class LogIndex:
         self._terms = array("Q")
         self._places = array("Q")
         self._lengths = array("I")
-        self._configurations: list[int] = []  # indexes of the entries that changed who takes part: few
+        self._configurations: list[int] = []  # indexes of configuration entries, which are rare
 
     @property
     def last(self) -> int:
@@ -37,7 +38,7 @@ class LogIndex:
         return self._terms[at] if 0 <= at < len(self._terms) else None
 
     def extend(self, first: int, terms: Iterable[int]) -> None:
-        """Entries from `first` on; what was there before from `first` on is superseded."""
+        """Add the terms of the entries from `first` on, superseding any existing entries from that index."""
         at = first - self.first
         assert 0 <= at <= len(self._terms), f"entry {first} leaves a gap in [{self.first}, {self.last}]"
         if at < len(self._terms):
@@ -47,7 +48,7 @@ class LogIndex:
         self._terms.extend(terms)
 
     def mark_configuration(self, index: int) -> None:
-        """The entry, which is the last marked so far, is of kind CONFIGURATION."""
+        """Mark an entry as a CONFIGURATION entry. It must follow all entries marked so far."""
         self._configurations.append(index)
 
     @property
@@ -56,7 +57,7 @@ class LogIndex:
         return [index for index in self._configurations if index >= self.first]
 
     def put(self, index: int, sequence: int, offset: int, length: int) -> None:
-        """The place of an entry's frame; places of later entries are forgotten, as they are superseded."""
+        """Record the position of an entry's frame, and discard the superseded positions of later entries."""
         at = index - self.first
         if at < 0:
             return  # compacted before it was written
@@ -72,11 +73,11 @@ class LogIndex:
         return Place(value >> _OFFSET_BITS, value & _OFFSET_MASK)
 
     def length(self, index: int) -> int:
-        """Of the entry's frame, bytes."""
+        """Return the length of the entry's frame in bytes."""
         return self._lengths[index - self.first]
 
     def sequence_of_first_place(self) -> int | None:
-        """The segment of the first entry, or None where that was not written yet, or there is none."""
+        """Return the segment of the first entry, or None if the log is empty or that entry is not yet written."""
         return self._places[0] >> _OFFSET_BITS if self._terms and self._places else None
 
     def drop_before(self, first: int) -> None:
@@ -91,7 +92,7 @@ class LogIndex:
             self._configurations = self.configurations
 
     def reset(self, first: int) -> None:
-        """An empty log that begins at `first`."""
+        """Empty the log and make it start at `first`."""
         self.first = first
         self._configurations.clear()
         del self._terms[:]

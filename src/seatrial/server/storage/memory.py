@@ -1,7 +1,6 @@
-"""The storage contract without a disk: for tests, and for the simulator's core level.
+"""In-memory storage for tests and for the simulator's core level.
 
-Rule: as durable as the object; `done` is never called inside the call that it belongs to.
-Knows nothing of files, loss or damage.
+Data lasts as long as the object, and loss and corruption are not modelled. `done` is never called synchronously.
 """
 
 from __future__ import annotations
@@ -140,4 +139,4 @@ class MemoryStorage:
         self._defer(done)
 
     def close(self) -> None:
-        """Nothing to finish: the groups stay, for whoever opens them again."""
+        """Do nothing. The groups remain available to be opened again."""

@@ -1,9 +1,9 @@
-"""Which segment files are open: as many as the process can spare, those used last.
+"""An LRU limit on the number of open segment files.
 
-A node may hold more groups than it may open files.  Most are idle, and a file that is opened again costs some
-microseconds.
-Rule: a segment is closed only while no write of it is on its way.  Everything here runs on the event loop.
-Knows nothing of what segments hold.
+A node may host more groups than it may open files. Most groups are idle, and reopening a file takes only microseconds.
+All of this code runs on the event loop.
+
+Invariant: a segment is never closed while a write to it is in flight.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ T = TypeVar("T")
 
 
 class Closable(Protocol):
-    """A segment, as far as this module cares."""
+    """The part of a segment's interface that this module uses."""
 
     in_flight: bool
 
@@ -26,11 +26,11 @@ class Closable(Protocol):
 
 
 class OpenSegments:
-    """At most `limit` of them, beside those that are being written."""
+    """The set of open segments, limited to `limit` apart from those being written."""
 
     def __init__(self, limit: int) -> None:
         self.limit = max(limit, 1)
-        self._open: dict[Closable, None] = {}  # the one used last at the end
+        self._open: dict[Closable, None] = {}  # most recently used last
 
     def __len__(self) -> int:
         return len(self._open)
@@ -40,14 +40,14 @@ class OpenSegments:
         return len(self._open) >= self.limit
 
     def used(self, segment: Closable) -> None:
-        """It is open, and was just used."""
+        """Mark an open segment as most recently used, and close others if the limit is exceeded."""
         self._open.pop(segment, None)
         self._open[segment] = None
         if len(self._open) > self.limit:
             self._close(len(self._open) - self.limit, besides=segment)
 
     def for_want_of_files(self, opens: Callable[[], T]) -> T:
-        """What `opens` gives; where the process can open no more files, idle segments are closed for it."""
+        """Call `opens`. If the process is out of file descriptors, close the idle segments and retry once."""
         try:
             return opens()
         except (OSError, DamagedLog) as error:
@@ -60,7 +60,7 @@ class OpenSegments:
         self._open.pop(segment, None)
 
     def close_idle(self) -> None:
-        """All that can be: something else needs a file, and there is none left."""
+        """Close all idle segments to free file descriptors."""
         self._close(len(self._open), besides=None)
 
     def _close(self, count: int, besides: Closable | None) -> None:

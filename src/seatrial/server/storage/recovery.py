@@ -1,20 +1,21 @@
-"""Reads a group's directory back: the log as it was acknowledged, a torn tail cut, anything else refused.
+"""Recover a group from its directory: restore the acknowledged log, truncate a torn tail, and reject other damage.
 
-**Torn or rotted.**  A damaged frame at the end of the log may be a write that the power cut short (never
-acknowledged: cut it), or one that was synced, acknowledged and has rotted since (cutting it would lose a vote or a
-committed entry).  The checksum cannot tell; what was known durable must be known from elsewhere (Protocol-Aware
-Recovery, FAST '18, §3.3.3).  Here from three places, none of which costs a sync:
-1. every batch frame says how far the log was durable when it was written: the next write proves the one before;
-2. this is also looked for *behind* the damage, where a search for the magic finds whole batch frames;
-3. the watermark file says it of the last batch (see `watermarks`).
-A log that stops before the furthest of these was damaged: DamagedLog.  At or behind it: a torn tail.  What remains
-indistinguishable is the last batch of a log whose watermark the same power cut lost: it counts as torn.
+**Torn write or corruption.** A damaged frame at the end of the log is either a write interrupted by a power loss, which
+was never acknowledged and can be truncated, or a synced and acknowledged write that was corrupted later, whose
+truncation would lose a vote or a committed entry. A checksum cannot distinguish the two, so the durable position must
+be recorded elsewhere (Protocol-Aware Recovery, FAST '18, §3.3.3). Three sources are used, and none costs a sync:
+1. Every batch frame records the durable position at the time of writing, so each write proves the previous one.
+2. Batch frames *after* the damage are found by searching for their magic, and count too.
+3. The watermark file covers the last batch (see `watermarks`).
+If the log ends before the furthest of these positions, DamagedLog is raised. Otherwise the damage is a torn tail. One
+case remains ambiguous and is treated as torn: the last batch of a log whose watermark was lost in the same power loss.
+With durability "os", only a clean shutdown marks data as durable, so all damage from a power loss is a torn tail.
 
-Rule: nothing is changed on disk before the whole group was read and found good.  What was read but not known
-durable is written and synced again before anyone may rely on it: the process that wrote it may have died before its
-sync, or of it (after a failed fsync, pages are clean but not on disk).
-With durability "os" nothing says "durable" but a clean shutdown, so that whatever a power cut did is a torn tail.
-Knows nothing of the Raft rules beyond: indexes are contiguous, terms never fall.
+Invariant: nothing on disk is changed until the whole group has been read and validated. Data that was read but is not
+known to be durable is rewritten and synced before it is used, because the writer may have died before or during its
+sync (after a failed fsync, pages are clean but not on disk).
+
+The only Raft rules checked here are that indexes are contiguous and that terms never decrease.
 """
 
 from __future__ import annotations
@@ -48,33 +49,33 @@ _REWRITE_BYTES: Final = 1 << 20
 
 
 def segment_name(sequence: int, first_index: int) -> str:
-    """Ordered by sequence: after a conflict a later segment may begin at a lower index than an earlier one."""
+    """Return a segment's file name. The sequence comes first, because after a conflict the first index can decrease."""
     return f"segment-{sequence:08d}-{first_index:020d}.log"
 
 
 def segments_in(names: Sequence[str]) -> dict[int, str]:
-    """Sequence number to name, in order."""
+    """Map the sequence numbers of the segment files in `names` to their names, in order."""
     found = {int(match[1]): name for name in names if (match := _SEGMENT.fullmatch(name))}
     return dict(sorted(found.items()))
 
 
 @dataclass(slots=True, kw_only=True)
 class RecoveredLog:
-    """A group as it stands on disk."""
+    """The state of a group as recovered from disk."""
 
     index: LogIndex
     hard_state: HardState
     snapshot: Snapshot | None
-    stored: StoredData | None  # the snapshot's
+    stored: StoredData | None  # the snapshot's location
     segments: dict[int, str]  # sequence to file name, without a gap
     end: Place  # where the next batch goes
-    durable: Place  # how far it is proven durable
-    obsolete: bool  # the snapshot is ahead of the log: the log must begin anew behind it
+    durable: Place  # the position up to which the log is proven durable
+    obsolete: bool  # the snapshot supersedes the log, which must restart after it
 
 
 @dataclass(slots=True)
 class _Replay:
-    """The state of reading segments one after the other."""
+    """The state accumulated while replaying segments in order."""
 
     index: LogIndex = field(default_factory=LogIndex)
     hard_state: HardState = field(default_factory=lambda: HardState(Term(0), None, Index(0)))
@@ -85,7 +86,7 @@ class _Replay:
 
 
 class Recovery:
-    """Recovers one group; `report` is told, in a sentence, what was cut or left over."""
+    """The recovery of one group. `reports` collects a message for each torn tail that was removed."""
 
     def __init__(self, files: Files, directory: str, group: GroupId, watermark: tuple[Place, int]) -> None:
         self._files = files
@@ -95,9 +96,9 @@ class Recovery:
         self.reports: list[str] = []
 
     def recover(self, *, settle: bool) -> RecoveredLog | None:
-        """None for a group that was never written.  Raises DamagedLog, having changed nothing.
+        """Recover the group, or return None if it was never written. Raises DamagedLog without changing anything.
 
-        With `settle` (durability "fsync") all that was read is durable when this returns.
+        With `settle` (durability "fsync"), all recovered data is durable when this returns.
         """
         names = self._files.list_directory(self._directory)
         snapshots = snapshot_indexes(names)
@@ -117,7 +118,7 @@ class Recovery:
         if settle:
             self._settle(replay, run)
             if snapshots:
-                self._files.sync_directory(self._directory)  # its name may be in the page cache alone
+                self._files.sync_directory(self._directory)  # the directory entry may only be in the page cache
         self._remove_leftovers(names, keep={*run.values(), *map(snapshot_name, snapshots[-1:])})
         kept = {sequence: name for sequence, name in run.items() if sequence <= replay.end.sequence}
         return RecoveredLog(
@@ -132,7 +133,7 @@ class Recovery:
         )
 
     def _run_to_read(self, segments: dict[int, str]) -> dict[int, str]:
-        """The newest segments without a gap between them, from the last one that begins the log anew."""
+        """Return the newest consecutive segments, starting at the last one that restarts the log."""
         gaps = [after for before, after in pairwise(segments) if after != before + 1]
         first = gaps[-1] if gaps else 0
         for sequence in sorted(segments, reverse=True):
@@ -161,7 +162,7 @@ class Recovery:
         return replay
 
     def _goes_on(self, replay: _Replay, sequence: int, content: bytes) -> bool:
-        """Whether the problem lies behind the previous segment's last frame, where this segment takes over."""
+        """Return whether this segment continues from the last intact frame, which makes damage after it harmless."""
         batch = first_batch(content, self._group, sequence)
         return batch is not None and replay.end == Place(sequence - 1, batch.previous_end)
 
@@ -173,7 +174,7 @@ class Recovery:
                     replay.problem = "the segment does not begin with a batch frame"
                     break
                 if replay.started and frame.batch.previous_end != replay.end.offset:
-                    # The segment before lacks its end; so the log ends there, not here.
+                    # The previous segment is missing its end, so the log ends there.
                     replay.problem = f"frames up to byte {frame.batch.previous_end} are missing"
                     replay.durable = max(replay.durable, frame.batch.durable)
                     return
@@ -204,7 +205,7 @@ class Recovery:
         if frame.log_index > index.last + 1:
             raise self._damaged(sequence, frame.offset, f"entry {frame.log_index} stands behind entry {index.last}")
         if frame.log_index < index.first:
-            # It supersedes entries whose segments were compacted: the log begins here.
+            # The entry supersedes entries whose segments were compacted, so the log starts here.
             index.reset(frame.log_index)
         before = index.term(frame.log_index - 1)
         if before is not None and frame.term < before:
@@ -241,11 +242,12 @@ class Recovery:
             raise DamagedLog(f"{self._directory}/{next(iter(run.values()))}", 0, reason)
 
     def _cut(self, replay: _Replay, run: dict[int, str]) -> None:
-        """Make the directory what was read: durably, so that what was cut can never come back behind new frames."""
+        """Remove a torn tail durably, so that it can never reappear after new frames."""
         if replay.problem is None:
             return
         sequence, offset = replay.end
-        # The last one first, and each durably: a gap would look like a lost segment if this were cut short.
+        # Remove in reverse order and sync each time, because an interruption must not leave a gap that looks like a
+        # lost segment.
         for later in [s for s in reversed(run) if s > sequence or (s == sequence and offset == 0)]:
             self.reports.append(f"{self._directory}/{run[later]}: removed, a torn tail ({replay.problem})")
             self._files.remove(f"{self._directory}/{run[later]}")
@@ -262,7 +264,7 @@ class Recovery:
                 file.close()
 
     def _settle(self, replay: _Replay, run: dict[int, str]) -> None:
-        """Make durable what was not proven to be: the end of the log is written again, then synced."""
+        """Rewrite and sync the part of the log that is not proven to be durable."""
         proven, end = self._proven(replay), replay.end
         if proven >= end:
             return
@@ -308,7 +310,7 @@ class Recovery:
 
 
 def _is_obsolete(index: LogIndex, snapshot: Snapshot | None) -> bool:
-    """Whether the log ends before the snapshot, or does not contain its last entry."""
+    """Return whether the log ends before the snapshot or conflicts with the snapshot's last entry."""
     if snapshot is None:
         return False
     last, term = snapshot.meta.last_included_index, snapshot.meta.last_included_term
@@ -316,11 +318,11 @@ def _is_obsolete(index: LogIndex, snapshot: Snapshot | None) -> bool:
 
 
 def _consistent(replay: _Replay, snapshot: Snapshot | None) -> HardState:
-    """The HardState, made to fit what lies beside it.
+    """Return the HardState, adjusted to be consistent with the recovered log and snapshot.
 
-    The commit index is saved lazily and may run ahead of entries that were never synced: it is clamped.  A
-    snapshot from a leader may be durable before the HardState of the same save: the node then has not voted in the
-    snapshot's term, and takes it up as from any message of that term.
+    The commit index is clamped, because it is saved lazily and may be ahead of entries that were never synced. A
+    leader's snapshot may become durable before the HardState of the same save. The node has then not voted in the
+    snapshot's term, and adopts that term as it would from any message.
     """
     state, covered = replay.hard_state, Index(0)
     term, voted_for, last = state.term, state.voted_for, Index(replay.index.last)

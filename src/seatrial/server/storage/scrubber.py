@@ -1,8 +1,9 @@
-"""Reads all that is stored now and then, and looks whether it is still what was written.
+"""Periodically read all stored entries and verify their checksums.
 
-Whoever sends records from their files sees no checksum, and what nobody reads may rot unnoticed until the last good
-copy is gone.  An entry that is found damaged is never sent from its file again: whoever wants it reads it, and is told.
-Rule: it takes its time, so that it is in nobody's way, and reads and checks on a worker of its own.
+Zero-copy sends skip checksums, and data that is never read could be corrupted unnoticed until no good replica is left.
+An entry found to be damaged is never sent zero-copy again, so readers take the normal path and get an error.
+
+The scrubber is rate-limited and uses its own worker, so that it does not delay other work.
 """
 
 from __future__ import annotations
@@ -17,17 +18,17 @@ from seatrial.marks import reached
 from seatrial.server.raft.ids import GroupId, Index
 from seatrial.server.storage.frames import unpack_entry
 
-FIRST_S: Final = 600.0  # after the start, at which what was not surely durable was looked at
-ROUND_S: Final = 86_400.0  # from the beginning of one round to that of the next
+FIRST_S: Final = 600.0  # delay after startup, when recovery has just checked the logs
+ROUND_S: Final = 86_400.0  # the interval between the starts of two rounds
 BYTES_A_SECOND: Final = 8 << 20
 STEP_BYTES: Final = 1 << 20
 STEP_ENTRIES: Final = 500
-PAUSE_S: Final = 0.01  # at least, between two steps
+PAUSE_S: Final = 0.01  # the minimum pause between steps
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StoredRun:
-    """Entries from index `first` on that lie in one segment; spans: offset and length of each."""
+    """Consecutive entries in one segment, starting at `first`. `spans` holds the offset and length of each."""
 
     path: str
     sequence: int
@@ -40,7 +41,7 @@ class StoredRun:
         return sum(length for _, length in self.spans)
 
     def damaged(self, files: Files) -> list[Index]:
-        """Those that cannot be read back; all of them where the file is gone.  Blocks."""
+        """Return the indexes that cannot be read back, or all of them if the file cannot be opened. This blocks."""
         indexes = [Index(self.first + number) for number in range(len(self.spans))]
         try:
             file = files.open(self.path)
@@ -63,7 +64,7 @@ class StoredRun:
 
 
 class Scrubbed(Protocol):
-    """One group's log, as far as this module cares."""
+    """The part of a group's log that the scrubber uses."""
 
     @property
     def id(self) -> GroupId: ...
@@ -72,14 +73,17 @@ class Scrubbed(Protocol):
     def first_index(self) -> Index: ...
 
     def stored_run(self, first: Index, *, max_bytes: int, max_entries: int) -> StoredRun | None:
-        """At least one entry; None where none from `first` on is in a file yet."""
+        """Return a run of at least one entry from `first`, or None if that entry is not in a file."""
 
     def note_damaged(self, run: StoredRun, index: Index) -> bool:
-        """False where the entry is no part of the log any more, or lies elsewhere."""
+        """Mark an entry as damaged. Return False if it has since been removed from the log or moved."""
 
 
 class Scrubber:
-    """groups: of the node, asked for anew in each round.  report: told of each damaged entry once, with its file."""
+    """The background scrubber of one node.
+
+    `groups` is called at the start of each round. `report` is called once for each damaged entry, with its file.
+    """
 
     def __init__(
         self,
@@ -102,12 +106,12 @@ class Scrubber:
         self.rounds = 0
 
     def close(self) -> None:
-        """Once `run` is cancelled."""
+        """Stop the worker. Call this after `run` has been cancelled."""
         if self._worker is not None:
             self._worker.close()
 
     async def run(self) -> None:
-        """For ever."""
+        """Scrub all groups repeatedly until cancelled."""
         loop = asyncio.get_running_loop()
         await asyncio.sleep(self._first_s)
         while True:

@@ -1,10 +1,10 @@
-"""One segment file: opened when it is needed, preallocated in growing steps, written and read by position.
+"""One segment file, which is opened on demand, preallocated in growing steps and accessed by position.
 
-Preallocation makes a sync cheaper (the file's size does not change with it: 203 instead of 261 us for 4 KB), but a
-thousand idle groups must not take a whole segment each: the reserved part starts small and doubles.
-Rule: `write` runs on the storage's worker or, while the worker writes nothing, on the loop; `sync` on a worker;
-everything else on the loop; `close` only while no write is on its way.
-Knows nothing of frames.
+Preallocation makes syncs cheaper because the file size does not change (203 instead of 261 us for 4 KB). The reserved
+space starts small and doubles, so that a thousand idle groups do not take a whole segment each.
+
+Threading: `write` runs on the storage worker, or on the loop while the worker is not writing. `sync` runs on a worker
+and everything else on the loop. `close` must not be called while a write is in flight.
 """
 
 from __future__ import annotations
@@ -24,8 +24,11 @@ _CANNOT_ALLOCATE: Final = frozenset({errno.EOPNOTSUPP, errno.ENOSYS, errno.EINVA
 
 
 class Segment:
-    """`is_new` until its first write: the file is then created.  `in_flight`: a write of it is on its way, so that
-    whoever writes opens and closes it."""
+    """A segment file.
+
+    `is_new` is true until the first write creates the file. While `in_flight` is set, a write is pending and only the
+    writer may open or close the file.
+    """
 
     __slots__ = (
         "_allocated",
@@ -52,12 +55,12 @@ class Segment:
         self.is_new = is_new
         self.in_flight = False
         self._file: File | None = None
-        self._lent: LentFile | None = None  # the same one, once somebody sends from it
+        self._lent: LentFile | None = None  # wraps `_file` once it is used for zero-copy sends
         self._allocated = 0
         self._preallocate = True
 
     def write(self, offset: int, buffers: Sequence[Buffer], end: int) -> None:
-        """Write the buffers, which go from `offset` to `end`; creates a new file; raises OSError."""
+        """Write the buffers from `offset` to `end`, creating the file if it is new. Raises OSError."""
         file = self._open()
         if end > self._allocated and self._preallocate:
             self._allocate(file, end)
@@ -78,23 +81,23 @@ class Segment:
         except OSError as error:
             if error.errno not in _CANNOT_ALLOCATE:
                 raise
-            self._preallocate = False  # this file system has no such call: the file grows as it is written
+            self._preallocate = False  # unsupported on this file system, so the file grows as it is written
 
     def sync(self) -> None:
-        """Everything that was written, through this handle or an earlier one."""
+        """Sync all data written to the file, including through earlier descriptors."""
         self._open().sync()
 
     def written(self) -> None:
-        """The write that was on its way is done."""
+        """Record that the in-flight write has completed."""
         self.in_flight = False
         if self._file is not None:
             self._opened.used(self)
 
     def read(self, offset: int, size: int) -> bytes:
-        """Raises OSError."""
+        """Read `size` bytes at `offset`. Raises OSError."""
         file = self._file
         if file is None and self.in_flight:
-            file = self._files.open(self.path)  # the writer opens its own at this very moment, perhaps
+            file = self._files.open(self.path)  # the writer may be opening the shared descriptor right now
             try:
                 return file.read(offset, size)
             finally:
@@ -105,11 +108,11 @@ class Segment:
         return content
 
     def lend(self) -> LentFile | None:
-        """The file, for somebody to send from; None where it can only be read.  Raises OSError."""
+        """Return the file for zero-copy sending, or None if the caller must use `read`. Raises OSError."""
         lent = self._lent
         if lent is None:
             if (self._file is None and self.in_flight) or self._opened.is_full:
-                return None  # another thread may be opening it; or files would stay open that others need
+                return None  # another thread may be opening it, or descriptors are too scarce to pin one
             file = self._open()
             if file.fileno() < 0:
                 return None
@@ -121,14 +124,14 @@ class Segment:
     def close(self) -> None:
         self._opened.closed(self)
         if self._lent is not None:
-            self._lent = None  # closes the file, now or when the last answer has left
+            self._lent = None  # closes the file now, or when the last response has been sent
         elif self._file is not None:
             self._file.close()
         self._file = None
 
 
 def _reserved(file: File, target: int, end: int) -> int:
-    """How much of the file there is room for now: `target`, or just `end` on a disk that is nearly full."""
+    """Allocate up to `target`, or only up to `end` if the disk is nearly full, and return the allocated size."""
     try:
         file.allocate(target)
     except OSError as error:

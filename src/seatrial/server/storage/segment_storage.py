@@ -1,19 +1,19 @@
-"""All Raft groups of one node in one data directory: group commit, and the life of the directory.
+"""Store all Raft groups of one node in one data directory, with group commit.
 
-    <directory>/lock, identity            one process; one node of one cluster
-    <directory>/watermarks                how far each group is known durable (see watermarks.py)
+    <directory>/lock, identity            restrict the directory to one process, node and cluster
+    <directory>/watermarks                each group's known durable position (see watermarks.py)
     <directory>/groups/<id>/segment-<sequence>-<first index>.log, snapshot-<index>
     <directory>/groups/<id>.removed       this group is being removed
 
-There is no file for the HardState: every write of a group begins with it (see frames.py), because one sync then
-covers votes, terms and entries, and because a second file would cost a second sync.
+The HardState has no file of its own, which would cost a second sync. Every write of a group starts with it (see
+frames.py), so one sync covers votes, terms and entries.
 
-**Group commit.**  All saves queued while a write runs are the next write: for each dirty group one write call and
-one sync, those of many groups side by side.  The worker does nothing else (what is small it only syncs, see
-inline_writes.py); snapshots that the state machines made, and removals, go by a second worker.
-Rule: after a failed write or sync nothing is ever reported durable again: `on_fatal` is told, once, and the
-process must stop (a second fsync may succeed although the pages of the first are lost).
-Knows nothing of what the groups are for.
+**Group commit.** All saves queued during one write form the next write, with one write call and one sync per dirty
+group. The syncs of many groups run concurrently. The worker does nothing else, and for small writes it only syncs (see
+inline_writes.py). Local snapshots and removals use a second worker.
+
+Invariant: after a failed write or sync, nothing is ever reported durable again. `on_fatal` is called once and the
+process must stop, because a second fsync may succeed even though the pages of the first were lost.
 """
 
 from __future__ import annotations
@@ -46,12 +46,15 @@ _REMOVED: Final = ".removed"
 
 
 class SegmentStorage:
-    """Implements LogStorage on `files`; to be made on a running event loop.
+    """Implements LogStorage on `files`. It must be created on a running event loop.
 
-    `on_fatal` is called on the loop with the error to stop the process with; `report` with each sentence that an
-    operator should read (a torn tail that was cut).  `now_us`, where given, lets small writes into the page cache run
-    on the loop while they are quick.  `open_max`: so many segments may be open at once, and so many more be written.
-    Raises DataDirectoryInUse, WrongDataDirectory, DiskFull.
+    Args:
+        on_fatal: Called on the loop with the error that must stop the process.
+        report: Called with messages for the operator, such as the truncation of a torn tail.
+        now_us: If given, small writes to the page cache run on the loop as long as they are fast.
+        open_max: The limit on open segments. As many again may be open for writing.
+
+    Raises DataDirectoryInUse, WrongDataDirectory or DiskFull.
     """
 
     def __init__(
@@ -79,18 +82,18 @@ class SegmentStorage:
         self._dirty: dict[GroupId, SegmentGroup] = {}
         self._waiting: list[tuple[GroupId, Callable[[], None]]] = []
         self._opened = OpenSegments(open_max)
-        self._removing: dict[GroupId, int | None] = {}  # with the watermark slot to erase
+        self._removing: dict[GroupId, int | None] = {}  # maps to the watermark slot to erase
         self._removal_awaited: dict[GroupId, list[Callable[[], None]]] = {}
         self._scheduled = self._writing = self._closes = self._closed = False
         self._inline = InlineWrites(now_us)
         self._in_flight_bytes = 0
-        self._write_failed = False  # of whoever writes, the worker or the loop; never both at once
+        self._write_failed = False  # set by the worker or the loop, which never write concurrently
         self._failure: StorageError | None = None
         try:
             self._lock = claim_directory(files, directory, node_id=node_id, cluster_id=cluster_id)
             self._watermarks = Watermarks(files.open(f"{directory}/watermarks", create=True))
             files.make_directory(self._groups_directory)
-            files.sync_directory(directory)  # or a power cut could take every group at once, synced as they are
+            files.sync_directory(directory)  # otherwise a power loss could lose every group, even if synced
             self._finish_removals()
         except OSError as error:
             raise failure_of(error, directory) from error
@@ -112,12 +115,12 @@ class SegmentStorage:
 
     @property
     def failure(self) -> StorageError | None:
-        """What `on_fatal` was told, if it was."""
+        """The error that was passed to `on_fatal`, if any."""
         return self._failure
 
     @property
     def unwritten_bytes(self) -> int:
-        """Of entries that were saved, and that the disk may not know of yet."""
+        """The size of the saved entries that may not have reached the disk yet."""
         return self._in_flight_bytes + sum([group.pending_bytes for group in self._dirty.values()])
 
     def groups(self) -> Sequence[GroupId]:
@@ -125,8 +128,7 @@ class SegmentStorage:
         return sorted((found | self._open.keys()) - self._removing.keys())
 
     def open_group(self, group: GroupId) -> SegmentGroup:
-        """As in LogStorage; further raises GroupBeingRemoved, OutOfFiles, and StorageFailed where a torn tail cannot be
-        cut."""
+        """See LogStorage. This also raises GroupBeingRemoved, OutOfFiles, or StorageFailed if truncation fails."""
         opened = self._open.get(group)
         if opened is not None:
             return opened
@@ -137,7 +139,7 @@ class SegmentStorage:
         try:
             recovered = self._opened.for_want_of_files(lambda: recovery.recover(settle=self._settings.synced))
             if recovered is not None and self._settings.synced:
-                # A power cut may have taken the watermark along: without it, rot of the last batch would look torn.
+                # A power loss may have lost the watermark, and corruption of the last batch would then look torn.
                 slot = self._watermarks.slot(group)
                 self._watermarks.write(slot, group, recovered.durable, recovered.index.last)
         except (OSError, DamagedLog) as error:
@@ -181,7 +183,7 @@ class SegmentStorage:
             done()
 
     def _submit(self) -> None:
-        """Everything queued so far, as one job; then its callbacks in order.  Of very many groups, only the first."""
+        """Write the queued saves of up to `open_max` groups as one job, then run their callbacks in order."""
         taken = list(islice(self._dirty.values(), self._opened.limit))
         for group in taken:
             del self._dirty[group.id]
@@ -194,12 +196,12 @@ class SegmentStorage:
         if inline:
             try:
                 self._opened.for_want_of_files(lambda: self._inline.write(writes))
-            except Exception as error:  # handed to `_written`, as the worker would; nothing is swallowed
+            except Exception as error:  # passed to `_written`, as the worker's errors are
                 if not is_out_of_files(error):
                     self._write_failed = True
                     self._loop.call_soon(self._written, error, writes, waiting)
                     return
-                inline = False  # the worker writes all of it anew, and can wait for a file
+                inline = False  # the worker repeats the whole write and can wait for a descriptor
             if inline and not self._settings.synced:
                 self._loop.call_soon(self._written, None, writes, waiting)
                 return
@@ -210,7 +212,7 @@ class SegmentStorage:
         )
 
     def _write(self, writes: Sequence[GroupWrite], *, is_written: bool, closes: bool) -> None:
-        """On the worker.  closes: these are the last writes, and more groups wait than files can be open."""
+        """Write and sync on the worker. At shutdown, `closes` closes each file to stay within the open-file limit."""
         if self._write_failed:
             return
         try:
@@ -239,7 +241,7 @@ class SegmentStorage:
             group = self._open.get(write.group)
             if group is not None:
                 group.written(write)
-        # The next write goes on its way before the callbacks run, so that the disk never waits for them.
+        # Submit the next write before running the callbacks, so that the disk never waits for them.
         if self._dirty and not self._closed:
             self._submit()
         for done in waiting:
@@ -248,7 +250,7 @@ class SegmentStorage:
             self._schedule()
 
     def _short_of_files(self) -> None:
-        """On a worker."""
+        """Ask the loop to close idle segments. This is called on a worker."""
         self._loop.call_soon_threadsafe(self._opened.close_idle)
 
     def _background(self, job: Callable[[], None], then: Callable[[], None]) -> None:
@@ -272,7 +274,7 @@ class SegmentStorage:
     # Removing groups.
 
     def remove_group(self, group: GroupId, *, done: Callable[[], None] = lambda: None) -> None:
-        """Forget the group and remove its files, which may be damaged, in the background."""
+        """Remove the group, and delete its possibly damaged files in the background."""
         self._removal_awaited.setdefault(group, []).append(done)
         if group in self._removing:
             return
@@ -295,14 +297,14 @@ class SegmentStorage:
                 awaited()
 
         def behind_the_slow_worker() -> None:
-            if not self._closed:  # which finishes removals itself
+            if not self._closed:  # `close` finishes pending removals itself
                 self._worker.submit(lambda: self._remove_files(group, slot), removed)
 
-        # Behind both workers' jobs for this group: none may find its directory gone.
+        # Run after both workers' pending jobs for this group, which need its directory.
         self._background(lambda: None, behind_the_slow_worker)
 
     def _remove_files(self, group: GroupId, slot: int | None) -> None:
-        """The mark comes first, so that a removal cut short is finished on start and never taken for damage."""
+        """Delete a group's files. A marker is written first, so that an interrupted removal resumes at startup."""
         files, directory = self._files, f"{self._groups_directory}/{group}"
         files.open(f"{directory}{_REMOVED}", create=True).close()
         files.sync_directory(self._groups_directory)
@@ -326,7 +328,7 @@ class SegmentStorage:
     # Closing.
 
     def close(self) -> None:
-        """Finish queued saves (their `done` still runs on the loop), then close the files.  Blocks."""
+        """Finish queued saves and close the files. This blocks, and the `done` callbacks still run on the loop."""
         if self._closed:
             return
         if self._failure is None:
@@ -348,7 +350,7 @@ class SegmentStorage:
         self._lock.close()
 
     def _settle(self) -> None:
-        """On the worker, as its last job: everything durable, and known to be; removals finished."""
+        """Sync all data and watermarks and finish pending removals. This is the worker's last job."""
         if self._write_failed:
             return
         for group in self._open.values():

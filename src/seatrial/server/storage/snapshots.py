@@ -1,10 +1,10 @@
-"""One file for each snapshot: its meta, the state machine's bytes, and a checksum over both.
+"""Snapshot files, each holding the metadata, the state machine's bytes and a checksum over both.
 
-Written and read in blocks, so that however large a state is, no more of it is in memory than a block, and no thread
-holds up another one for longer than a block takes.
-Rule: a snapshot's file has its final name only once its bytes are durable (write aside, sync, rename, sync the
-directory), so a file with that name which does not check was damaged later, and is refused.
-Knows nothing of logs or of what a state machine's bytes mean.
+Files are written and read in blocks, so that memory use is one block regardless of the state's size, and no thread
+blocks another for longer than one block takes.
+
+Invariant: a snapshot file gets its final name only once it is durable (write a temporary file, sync, rename, sync the
+directory). A file with a final name and a bad checksum was therefore corrupted later, and is rejected.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from seatrial.server.storage.checksum import extend, joined
 from seatrial.server.storage.errors import DamagedLog
 
 BLOCK_BYTES: Final = 64 << 10
-SYNC_BYTES: Final = 8 << 20  # written before a sync: the log's own syncs wait for no more than that
+SYNC_BYTES: Final = 8 << 20  # bytes between syncs, which bounds the delay for the log's own syncs
 _HEADER: Final = struct.Struct("<8sIIQQQQI")  # magic, crc, version, group, index, term, data and configuration size
 _MAGIC: Final = b"\x93SeaSnp\n"
 _VERSION: Final = 2
@@ -38,13 +38,13 @@ def snapshot_name(index: int) -> str:
 
 
 def snapshot_indexes(names: list[str]) -> list[Index]:
-    """The indexes of the snapshots among a directory's names, oldest first."""
+    """Return the indexes of the snapshot files in `names`, oldest first."""
     return sorted(Index(int(match[1])) for name in names if (match := _NAME.fullmatch(name)))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StoredData:
-    """Where the state machine's bytes are in a snapshot's file, and the checksum of each block of them."""
+    """The location of the state machine's bytes in a snapshot file, and the checksum of each block."""
 
     path: str
     at: int
@@ -52,21 +52,23 @@ class StoredData:
     checks: array[int]
 
     def open(self, files: Files) -> SnapshotData:
-        """As `read`, of the file by its name.  Raises DamagedLog."""
+        """Open the file by its path and return its data as `read` does. Raises DamagedLog."""
         try:
             return self.read(files.open(self.path))
         except OSError as error:
             raise _unreadable(self.path, error) from error
 
     def read(self, file: File) -> SnapshotData:
-        """What is short is read at once; of the rest, only the parts that are asked for."""
+        """Return the data as bytes if it fits in one block, and otherwise as a view that reads on demand."""
         data = OpenData(self, file)
         return data[:] if self.size <= BLOCK_BYTES else data
 
 
 class OpenData:
-    """The bytes of a snapshot's file, in parts.  They can be read until nobody refers to this any more, also when
-    the file was removed for a newer one.  Raises DamagedLog for a block that is not what was written."""
+    """A view of a snapshot file's data that reads on demand and raises DamagedLog for a corrupt block.
+
+    It stays readable while it is referenced, even after a newer snapshot has replaced the file.
+    """
 
     __slots__ = ("_file", "_stored")
 
@@ -100,7 +102,7 @@ def _unreadable(path: str, error: OSError) -> DamagedLog:
 
 
 def in_blocks(parts: Iterable[bytes]) -> Iterator[bytes]:
-    """The same bytes, BLOCK_BYTES at a time; the last block may be shorter."""
+    """Regroup `parts` into blocks of BLOCK_BYTES. The last block may be shorter."""
     waiting, size = list[bytes](), 0
     for part in parts:
         waiting.append(part)
@@ -116,12 +118,12 @@ def in_blocks(parts: Iterable[bytes]) -> Iterator[bytes]:
 
 
 def parts_of(data: SnapshotData) -> Iterator[bytes]:
-    """All of it, from the first byte on."""
+    """Iterate over `data` in blocks."""
     return (data[at : at + BLOCK_BYTES] for at in range(0, len(data), BLOCK_BYTES))
 
 
 def sync_files(files: Files, directory: str, paths: Iterable[str]) -> None:
-    """Make files durable that are closed, or open elsewhere, and their names in this directory."""
+    """Sync the files at `paths`, which may be closed or open elsewhere, and then their directory."""
     for path in paths:
         file = files.open(path)
         try:
@@ -134,9 +136,9 @@ def sync_files(files: Files, directory: str, paths: Iterable[str]) -> None:
 def write_snapshot(
     files: Files, directory: str, group: GroupId, meta: SnapshotMeta, parts: Iterable[bytes], *, origin: str
 ) -> StoredData:
-    """Return only when the snapshot survives a power cut.  Runs on a worker; raises OSError.
+    """Write a snapshot durably. This runs on a worker and raises OSError.
 
-    Writers of different `origin` may write a snapshot of the same index at once.
+    Writers with different `origin` values may write a snapshot of the same index concurrently.
     """
     files.make_directory(directory)
     name = snapshot_name(meta.last_included_index)
@@ -154,7 +156,7 @@ def write_snapshot(
 
 
 def _write(file: File, path: str, group: GroupId, meta: SnapshotMeta, parts: Iterable[bytes]) -> StoredData:
-    """The header comes last, for it says how long the data is."""
+    """Write the data and then the header, which contains the data's length."""
     configuration = encode_configuration(meta.configuration)
     at, size, crc, checks, block = _HEADER.size + len(configuration), 0, 0, array("I"), b""
     for block in in_blocks(parts):
@@ -173,7 +175,7 @@ def _write(file: File, path: str, group: GroupId, meta: SnapshotMeta, parts: Ite
 
 
 def load_snapshot(files: Files, path: str, group: GroupId, index: Index) -> tuple[Snapshot, StoredData]:
-    """Raises DamagedLog for anything but the whole snapshot of this group and index."""
+    """Load and verify a snapshot. Raises DamagedLog unless it is intact and matches the group and index."""
     try:
         file = files.open(path)
         try:
@@ -187,7 +189,7 @@ def load_snapshot(files: Files, path: str, group: GroupId, index: Index) -> tupl
 
 
 def _check(file: File, path: str, group: GroupId, index: Index) -> tuple[SnapshotMeta, StoredData]:
-    """Read all of it once."""
+    """Read the whole file once to verify it and to compute its block checksums."""
     file_size = file.size()
     header = file.read(0, _HEADER.size)
     if len(header) < _HEADER.size:

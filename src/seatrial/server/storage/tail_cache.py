@@ -1,7 +1,6 @@
-"""The newest entries of all groups in memory, within one budget: followers that keep up never cause a read.
+"""A cache of the newest entries of all groups with one shared budget, so that up-to-date followers cause no reads.
 
-Rule: an entry is admitted once it is written, and forgotten oldest first; an entry that is not written yet is its
-group's own affair.  Knows nothing of files.
+An entry is admitted once it is written, and the oldest is evicted first. Each group holds its own unwritten entries.
 """
 
 from __future__ import annotations
@@ -19,7 +18,7 @@ class Forgets(Protocol):
 
 
 class TailCache:
-    """First in, first out; `bytes_max` counts payloads."""
+    """A FIFO cache limited to `bytes_max`, counting payloads plus a fixed overhead per entry."""
 
     def __init__(self, bytes_max: int) -> None:
         self._bytes_max = bytes_max

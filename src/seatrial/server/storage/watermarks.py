@@ -1,13 +1,14 @@
-"""How far each group's log is known to be durable, kept apart from the logs themselves.
+"""Each group's known durable position, stored separately from the logs.
 
-This is the second copy of identities of Protocol-Aware Recovery (FAST '18, §3.3.3), which tells a torn write from
-rot in the last batch of a log: whatever lies before a watermark was synced once, so if it cannot be read, it rotted.
-A watermark is written after the sync that makes it true, and is never synced itself, except when the storage is
-closed: a stale one only means that less is known, and costs nothing.  It survives the process in the page cache
-and, a moment later, the machine.
+This is the separate copy of entry identifiers from Protocol-Aware Recovery (FAST '18, §3.3.3). It distinguishes a torn
+write from corruption in a log's last batch: data before a watermark was synced, so a read failure there is corruption.
 
-One file for all groups: 64-byte slots, each with its own checksum; none spans two sectors.
-Rule: a slot that does not check is no watermark.  Knows nothing of what lies before a place.
+A watermark is written after the sync that it describes, and is itself synced only when the storage is closed. A stale
+watermark is harmless and only proves less. It survives a process crash in the page cache, and a host crash once the
+kernel has written it back.
+
+All groups share one file of 64-byte slots. Each slot has its own checksum and lies within one sector. A slot with a bad
+checksum is ignored.
 """
 
 from __future__ import annotations
@@ -20,21 +21,21 @@ from seatrial.server.raft.ids import GroupId
 from seatrial.server.storage.checksum import extend
 from seatrial.server.storage.frames import NOWHERE, Place
 
-_SLOT: Final = struct.Struct("<4xIQQQ28x4s")  # a place to put the crc in, sequence, group, offset, last index, magic
+_SLOT: Final = struct.Struct("<4xIQQQ28x4s")  # room for the CRC, sequence, group, offset, last index, magic
 _MAGIC: Final = b"SeaW"
 SLOT_SIZE: Final = _SLOT.size
 _EMPTY: Final = bytes(SLOT_SIZE)
 
 
 class Watermarks:
-    """The slots of one data directory.  Reading is done once, on start; writing on the storage's worker."""
+    """The watermark slots of one data directory. They are read once at startup and written on the storage worker."""
 
     def __init__(self, file: File) -> None:
         self._file = file
         self._slots: dict[GroupId, int] = {}
         self._free: list[int] = []
         self._places: dict[GroupId, tuple[Place, int]] = {}
-        self.unreadable = 0  # slots whose checksum did not hold
+        self.unreadable = 0  # the number of slots with a bad checksum
         content = file.read(0, file.size())
         self._count = -(-len(content) // SLOT_SIZE)
         for slot in range(self._count):
@@ -51,11 +52,11 @@ class Watermarks:
         self._places[group] = (place, last_index)
 
     def found(self, group: GroupId) -> tuple[Place, int]:
-        """The watermark read on start: a place, and the last index before it; NOWHERE and 0 where there is none."""
+        """Return the watermark read at startup as (position, last index), or (NOWHERE, 0) if there is none."""
         return self._places.get(group, (NOWHERE, 0))
 
     def slot(self, group: GroupId) -> int:
-        """The group's slot, given to it now if it has none."""
+        """Return the group's slot, assigning one if necessary."""
         slot = self._slots.get(group)
         if slot is None:
             if self._free:
@@ -66,7 +67,7 @@ class Watermarks:
         return slot
 
     def release(self, group: GroupId) -> int | None:
-        """The slot to `erase`, which may then be given to another group by `released`."""
+        """Detach and return the group's slot. The caller must `erase` it and then call `released` to allow reuse."""
         self._places.pop(group, None)
         return self._slots.pop(group, None)
 
@@ -77,7 +78,7 @@ class Watermarks:
         self._file.write(slot * SLOT_SIZE, [_pack(group, place, last_index)])
 
     def erase(self, slot: int) -> None:
-        """Durably: a group that is made again later must not find its predecessor's watermark."""
+        """Clear a slot durably, so that a recreated group cannot find its predecessor's watermark."""
         self._file.write(slot * SLOT_SIZE, [_EMPTY])
         self._file.sync()
 
