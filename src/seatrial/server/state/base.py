@@ -1,7 +1,7 @@
-"""What a replicated state machine is: a pure function of the committed entries.
+"""The interface of a replicated state machine, which is a pure function of the committed entries.
 
-Rule: `apply` depends on the state and the entry alone (no clock, no randomness, no node id), so that every replica
-that applied the same prefix is equal byte for byte.  Knows nothing of Raft beyond Entry, and of no I/O.
+Invariant: `apply` depends only on the state and the entry (no clock, randomness, node id or I/O), so replicas that have
+applied the same prefix are identical byte for byte.
 """
 
 from __future__ import annotations
@@ -16,16 +16,17 @@ class StateMachine(Protocol):
     """One group's state."""
 
     def apply(self, entry: Entry) -> Any:
-        """Apply one committed COMMAND (NOOP and CONFIGURATION entries come too, and change nothing a client sees).
+        """Apply one committed entry and return the result for its proposer.
 
-        Returns the result for whoever proposed it.  A command that is refused is a result, not an exception.
+        A rejected command returns a result and does not raise. NOOP and CONFIGURATION entries are passed in too, and
+        change nothing that clients can see.
         """
 
     def snapshot_parts(self) -> Iterator[bytes]:
-        """The whole state as of this call, in parts; equal states give equal bytes.
+        """Return the state at the time of this call, serialized in parts. Equal states produce equal bytes.
 
-        The call itself is quick.  The parts are made as they are asked for, on any thread, while `apply` goes on.
+        The call itself is fast. The parts are produced lazily, on any thread, while `apply` continues.
         """
 
     def restoring(self, data: SnapshotData) -> Iterator[None]:
-        """Replace the state by a snapshot's, in steps; between them others may have their turn."""
+        """Replace the state with a snapshot, yielding between steps so that other tasks can run."""

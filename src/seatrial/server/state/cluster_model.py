@@ -1,8 +1,9 @@
-"""What the cluster's metadata is made of: nodes, topics, partitions, as immutable values.
+"""The immutable values that make up the cluster metadata: nodes, topics and partitions.
 
-Rule: a partition names its *target*, the nodes that shall hold it; while it is not settled, the Raft group behind it
-is still on its way there, and whoever held it before keeps its replica.  A node id that was removed is never used
-again.  Knows nothing of how values change (`metadata`, `members`).
+A partition records its *target*, the nodes that should host it. Until the partition is settled, its Raft group is still
+moving to that target and the previous hosts keep their replicas. `metadata` and `membership` change these values.
+
+Invariant: the id of a removed node is never reused.
 """
 
 from __future__ import annotations
@@ -15,19 +16,22 @@ from seatrial.server.raft.ids import GroupId, NodeId
 
 
 class NodeState(IntEnum):
-    """How far a node is a member: in the groups that every node takes part in, and for new replicas."""
+    """A node's membership state, which applies to the cluster-wide groups and to the placement of new replicas."""
 
     VOTER = 0
-    JOINING = 1  # learns; becomes a voter by itself once it has caught up
-    LEARNER = 2  # learns, and stays a learner until it is promoted
+    JOINING = 1  # a learner that is promoted automatically once it has caught up
+    LEARNER = 2  # a learner until it is explicitly promoted
     LEAVING = 3  # gives up its replicas, then its membership
 
 
 class Node(msgspec.Struct, frozen=True):
-    """A registered node.  `incarnation` is the Raft index of its last registration: it rises at each start.
+    """A registered node.
 
-    `directory`: the number of its data directory, drawn when that was made; 0 where it is not known.
-    `joined`: it was added later, and is dialled at `raft_address` whatever a node's own list of peers says.
+    Attributes:
+        incarnation: The Raft index of its latest registration, which increases at each start.
+        directory: The random id that its data directory got at creation, or 0 if unknown.
+        joined: Whether it was added after the cluster was created. If so, peers connect to `raft_address` regardless of
+            their own peer lists.
     """
 
     node_id: NodeId
@@ -43,7 +47,7 @@ class Node(msgspec.Struct, frozen=True):
 
 
 class RemovedNode(msgspec.Struct, frozen=True):
-    """A node id that is used up, and the directory of whoever had it."""
+    """The retired id of a removed node, with its last data directory and address."""
 
     node_id: NodeId
     directory: int
@@ -51,16 +55,18 @@ class RemovedNode(msgspec.Struct, frozen=True):
 
 
 class Partition(msgspec.Struct, frozen=True):
-    """One partition: its Raft group and the nodes that shall hold it, the preferred leader first.
+    """One partition: its Raft group and its target replicas, with the preferred leader first.
 
-    target_index: of the metadata entry that set the target; reports name it, so that a late one is known as such.
-    leaving: nodes that are not of the target any more, and keep their replica until the group is settled.
-    lingering: nodes that have left, and have not yet said that their replica's files are gone.
-    former: nodes that left since there was last nobody lingering: none may come back before that, because an old
-        replica that was not told of its removal would take a new one of the same node, which knows nothing, for the
-        old one that voted and acknowledged, and could with its vote be elected by a majority of the past.
-    founding: the voters when the topic was made; departed: those of them that have left at some time.
-    previous: while it is not settled, the replicas that it had when it last was.
+    Attributes:
+        target_index: The metadata entry that set the target. Reports include it, so that stale ones are detected.
+        leaving: Nodes that are no longer in the target but keep their replica until the group is settled.
+        lingering: Nodes that have left but have not yet reported that their replica's files are deleted.
+        former: Nodes that have left since `lingering` was last empty. They may not return until it is empty again. An
+            old replica that is unaware of its removal would mistake a node's new, empty replica for the one that voted
+            and acknowledged entries, and with that vote could be elected by an obsolete majority.
+        founding: The voters when the topic was created.
+        departed: The founding voters that have left at any time.
+        previous: While the partition is unsettled, its replicas when it was last settled.
     """
 
     index: int
@@ -78,17 +84,17 @@ class Partition(msgspec.Struct, frozen=True):
 
     @property
     def hosts(self) -> tuple[NodeId, ...]:
-        """All nodes that have an open replica, or shall have one; sorted."""
+        """The sorted ids of all nodes that have, or should have, an open replica."""
         return tuple(sorted({*self.replicas, *self.learners, *self.leaving}))
 
     def first_configuration(self, node_id: NodeId) -> tuple[NodeId, ...]:
-        """The voters with which a node's empty replica begins; none unless it has been there from the beginning."""
+        """Return the initial voters for a node's empty replica, or none unless it has always been a voter."""
         founding = self.founding or self.replicas
         return founding if node_id in founding and node_id not in self.departed else ()
 
 
 class Topic(msgspec.Struct, frozen=True):
-    """A topic; its partitions in order of their index.  `topic_id` has 16 bytes and is never given again."""
+    """A topic, with its partitions in index order. `topic_id` is 16 bytes long and is never reused."""
 
     name: str
     topic_id: bytes
@@ -97,7 +103,7 @@ class Topic(msgspec.Struct, frozen=True):
 
 
 class MetadataError(IntEnum):
-    """Why a command changed nothing."""
+    """The reason why a command was rejected."""
 
     NONE = 0
     TOPIC_ALREADY_EXISTS = 1
@@ -105,10 +111,10 @@ class MetadataError(IntEnum):
     CLUSTER_ID_MISMATCH = 3
     UNKNOWN_NODE = 4  # it never registered, or was removed
     INVALID_ASSIGNMENT = 5  # no partitions, no replicas, or a node twice in one partition
-    NODE_REMOVED = 6  # its id is used up
-    DIRECTORY_DIFFERS = 7  # the node was known by another data directory: what it had promised is lost
-    CHANGE_PENDING = 8  # an earlier change of the same thing is under way
+    NODE_REMOVED = 6  # its id has been retired
+    DIRECTORY_DIFFERS = 7  # the node has a different data directory, so its votes and acknowledgements are lost
+    CHANGE_PENDING = 8  # an earlier change to the same object is in progress
     NO_VOTER_LEFT = 9
-    FORMER_REPLICA = 10  # the node held the partition, and not everybody who left has cleaned up
-    PARTITIONS_DIFFER = 11  # the topic has not as many partitions as it was thought to have
-    UNKNOWN_CREDENTIAL = 12  # the user has none of this kind
+    FORMER_REPLICA = 10  # the node hosted the partition before, and some old replicas are not yet deleted
+    PARTITIONS_DIFFER = 11  # the topic does not have the expected number of partitions
+    UNKNOWN_CREDENTIAL = 12  # the user has no credential for this mechanism

@@ -1,9 +1,9 @@
-"""The head that every key-value and metadata command begins with: format version, kind and request id.
+"""The common header of key-value and metadata commands: format version, kind and request id.
 
-Rule: the request id stands at a fixed place, so that the node that forwarded a command can match its result without
-knowing what the command says.  Knows nothing of kinds.
+The request id is at a fixed offset, so that a node that forwarded a command can match the result without decoding the
+command.
 
-What consumer groups and transactions store is msgpack instead, behind a byte for its format: `unpack`.
+Consumer groups and transactions instead store a format byte followed by msgpack (see `unpack`).
 """
 
 from __future__ import annotations
@@ -21,11 +21,11 @@ HEAD: Final = struct.Struct(">BB16s")  # format version, kind, request id
 
 
 class MalformedCommand(ValueError):
-    """Bytes that are not a command of this machine."""
+    """The bytes are not a valid command or snapshot of this state machine."""
 
 
 def request_id_of(command: bytes) -> bytes:
-    """The 16 bytes that name a key-value or metadata command.  Raises MalformedCommand where it is too short."""
+    """Return the 16-byte request id of a key-value or metadata command. Raises MalformedCommand if it is too short."""
     if len(command) < HEAD.size:
         raise MalformedCommand(f"a command has at least {HEAD.size} bytes, this has {len(command)}")
     return command[2:18]
@@ -38,7 +38,7 @@ def pack_head(kind: int, request_id: bytes) -> bytes:
 
 
 def unpack_kind(command: bytes) -> int:
-    """The command's kind.  Raises MalformedCommand on a short command or one of an unknown format version."""
+    """Return the command's kind. Raises MalformedCommand if it is too short or has an unknown format version."""
     if len(command) < HEAD.size:
         raise MalformedCommand(f"a command has at least {HEAD.size} bytes, this has {len(command)}")
     if command[0] != FORMAT_VERSION:
@@ -47,7 +47,7 @@ def unpack_kind(command: bytes) -> int:
 
 
 def unpack(decoder: msgspec.msgpack.Decoder[_T], data: bytes, version: int, what: str) -> _T:
-    """The msgpack behind a byte for its format.  what: for errors, such as "a snapshot".  Raises MalformedCommand."""
+    """Decode a format byte followed by msgpack, or raise MalformedCommand. `what` names the data in the error."""
     if data[:1] != bytes([version]):
         raise MalformedCommand(f"{what} in format {data[:1].hex()}, not {version}")
     try:

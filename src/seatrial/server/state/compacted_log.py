@@ -1,11 +1,11 @@
-"""What compaction left of a partition's older records, and which entries of the log hold it.
+"""The records of a partition that survived log compaction, and the Raft entries that hold them.
 
-The leader writes what is to stay as new entries, the pieces, and then one that puts them in the place of all records
-before an offset (the switch).  So every replica shows the same records at every moment, the old ones or the new ones,
-and the entries that held the old ones can go.  Offsets stay what they were, with gaps.
-Rule: a function of the log's prefix alone.  Pieces without their switch, as of a leader that was lost, stand for
-nothing.  Each piece comes later in the log than the first entry that it does not replace, so the log may begin there.
-Knows nothing of keys, and of the inside of a batch.
+The leader writes the surviving records as new entries (*pieces*), followed by a *switch* entry that makes them replace
+all records before an offset. Every replica therefore shows either all the old records or all the new ones, and the
+entries that held the old ones can be deleted. Records keep their offsets, which leaves gaps.
+
+Invariant: this state depends only on the log prefix. Pieces without a switch, such as those from a failed leader, have
+no effect. Every piece follows the first entry that it does not replace, so the log may start at that entry.
 """
 
 from __future__ import annotations
@@ -22,27 +22,27 @@ from seatrial.server.state.commands import MalformedCommand
 from seatrial.server.state.offset_index import NO_TIMESTAMP
 from seatrial.server.state.snapshot_chunks import pack_column, unpack_column
 
-PIECE_KIND: Final = 6  # in the numbers of `partition_log.CommandKind`
+PIECE_KIND: Final = 6  # values of `partition_log.CommandKind`
 SWITCH_KIND: Final = 7
 FORMAT_VERSION: Final = 1
 NEVER: Final = -1
 
-# kind, format version, run, number of the piece in it, first offset that it stands for, its latest time
+# kind, format version, run, piece number within the run, first offset covered, maximum timestamp
 _PIECE: Final = struct.Struct(">BBqIqq")
 _SWITCH: Final = struct.Struct(">BBqIq")  # kind, format version, run, number of its pieces, first offset not replaced
-_BATCH: Final = struct.Struct(">qI")  # until when its tombstones stay, bytes of the batch that follows
-PIECE_HEAD_BYTES: Final = _PIECE.size + _BATCH.size  # of a piece of one batch
+_BATCH: Final = struct.Struct(">qI")  # tombstone expiry time, size of the batch that follows
+PIECE_HEAD_BYTES: Final = _PIECE.size + _BATCH.size  # the overhead of a piece with one batch
 
 
 class KeptBatch(NamedTuple):
-    """A batch as it is read, with its offset and epoch; `tombstones_until`: in ms since 1970, or NEVER begun."""
+    """A compacted batch, including its offset and epoch. `tombstones_until` is Unix time in ms, or NEVER if unset."""
 
     tombstones_until: int
     batch: memoryview
 
 
 class Piece(NamedTuple):
-    """Where some of the records are; `max_timestamp` in ms."""
+    """The location of one piece. `max_timestamp` is in ms."""
 
     entry_index: Index
     base_offset: int
@@ -58,9 +58,9 @@ def encode_piece(
     base_offset: int,
     max_timestamp: int,
 ) -> bytes:
-    """The command that holds a piece.  batches: (`tombstones_until`, buffers of the batch).
+    """Encode a piece from (`tombstones_until`, batch buffers) pairs.
 
-    run: the term in which the leader compacts; with `number`, counted from 0, it says what belongs together.
+    `run` is the term in which the leader compacts. Together with `number`, which starts at 0, it groups the pieces.
     """
     parts: list[bytes | bytearray | memoryview] = [
         _PIECE.pack(PIECE_KIND, FORMAT_VERSION, run, number, base_offset, max_timestamp)
@@ -72,12 +72,12 @@ def encode_piece(
 
 
 def encode_switch(*, run: int, pieces: int, end: int) -> bytes:
-    """The command by which so many pieces replace all records before `end`."""
+    """Encode the switch that replaces all records before `end` with the run's `pieces` pieces."""
     return _SWITCH.pack(SWITCH_KIND, FORMAT_VERSION, run, pieces, end)
 
 
 def kept_batches(entry: Entry) -> Iterator[KeptBatch]:
-    """The batches of a piece, in the order of their offsets, without a copy."""
+    """Yield the batches of a piece in offset order, without copying."""
     data = memoryview(entry.data)
     position = _PIECE.size
     while position < len(data):
@@ -88,7 +88,7 @@ def kept_batches(entry: Entry) -> Iterator[KeptBatch]:
 
 
 class _Pieces:
-    """In the order of their offsets."""
+    """Columns that describe pieces, in offset order."""
 
     __slots__ = ("indexes", "offsets", "sizes", "times")
 
@@ -107,11 +107,11 @@ class _Pieces:
 
 
 class Compacted:
-    """All that one partition knows of it."""
+    """The compaction state of one partition."""
 
     __slots__ = ("_coming", "_pieces", "_run", "end")
 
-    _HEAD = struct.Struct(">qqII")  # end, run that is under way, number of pieces that count, and of those to come
+    _HEAD = struct.Struct(">qqII")  # end, current run, number of active pieces, number of pending pieces
 
     def __init__(self) -> None:
         self.end = 0  # the first offset that is not compacted
@@ -127,21 +127,21 @@ class Compacted:
 
     @property
     def size(self) -> int:
-        """In bytes, of the entries."""
+        """The total size of the active pieces in bytes."""
         return sum(self._pieces.sizes)
 
     def pieces(self, offset: int = 0) -> list[Piece]:
-        """Those that may hold records from `offset` on, as of this call."""
+        """Return a copy of the list of pieces that may hold records at or after `offset`."""
         first = self._position_of(offset)
         columns = [column[first:] for column in self._pieces.columns]
         return [Piece(Index(index), *rest) for index, *rest in zip(*columns, strict=True)]
 
     def _position_of(self, offset: int) -> int:
-        """Of the piece that stands for it, or the first one."""
+        """Return the position of the piece that covers `offset`, or of the first piece."""
         return max(bisect_right(self._pieces.offsets, offset) - 1, 0)
 
     def apply(self, entry: Entry, high_watermark: int, log_start_offset: int) -> bool:
-        """Take a piece or a switch; True where other records count from now on.  Raises MalformedCommand."""
+        """Apply a piece or a switch, and return True if a switch took effect. Raises MalformedCommand."""
         data = entry.data
         is_piece = data[0] == PIECE_KIND
         shape = _PIECE if is_piece else _SWITCH
@@ -160,7 +160,7 @@ class Compacted:
         _, _, run, pieces, end = _SWITCH.unpack_from(data)
         coming_run, self._run, self._coming = self._run, 0, _Pieces()
         if pieces == 0:
-            coming = _Pieces()  # nothing is left; what was coming was of another run
+            coming = _Pieces()  # no records survive; any pending pieces belong to another run
         elif run != coming_run or pieces != len(coming):
             return False
         if not max(self.end, log_start_offset) <= end < high_watermark:
@@ -170,14 +170,17 @@ class Compacted:
         return True
 
     def forget_before(self, log_start_offset: int) -> None:
-        """No record before it is kept."""
+        """Drop the pieces that lie entirely before `log_start_offset`."""
         pieces = self._pieces
         gone = len(pieces) if log_start_offset >= self.end else self._position_of(log_start_offset)
         for column in pieces.columns:
             del column[:gone]
 
     def due(self, *, before_ms: int | None, bytes_max: int | None) -> int:
-        """The offset before which pieces are too old or too many; `end` where all are.  None: for ever, and all."""
+        """Return the offset before which pieces exceed the retention limits, or `end` if all do.
+
+        None means no limit.
+        """
         pieces, drop = self._pieces, 0
         if before_ms is not None:
             while drop < len(pieces) and pieces.times[drop] != NO_TIMESTAMP and pieces.times[drop] < before_ms:
@@ -195,7 +198,7 @@ class Compacted:
         return b"".join((head, *map(pack_column, (*self._pieces.columns, *self._coming.columns))))
 
     def unpack(self, data: bytes, position: int) -> int:
-        """Replace it by a packed one that begins at `position`; returns the position after it."""
+        """Restore the state packed at `position` and return the position after it."""
         self.end, self._run, *counts = self._HEAD.unpack_from(data, position)
         position += self._HEAD.size
         for pieces, count in zip((self._pieces, self._coming), counts, strict=True):

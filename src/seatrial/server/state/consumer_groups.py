@@ -1,8 +1,8 @@
-"""Groups of the consumer protocol (KIP-848) as they are replicated: epochs, members, and who owns which partition.
+"""The replicated state of consumer protocol groups (KIP-848): epochs, members and partition ownership.
 
-Rule: a change names only what is new of it, so that a group of thousands grows in time that is linear in its members.
-In every prefix of the log a partition belongs to one member at most, counting those that it has yet to give up.
-Knows nothing of what members ask for, and of time.
+A command carries only what changed, so that growing a group to thousands of members takes linear time.
+
+Invariant: in every log prefix, a partition is owned by at most one member, counting partitions still being revoked.
 """
 
 from __future__ import annotations
@@ -16,12 +16,14 @@ OwnedPartition: TypeAlias = tuple[bytes, int]  # topic id, partition
 
 
 class ConsumerRecord(msgspec.Struct, frozen=True, array_like=True):
-    """One member.
+    """One member of a group.
 
-    `topics`, `pattern`: what it subscribes to.  `assignor`: the one that it asks for, or "".
-    `assigned`: (topic id, partition, the member's epoch when it got it), sorted; `revoking`: what it has to give up
-    before it may go on to the next epoch.
-    `session_timeout_ms`, `protocols`: of a member that speaks the classic protocol.
+    Attributes:
+        topics, pattern: Its subscription.
+        assignor: The assignor that it requests, or "".
+        assigned: Sorted (topic id, partition, member epoch at assignment) tuples.
+        revoking: The partitions that it must give up before it can advance to the next epoch.
+        session_timeout_ms, protocols: Set only if the member uses the classic protocol.
     """
 
     member_id: str
@@ -46,16 +48,18 @@ class ConsumerRecord(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def owned(self) -> tuple[OwnedPartition, ...]:
-        """All that nobody else may have."""
+        """The assigned and revoking partitions, which no other member may own."""
         return (*((topic_id, partition) for topic_id, partition, _ in self.assigned), *self.revoking)
 
 
 class ConsumersHead(msgspec.Struct, frozen=True, array_like=True):
-    """What members have in common.
+    """The group-level state.
 
-    `epoch`: rises with each change of members, subscriptions and topics; `target_epoch`: for which the target was made.
-    `topics`: a digest of the topics that are subscribed to, and `as_of` the index in the metadata's log at which they
-    were looked at.
+    Attributes:
+        epoch: Increases with each change of members, subscriptions or topics.
+        target_epoch: The epoch for which the target assignment was computed.
+        topics: A digest of the subscribed topics.
+        as_of: The metadata log index at which that digest was computed.
     """
 
     epoch: int
@@ -65,7 +69,7 @@ class ConsumersHead(msgspec.Struct, frozen=True, array_like=True):
 
 
 class SaveConsumers(msgspec.Struct, frozen=True, array_like=True, tag=7):
-    """The group speaks this protocol; `members` and `targets` are new or changed, `gone` have left."""
+    """Update a consumer protocol group. `members` and `targets` are new or changed, and `gone` lists departures."""
 
     group_id: str
     head: ConsumersHead
@@ -76,7 +80,7 @@ class SaveConsumers(msgspec.Struct, frozen=True, array_like=True, tag=7):
 
 
 class PackedConsumers(msgspec.Struct, frozen=True, array_like=True):
-    """As a snapshot has it: members in order of their ids."""
+    """The snapshot form of a group, with members sorted by id."""
 
     head: ConsumersHead
     members: tuple[ConsumerRecord, ...]
@@ -84,7 +88,7 @@ class PackedConsumers(msgspec.Struct, frozen=True, array_like=True):
 
 
 class StoredConsumers:
-    """What is kept of one group; the records in it never change."""
+    """The stored state of one group. The records in it are immutable."""
 
     __slots__ = ("head", "members", "targets")
 
@@ -112,5 +116,5 @@ class StoredConsumers:
 
 
 def unpacked(packed: PackedConsumers) -> StoredConsumers:
-    """Of a snapshot."""
+    """Rebuild a group from its snapshot form."""
     return StoredConsumers(packed.head, {one.member_id: one for one in packed.members}, dict(packed.targets))

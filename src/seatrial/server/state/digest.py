@@ -1,8 +1,8 @@
-"""A fingerprint of everything a replica has applied, to compare replicas by.
+"""A running digest of the entries that a replica has applied, used to compare replicas.
 
-Rule: two replicas with the same fingerprint at the same index applied the same entries in the same order.  Each entry
-counts with index, term, kind and the CRC32C of its data; the chain is BLAKE2b, so that differences never cancel out.
-Knows nothing of what entries mean.
+Invariant: two replicas with the same digest at the same index have applied the same entries in the same order. Each
+entry contributes its index, term, kind and the CRC32C of its data. They are chained with BLAKE2b, so that differences
+do not cancel out.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _LINK = struct.Struct(">8sqqBI")
 
 
 class AppliedDigest:
-    """The chain and the index that it has reached."""
+    """A hash chain and the index of the last entry in it."""
 
     __slots__ = ("_chain", "index")
 
@@ -31,7 +31,7 @@ class AppliedDigest:
         self._chain = chain
 
     def absorb(self, entry: Entry) -> None:
-        """Add the next entry.  Entries come without a gap: anything else is a bug of the caller."""
+        """Add the next entry. The caller must not skip entries."""
         assert entry.index == self.index + 1, f"entry {entry.index} applied after {self.index}"
         link = _LINK.pack(self._chain, entry.index, entry.term, entry.kind, google_crc32c.value(entry.data))
         self._chain = blake2b(link, digest_size=DIGEST_BYTES).digest()
@@ -39,7 +39,7 @@ class AppliedDigest:
 
     @property
     def chain(self) -> bytes:
-        """8 bytes; zeros before the first entry."""
+        """The 8-byte digest, which is all zeros before the first entry."""
         return self._chain
 
     def hex(self) -> str:
@@ -47,7 +47,7 @@ class AppliedDigest:
 
 
 class Fingerprinted:
-    """A state machine that keeps the digest of what it applied: `apply` has `_digest` absorb each entry."""
+    """Base class for state machines with a digest. A subclass's `apply` must pass each entry to `_digest.absorb`."""
 
     __slots__ = ("_digest",)
 
@@ -55,31 +55,31 @@ class Fingerprinted:
         self._digest = AppliedDigest()
 
     def snapshot_parts(self) -> Iterator[bytes]:
-        """The whole state as of this call, in parts; equal states give equal bytes.
+        """Return the state at the time of this call, serialized in parts. Equal states produce equal bytes.
 
-        The call itself is quick.  The parts are made as they are asked for, on any thread, while `apply` goes on.
+        The call itself is fast. The parts are produced lazily, on any thread, while `apply` continues.
         """
         raise NotImplementedError
 
     def snapshot(self) -> bytes:
-        """All parts at once."""
+        """Return the whole snapshot as one byte string."""
         return b"".join(self.snapshot_parts())
 
     def restore(self, data: bytes) -> None:
-        """Replace the state by a snapshot's.  Raises MalformedCommand on one of an unknown version."""
+        """Replace the state with a snapshot. Raises MalformedCommand for an unknown version."""
         raise NotImplementedError
 
     def restoring(self, data: SnapshotData) -> Iterator[None]:
-        """`restore` in steps, between which others may have their turn; the state is replaced by the last one.
+        """Restore in steps, so that other tasks can run in between. The last step replaces the state.
 
-        This one is for states that are small enough to be restored at once.
+        This default implementation restores everything at once, which suits small states.
         """
         self.restore(data[:])
         return iter(())
 
     @property
     def applied_index(self) -> Index:
-        """Of the last applied entry; 0 before the first."""
+        """The index of the last applied entry, or 0."""
         return Index(self._digest.index)
 
     @property

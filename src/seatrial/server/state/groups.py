@@ -1,9 +1,8 @@
-"""Consumer groups as a state machine: who is in a group, what each was assigned, and how far the group has read.
+"""The state machine for consumer groups: membership, assignments and committed offsets.
 
-Rule: what is decided is decided by the coordinator that leads this Raft group, and arrives here as its outcome; entries
-stand in the order of those decisions, so applying them only has to repeat them.  Times are the coordinator's, carried
-in the commands.
-Knows nothing of requests, of waiting members and of timers: those live and die with a coordinator.
+The coordinator that leads this Raft group makes all decisions and logs their outcomes in order, so applying an entry
+only replays a decision. Timestamps come from the coordinator's clock and are carried in the commands. Requests, waiting
+members and timers belong to the coordinator and are not replicated.
 """
 
 from __future__ import annotations
@@ -27,14 +26,14 @@ from seatrial.server.state.digest import AppliedDigest, Fingerprinted
 from seatrial.server.state.snapshot_chunks import with_last_list
 
 FORMAT_VERSION: Final = 1
-NEVER: Final = -1  # in the place of a time
-ENDED_MAX: Final = 1_000  # transactions that are known to have ended, by group
+NEVER: Final = -1  # a timestamp that is not set
+ENDED_MAX: Final = 1_000  # the number of ended transactions remembered per group
 
 TopicPartition: TypeAlias = tuple[str, int]
 
 
 class GroupPhase(IntEnum):
-    """How far the group's last rebalance got."""
+    """The progress of the group's latest rebalance."""
 
     EMPTY = 0
     AWAITING_ASSIGNMENT = 1  # the members of this generation are known, their assignment is not
@@ -42,10 +41,10 @@ class GroupPhase(IntEnum):
 
 
 class MemberRecord(msgspec.Struct, frozen=True, array_like=True):
-    """One member.  `protocols`: (name, metadata) as it offered them, its favourite first; times in milliseconds."""
+    """One member. `protocols` holds the (name, metadata) pairs that it offered, in order of preference."""
 
     member_id: str
-    instance_id: str | None  # of a static member (KIP-345)
+    instance_id: str | None  # set for a static member (KIP-345)
     client_id: str
     client_host: str
     session_timeout_ms: int
@@ -55,7 +54,7 @@ class MemberRecord(msgspec.Struct, frozen=True, array_like=True):
 
 
 class GroupRecord(msgspec.Struct, frozen=True, array_like=True):
-    """A group as its members would find it after the loss of the coordinator.  `leader`: of the members, by id."""
+    """The group state that survives a coordinator failover. `leader` is the member id of the group leader."""
 
     phase: GroupPhase = GroupPhase.EMPTY
     generation: int = 0
@@ -66,10 +65,12 @@ class GroupRecord(msgspec.Struct, frozen=True, array_like=True):
 
 
 class OffsetRecord(msgspec.Struct, frozen=True, array_like=True):
-    """How far a group has read one partition.
+    """A group's committed offset for one partition.
 
-    `topic_id`: of the topic that had the name then, so that a later topic of the same name is not begun in its middle.
-    `committed_ms`: wall clock.  `expires_ms`: when the client itself wanted it to be forgotten; else NEVER.
+    Attributes:
+        committed_ms: The wall-clock time of the commit.
+        topic_id: The topic's id at that time, so that the offset is not applied to a recreated topic of the same name.
+        expires_ms: The expiry time that the client requested, or NEVER.
     """
 
     offset: int
@@ -81,7 +82,7 @@ class OffsetRecord(msgspec.Struct, frozen=True, array_like=True):
 
 
 class SaveGroup(msgspec.Struct, frozen=True, array_like=True, tag=1):
-    """The group is now as `record` says; its offsets stay."""
+    """Replace the group's record, keeping its offsets."""
 
     group_id: str
     record: GroupRecord
@@ -89,16 +90,16 @@ class SaveGroup(msgspec.Struct, frozen=True, array_like=True, tag=1):
 
 
 class CommitOffsets(msgspec.Struct, frozen=True, array_like=True, tag=2):
-    """Each of `offsets` takes the place of what was there, also of a higher one: a group may be set back."""
+    """Overwrite the committed offsets. An offset may decrease, because a group can be rewound."""
 
     group_id: str
     offsets: tuple[tuple[str, int, OffsetRecord], ...]
 
 
 class ForgetOffsets(msgspec.Struct, frozen=True, array_like=True, tag=3):
-    """Offsets that were deleted, or have expired; unless `committed_ms` (where not NEVER) shows a later commit.
+    """Remove deleted or expired offsets. If `committed_ms` is not NEVER, an offset committed since then is kept.
 
-    `and_group`: the group too, if it is empty and this was all that was left of it.
+    With `and_group`, the group is removed too if it has no members and no other offsets.
     """
 
     group_id: str
@@ -107,13 +108,13 @@ class ForgetOffsets(msgspec.Struct, frozen=True, array_like=True, tag=3):
 
 
 class DeleteGroup(msgspec.Struct, frozen=True, array_like=True, tag=4):
-    """The group and its offsets."""
+    """Delete a group and its offsets."""
 
     group_id: str
 
 
 class PendOffsets(msgspec.Struct, frozen=True, array_like=True, tag=5):
-    """As `CommitOffsets`, but from the moment on when the producer's transaction of this number is committed."""
+    """Stage offsets that take effect, as in `CommitOffsets`, when the producer's transaction `number` commits."""
 
     group_id: str
     producer_id: int
@@ -122,7 +123,7 @@ class PendOffsets(msgspec.Struct, frozen=True, array_like=True, tag=5):
 
 
 class EndOffsets(msgspec.Struct, frozen=True, array_like=True, tag=6):
-    """That transaction was committed or aborted."""
+    """Commit or abort the offsets that a transaction staged."""
 
     group_id: str
     producer_id: int
@@ -134,7 +135,7 @@ Command: TypeAlias = SaveGroup | CommitOffsets | ForgetOffsets | DeleteGroup | P
 
 
 class PendingOffset(msgspec.Struct, frozen=True, array_like=True):
-    """An offset that waits for the end of a transaction; `index`: of its entry, for later ones take its place."""
+    """An offset staged by an open transaction. `index` is its entry's index, so that later commits can supersede it."""
 
     producer_id: int
     number: int
@@ -145,10 +146,13 @@ class PendingOffset(msgspec.Struct, frozen=True, array_like=True):
 
 
 class StoredGroup:
-    """What is kept of one group.  `changed_ms`: when its members were saved (wall clock); NEVER: only offsets were.
+    """The stored state of one group.
 
-    `record`: of a group of the classic protocol; `consumers`: of one of the consumer protocol, else None.
-    `ended`: the last transaction of each producer that ended here, so that nothing comes into it any more.
+    Attributes:
+        record: The state of a classic protocol group.
+        consumers: The state of a consumer protocol group, otherwise None.
+        changed_ms: The wall-clock time at which its members were last saved, or NEVER if it only has offsets.
+        ended: Each producer's last ended transaction, so that late offsets for it are rejected.
     """
 
     __slots__ = ("changed_ms", "consumers", "ended", "offsets", "pending", "record")
@@ -174,7 +178,7 @@ class StoredGroup:
         return self.record.phase != GroupPhase.EMPTY or bool(self.consumers and self.consumers.members)
 
     def save_consumers(self, command: SaveConsumers) -> None:
-        """The group's members speak the consumer protocol, now or as before."""
+        """Apply a consumer protocol update, converting the group to that protocol if necessary."""
         if self.consumers is None:
             self.consumers = StoredConsumers(ConsumersHead(0), {}, {})
             self.record = GroupRecord()
@@ -182,13 +186,13 @@ class StoredGroup:
         self.changed_ms = command.wall_ms
 
     def commit(self, key: TopicPartition, offset: OffsetRecord, index: int) -> None:
-        """`offset` was committed at `index`: it takes the place of whatever came before that."""
+        """Store an offset committed at log index `index`, and drop the pending offsets that it supersedes."""
         self.offsets[key] = offset
         if self.pending:
             self.pending = tuple(one for one in self.pending if (one.topic, one.partition) != key or one.index > index)
 
     def pend(self, command: PendOffsets, index: int) -> bool:
-        """False where the transaction has ended."""
+        """Stage a transaction's offsets. Return False if the transaction has already ended."""
         if command.number <= self.ended.get(command.producer_id, 0):
             return False
         new = {(topic, partition): offset for topic, partition, offset in command.offsets}
@@ -202,7 +206,7 @@ class StoredGroup:
         return True
 
     def end(self, command: EndOffsets) -> None:
-        """What waits for this transaction is committed, or dropped."""
+        """Commit or discard the offsets that the transaction staged."""
         producer_id, number = command.producer_id, command.number
         if number <= self.ended.get(producer_id, 0):
             return
@@ -217,7 +221,7 @@ class StoredGroup:
 
 
 class _PackedGroup(msgspec.Struct, frozen=True, array_like=True):
-    """As every release writes it."""
+    """The snapshot form of a group that every release can read and write."""
 
     group_id: str
     record: GroupRecord
@@ -226,20 +230,23 @@ class _PackedGroup(msgspec.Struct, frozen=True, array_like=True):
 
 
 class _PackedWithTransactions(_PackedGroup, frozen=True, array_like=True):
-    """And one that transactions have had to do with."""
+    """The snapshot form of a group that has been used in transactions."""
 
     pending: tuple[PendingOffset, ...] = ()
     ended: tuple[tuple[int, int], ...] = ()
 
 
 class _PackedWithConsumers(_PackedWithTransactions, frozen=True, array_like=True):
-    """And one whose members speak the consumer protocol."""
+    """The snapshot form of a consumer protocol group."""
 
     consumers: PackedConsumers | None = None
 
 
 class _State(msgspec.Struct, frozen=True, array_like=True):
-    """The snapshot, in order of its keys: equal states give equal bytes.  `groups` is last (`with_last_list`)."""
+    """The snapshot, sorted by key so that equal states produce equal bytes.
+
+    `groups` must be last (`with_last_list`).
+    """
 
     index: int
     chain: bytes
@@ -263,17 +270,16 @@ _state_decoder = msgspec.msgpack.Decoder(_State)
 
 
 def encode_command(command: Command) -> bytes:
-    """The bytes to propose."""
     return bytes([FORMAT_VERSION]) + _encoder.encode(command)
 
 
 def decode_command(data: bytes) -> Command:
-    """Raises MalformedCommand."""
+    """Decode a command. Raises MalformedCommand."""
     return unpack(_command_decoder, data, FORMAT_VERSION, "a command of consumer groups")
 
 
 class GroupsMachine(Fingerprinted):
-    """The state machine (a `StateMachine`)."""
+    """The `StateMachine` for consumer groups."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -281,11 +287,11 @@ class GroupsMachine(Fingerprinted):
 
     @property
     def groups(self) -> Mapping[str, StoredGroup]:
-        """By id; to read only."""
+        """The groups by id. Callers must not modify them."""
         return self._groups
 
     def apply(self, entry: Entry) -> bool:
-        """Apply the next committed entry; False where it came too late to change anything."""
+        """Apply the next committed entry. Return False if it stages offsets for a transaction that has ended."""
         self._digest.absorb(entry)
         if entry.kind != COMMAND:
             return True
@@ -342,7 +348,7 @@ class GroupsMachine(Fingerprinted):
         return with_last_list(bytes([FORMAT_VERSION]) + _encoder.encode(state), groups, _pack_group)
 
     def restore(self, data: bytes) -> None:
-        """Replace the state by a snapshot's.  Raises MalformedCommand on bytes that are none."""
+        """Replace the state with a snapshot. Raises MalformedCommand for invalid data."""
         state = unpack(_state_decoder, data, FORMAT_VERSION, "a snapshot of consumer groups")
         self._digest = AppliedDigest(state.index, state.chain)
         self._groups = {

@@ -1,8 +1,9 @@
-"""A key-value store as a state machine: put, delete, compare-and-set, and retries that happen once.
+"""The key-value state machine, with put, delete, compare-and-set and exactly-once retries.
 
-Rule: a key's version is the Raft index of its last write, so it never repeats, also after a delete.  A command that
-carries a session (client id, sequence) and was applied before changes nothing and returns its first answer.
-Knows nothing of who asks; reads need whatever guarantee the caller took care of (ReadIndex, lease or none).
+Invariant: a key's version is the Raft index of its last write, so it never repeats, even after a delete. A retried
+command with a session (client id, sequence) changes nothing and returns its original result.
+
+The caller is responsible for the consistency of reads (ReadIndex, lease or none).
 """
 
 from __future__ import annotations
@@ -45,12 +46,12 @@ _PUTS: Final = bytes([CommandKind.PUT])
 
 
 def holds_value(command: bytes) -> bool:
-    """Whether a command brings a value; a deletion brings none, and helps a disk that is full."""
+    """Return whether the command is a put. A delete carries no value and can free space on a full disk."""
     return command[1:2] == _PUTS
 
 
 class KvError(IntEnum):
-    """Why a command changed nothing."""
+    """The reason why a command was rejected."""
 
     NONE = 0
     VERSION_MISMATCH = 1  # the key's version is not the expected one
@@ -58,10 +59,10 @@ class KvError(IntEnum):
 
 
 class KvResult(NamedTuple):
-    """What a command did, and the key as it stands after it.
+    """The outcome of a command and the resulting state of its key.
 
-    `existed`: the key held a value before.  `version` and `value` are the key's after the command, 0 and None where
-    it has none; `value` is filled in only for a version mismatch (the writer knows what it wrote).
+    `existed` is whether the key had a value before. `version` and `value` describe the key after the command, and are 0
+    and None if it does not exist. `value` is set only on a version mismatch, since a writer knows what it wrote.
     """
 
     applied: bool
@@ -87,14 +88,14 @@ def encode_put(
     expected_version: int | None = None,
     session: Session | None = None,
 ) -> bytes:
-    """The command that sets a key.  `expected_version` 0: only where the key does not exist."""
+    """Encode a put. With `expected_version` 0, it succeeds only if the key does not exist."""
     return _encode(_Command(CommandKind.PUT, _expected(expected_version), session, key, value), request_id)
 
 
 def encode_delete(
     key: bytes, *, request_id: bytes, expected_version: int | None = None, session: Session | None = None
 ) -> bytes:
-    """The command that removes a key; it is applied, and changes nothing, where there is none."""
+    """Encode a delete. Deleting a missing key succeeds and changes nothing."""
     return _encode(_Command(CommandKind.DELETE, _expected(expected_version), session, key, b""), request_id)
 
 
@@ -117,9 +118,9 @@ def _encode(command: _Command, request_id: bytes) -> bytes:
 
 
 def once_id_of(command: bytes) -> bytes | None:
-    """The request id of a command without a session, which nobody sends a second time; None for any other.
+    """Return the request id of a command without a session, which is never retried, or None if it has a session.
 
-    Raises MalformedCommand where it is too short to have one.
+    Raises MalformedCommand if the command is too short.
     """
     if len(command) < HEAD.size + _BODY.size:
         raise MalformedCommand(f"{len(command)} bytes are not a key-value command")
@@ -141,7 +142,7 @@ def _decode(data: bytes) -> _Command:
 
 
 class KeyValueMachine(Fingerprinted):
-    """The state machine (a `StateMachine`)."""
+    """The `StateMachine` for the key-value store."""
 
     __slots__ = ("_bytes", "_items", "_sessions")
 
@@ -151,16 +152,16 @@ class KeyValueMachine(Fingerprinted):
 
     def __init__(self) -> None:
         super().__init__()
-        self._items = OrderedMap[tuple[bytes, int]]()  # of each key, its value and version
+        self._items = OrderedMap[tuple[bytes, int]]()  # key -> (value, version)
         self._bytes = 0
         self._sessions = SessionTable()
 
     def get(self, key: bytes) -> tuple[bytes, int] | None:
-        """(value, version), or None where the key does not exist."""
+        """Return (value, version), or None if the key does not exist."""
         return self._items.get(key)
 
     def keys(self) -> list[bytes]:
-        """All keys, sorted."""
+        """Return all keys in sorted order."""
         return [key for key, _ in self._items.items()]
 
     def __len__(self) -> int:
@@ -168,11 +169,11 @@ class KeyValueMachine(Fingerprinted):
 
     @property
     def size_bytes(self) -> int:
-        """Keys and values together."""
+        """The total size of all keys and values."""
         return self._bytes
 
     def apply(self, entry: Entry) -> KvResult | None:
-        """Apply the next committed entry; None for an entry that is no command."""
+        """Apply the next committed entry. Return None if it is not a command."""
         self._digest.absorb(entry)
         if entry.kind != COMMAND:
             return None
@@ -219,7 +220,7 @@ class KeyValueMachine(Fingerprinted):
         return KvResult(bool(applied), KvError(error), bool(existed), version, value)
 
     def snapshot_parts(self) -> Iterator[bytes]:
-        """All keys in order, then the sessions in theirs."""
+        """Serialize the keys in sorted order, followed by the sessions in LRU order."""
         digest = self._digest
         head = self._SNAPSHOT.pack(self._SNAPSHOT_VERSION, digest.index, digest.chain, len(self._items))
         items, pack = self._items.items(), self._ITEM.pack
@@ -231,7 +232,7 @@ class KeyValueMachine(Fingerprinted):
             pass
 
     def restoring(self, data: SnapshotData) -> Iterator[None]:
-        """As in Fingerprinted, however large the state is."""
+        """Restore in bounded steps, however large the state is."""
         if len(data) < self._SNAPSHOT.size or data[:1] != bytes([self._SNAPSHOT_VERSION]):
             raise MalformedCommand(f"{len(data)} bytes are not a key-value snapshot, version {self._SNAPSHOT_VERSION}")
         reader = PartReader(data)

@@ -1,9 +1,9 @@
-"""What becomes of the cluster's members and of the replicas' places: pure functions of the metadata.
+"""Pure functions that apply node membership and replica placement commands to the metadata.
 
-Rule: a refused command changes nothing; an accepted one names every node and topic that it changes, as new values.
-What a change of target entails in the Raft groups is not decided here: the groups' leaders carry it out, and tell
-when they have (SettleReplicas, NodePromoted, ForgetNode).
-Knows nothing of who leads, who is alive and how far anyone has caught up.
+The resulting Raft configuration changes are not decided here. Each group's leader carries them out and then reports
+completion with SettleReplicas, NodePromoted or ForgetNode.
+
+Invariant: a rejected command changes nothing. An accepted one returns new values for every node and topic it changes.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from seatrial.server.state.placement import choose_node
 
 
 class AddNode(msgspec.Struct, frozen=True, tag=True):
-    """A new member: a learner first; `learner`: until it is promoted by PromoteNode, else until it has caught up."""
+    """Add a node as a learner. It is promoted once it has caught up or, if `learner` is set, only after PromoteNode."""
 
     node_id: int
     raft_address: str
@@ -35,21 +35,21 @@ class AddNode(msgspec.Struct, frozen=True, tag=True):
 
 
 class PromoteNode(msgspec.Struct, frozen=True, tag=True):
-    """A learner shall become a voter once it has caught up."""
+    """Request that a learner become a voter once it has caught up."""
 
     node_id: int
 
 
 class NodePromoted(msgspec.Struct, frozen=True, tag=True):
-    """Told by the metadata group's leader: the node votes now."""
+    """The metadata leader's report that the node is now a voter."""
 
     node_id: int
 
 
 class RemoveNode(msgspec.Struct, frozen=True, tag=True):
-    """The node shall leave every group; its replicas move to `replacement`, or by the rules of placement (0).
+    """Remove a node from every group. Its replicas move to `replacement`, or follow the placement rules if that is 0.
 
-    founder: of a voter that never registered, its Raft address, "" where that is not known; None: it is no such node.
+    `founder` is set only for an initial voter that never registered. It is that node's Raft address, or "" if unknown.
     """
 
     node_id: int
@@ -58,13 +58,13 @@ class RemoveNode(msgspec.Struct, frozen=True, tag=True):
 
 
 class ForgetNode(msgspec.Struct, frozen=True, tag=True):
-    """Told by the metadata group's leader: a leaving node is in no group any more."""
+    """The metadata leader's report that a leaving node has left all groups."""
 
     node_id: int
 
 
 class AssignReplicas(msgspec.Struct, frozen=True, tag=True):
-    """A new target for one partition; `override`: also while an earlier one is not reached."""
+    """Set a partition's target replicas. `override` allows this while an earlier reassignment is in progress."""
 
     topic_id: bytes
     partition: int
@@ -74,7 +74,7 @@ class AssignReplicas(msgspec.Struct, frozen=True, tag=True):
 
 
 class SettleReplicas(msgspec.Struct, frozen=True, tag=True):
-    """Told by a partition's leader: this target is the group's configuration, and every member knows it."""
+    """A partition leader's report that the target is now the group's configuration and that every member knows it."""
 
     topic_id: bytes
     partition: int
@@ -82,7 +82,7 @@ class SettleReplicas(msgspec.Struct, frozen=True, tag=True):
 
 
 class ReplicaGone(msgspec.Struct, frozen=True, tag=True):
-    """Told by a node that has left a partition: the replica's files are gone for good."""
+    """A node's report that it has durably deleted its replica of a partition that it left."""
 
     topic_id: bytes
     partition: int
@@ -105,7 +105,7 @@ class Members(NamedTuple):
 
 
 class Outcome(NamedTuple):
-    """What a command changes: values that replace those of the same id or name, and a node that is no more."""
+    """The effect of a command: replacement values for nodes and topics, and possibly a removed node."""
 
     error: MetadataError = MetadataError.NONE
     message: str = ""
@@ -115,7 +115,7 @@ class Outcome(NamedTuple):
 
 
 def decide(members: Members, command: MemberCommand, index: int) -> Outcome:
-    """`index`: of the entry that holds the command."""
+    """Compute the outcome of `command`, which is the entry at `index`."""
     match command:
         case AddNode():
             return _add(members, command, index)
@@ -134,7 +134,7 @@ def decide(members: Members, command: MemberCommand, index: int) -> Outcome:
 
 
 def refuse_identity(members: Members, node_id: NodeId, directory: int) -> Outcome | None:
-    """Why this node, with this data directory, cannot be the member that it says it is; None where it can."""
+    """Return a rejection if this node id and data directory cannot be the member they claim to be, otherwise None."""
     if node_id in members.removed:
         text = f"node {node_id} was removed; node ids are never used again: start it with a new --node-id and --join"
         return Outcome(MetadataError.NODE_REMOVED, text)
@@ -203,7 +203,7 @@ def _remove(members: Members, command: RemoveNode, index: int) -> Outcome:
     node_id = NodeId(command.node_id)
     node = members.nodes.get(node_id)
     if node_id in members.removed:
-        return Outcome()  # asked again
+        return Outcome()  # a repeated request
     if node is None and command.founder is not None:
         reached("a founder that had never come up was removed")
         node = Node(node_id, command.founder, "", 0, "", None, index)
@@ -246,7 +246,7 @@ def _remove(members: Members, command: RemoveNode, index: int) -> Outcome:
 def _without(
     partition: Partition, node_id: NodeId, by: NodeId, nodes: Mapping[NodeId, Node], load: Counter[NodeId]
 ) -> tuple[list[NodeId], list[NodeId]]:
-    """Replicas and learners with the node replaced, or left out where nobody can take its place."""
+    """Return the replicas and learners with the node replaced, or omitted if no replacement is available."""
     learners = [n for n in partition.learners if n not in (node_id, by)]
     kept = [n for n in partition.replicas if n != node_id]
     if node_id not in partition.replicas:
@@ -279,7 +279,7 @@ def _forget(members: Members, node_id: NodeId) -> Outcome:
                 text = f"node {node_id} still holds {name}/{partition.index}"
                 return Outcome(MetadataError.CHANGE_PENDING, text)
         if any(node_id in p.lingering for p in topic.partitions):
-            # Nobody listens to it any more: what it still has can do no harm.
+            # Its messages are ignored from now on, so its remaining replicas are harmless.
             topics.append(replace(topic, partitions=tuple(_cleaned(p, node_id) for p in topic.partitions)))
     removed = RemovedNode(node_id, node.directory, node.raft_address)
     return Outcome(topics=tuple(topics), forgotten=removed)
@@ -289,7 +289,7 @@ def _forget(members: Members, node_id: NodeId) -> Outcome:
 
 
 def retarget(partition: Partition, replicas: Sequence[NodeId], learners: Sequence[NodeId], index: int) -> Partition:
-    """The partition with the target set by the entry at `index`; whoever else held it, or was to, is leaving."""
+    """Return the partition with a new target, set at `index`. All other current or planned hosts become `leaving`."""
     target = {*replicas, *learners}
     same = set(replicas) == {*partition.replicas} and set(learners) == {*partition.learners}
     settled = partition.settled and same
@@ -339,7 +339,7 @@ def _assign(members: Members, command: AssignReplicas, index: int) -> Outcome:
     if unknown:
         return Outcome(MetadataError.UNKNOWN_NODE, f"these are no members of this cluster: {unknown}")
     if replicas == partition.replicas and tuple(sorted(learners)) == partition.learners:
-        return Outcome()  # asked again: what is under way goes on
+        return Outcome()  # a repeated request; the reassignment in progress continues
     if not partition.settled and not command.override:
         text = f"{named} is still moving to {list(partition.replicas)}; wait until that is done, or send override"
         return Outcome(MetadataError.CHANGE_PENDING, text)

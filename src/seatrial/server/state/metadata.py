@@ -1,8 +1,8 @@
-"""The cluster's metadata as a state machine: its id, its nodes, its topics, and the producer ids handed out.
+"""The state machine for cluster metadata: the cluster id, nodes, topics and allocated producer ids.
 
-Rule: everything that is allocated (group ids, topic ids, producer ids) is allocated at apply, from the log's prefix
-alone.  Topics and nodes are immutable values: a change replaces them, and listeners are told their names after it.
-Knows nothing of who leads, who is alive, and of Kafka's error codes.
+Topics and nodes are immutable values. A change replaces them and then notifies listeners of their names.
+
+Invariant: group ids, topic ids and producer ids are allocated at apply time and depend only on the log prefix.
 """
 
 from __future__ import annotations
@@ -90,21 +90,21 @@ __all__ = [
     "encode_command",
 ]
 
-FIRST_PARTITION_GROUP: Final = 16  # group ids below are the cluster's own (metadata, key-value, …)
+FIRST_PARTITION_GROUP: Final = 16  # lower group ids are reserved for internal groups (metadata, key-value, …)
 COMMAND_KIND: Final = 1
 SNAPSHOT_VERSION: Final = 1
 
 
 class SetClusterId(msgspec.Struct, frozen=True, tag=True):
-    """Only the first one counts; later ones must agree."""
+    """Set the cluster id. The first command wins, and later ones must match it."""
 
     cluster_id: str
 
 
 class RegisterNode(msgspec.Struct, frozen=True, tag=True):
-    """At each start of a node, and whenever its addresses change.
+    """Register a node, at each start and whenever its addresses change.
 
-    `founder`: it is a member from the beginning, by its list of peers; any other must have been added (AddNode).
+    `founder` means that the node is an initial member according to its peer list. Other nodes require AddNode first.
     """
 
     node_id: int
@@ -125,9 +125,9 @@ Command: TypeAlias = SetClusterId | RegisterNode | AllocateProducerIds | TopicCo
 
 
 class MetadataResult(NamedTuple):
-    """What a command did.  `topic`: the one that was created, deleted, or was there already.
+    """The result of a command. `topic` is the topic that was created, was deleted or already existed.
 
-    removed_acls: for each filter of the command, those that it took away.
+    `removed_acls` holds the removed ACLs for each filter of the command.
     """
 
     error: MetadataError = MetadataError.NONE
@@ -139,9 +139,9 @@ class MetadataResult(NamedTuple):
 
 
 class MetadataChange(NamedTuple):
-    """What one entry changed: names of topics and ids of nodes, present or gone; both sorted.
+    """The sorted names of the topics and ids of the nodes that one entry added, changed or removed.
 
-    elections: partitions, as (topic, number), whose preferred replica shall lead; that is not kept in the state.
+    `elections` lists the (topic, partition) pairs whose preferred replica should become leader. It is not stored.
     """
 
     topics: tuple[str, ...] = ()
@@ -150,9 +150,9 @@ class MetadataChange(NamedTuple):
 
 
 class _State(msgspec.Struct):
-    """The snapshot: lists in order of their keys, so that equal states give equal bytes.
+    """The snapshot, with lists sorted by key so that equal states produce equal bytes.
 
-    Packed in the order of its fields' names, which has `topics` last (`with_last_list`).
+    Fields are encoded in name order, which puts `topics` last, as `with_last_list` requires.
     """
 
     index: int
@@ -167,7 +167,7 @@ class _State(msgspec.Struct):
 
 
 class _SecuredState(_State):
-    """Of a cluster that has ACLs or users; without, a snapshot is as it was before there were any."""
+    """The snapshot of a cluster with ACLs or users. Other clusters keep the older format, `_State`."""
 
     acls: list[Acl] = []
     credentials: list[Credential] = []
@@ -179,12 +179,12 @@ _state_decoder = msgspec.msgpack.Decoder(_SecuredState)
 
 
 def encode_command(command: Command, *, request_id: bytes) -> bytes:
-    """The bytes to propose; `machines.commands.request_id_of` finds the 16-byte request id in them again."""
+    """Encode a command. `commands.request_id_of` extracts the 16-byte request id from the result."""
     return pack_head(COMMAND_KIND, request_id) + _encoder.encode(command)
 
 
 def decode_command(data: bytes) -> Command:
-    """Raises MalformedCommand."""
+    """Decode a command. Raises MalformedCommand."""
     if unpack_kind(data) != COMMAND_KIND:
         raise MalformedCommand(f"kind {data[1]} is not a metadata command")
     try:
@@ -194,7 +194,7 @@ def decode_command(data: bytes) -> Command:
 
 
 class MetadataMachine(Fingerprinted):
-    """The state machine (a `StateMachine`)."""
+    """The `StateMachine` for cluster metadata."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -206,7 +206,7 @@ class MetadataMachine(Fingerprinted):
         self._topics: dict[str, Topic] = {}
         self._names_by_id: dict[bytes, str] = {}
         self._broker_configs: dict[str, dict[str, str]] = {}
-        self.security = Security()  # to read only
+        self.security = Security()  # read-only for callers
         self.listeners: list[Callable[[MetadataChange], None]] = []  # called after the change, in order
 
     @property
@@ -220,12 +220,12 @@ class MetadataMachine(Fingerprinted):
 
     @property
     def placeable(self) -> Mapping[NodeId, Node]:
-        """The nodes that new topics may be placed on: neither leaving, nor still learning."""
+        """The nodes that are eligible for new topics, which excludes learners and leaving nodes."""
         return {node_id: node for node_id, node in self._nodes.items() if node.state == NodeState.VOTER}
 
     @property
     def removed(self) -> Mapping[NodeId, RemovedNode]:
-        """Node ids that are used up."""
+        """The removed nodes, whose ids cannot be reused."""
         return self._removed
 
     @property
@@ -239,12 +239,12 @@ class MetadataMachine(Fingerprinted):
 
     @property
     def acls(self) -> tuple[Acl, ...]:
-        """Another value after each change."""
+        """The current ACLs. Each change replaces the tuple with a new object."""
         return self.security.acls
 
     @property
     def broker_configs(self) -> Mapping[str, Mapping[str, str]]:
-        """Settings that were changed while the cluster runs, by broker id as text; "" holds for all brokers."""
+        """The dynamic settings, keyed by broker id as a string. The key "" applies to all brokers."""
         return self._broker_configs
 
     def topic_by_id(self, topic_id: bytes) -> Topic | None:
@@ -252,7 +252,7 @@ class MetadataMachine(Fingerprinted):
         return None if name is None else self._topics[name]
 
     def apply(self, entry: Entry) -> MetadataResult | None:
-        """Apply the next committed entry; None for an entry that is no command."""
+        """Apply the next committed entry. Return None if it is not a command."""
         self._digest.absorb(entry)
         if entry.kind != COMMAND:
             return None
@@ -348,7 +348,7 @@ class MetadataMachine(Fingerprinted):
             return MetadataResult(*refusal)
         partitions = new_partitions(command.assignments, first=0, first_group=self._next_group, index=index)
         self._next_group += len(partitions)
-        # Derived, not drawn: every replica comes to the same id, and an index is never used twice.
+        # The id is derived rather than random, so that all replicas agree. It is unique because the index is.
         seed = f"{self._cluster_id}/{index}/{command.name}".encode()
         topic_id = blake2b(seed, digest_size=16, person=b"seatrial topic").digest()
         topic = Topic(command.name, topic_id, partitions, dict(command.configs))
@@ -425,9 +425,9 @@ class MetadataMachine(Fingerprinted):
         return with_last_list(packed, self._topics.copy(), lambda _, topic: _encoder.encode(topic))
 
     def restore(self, data: bytes) -> None:
-        """Replace the state by a snapshot's; listeners are told everything that was or is there.
+        """Replace the state with a snapshot, and notify listeners of every old and new topic and node.
 
-        Raises MalformedCommand on a snapshot of an unknown version.
+        Raises MalformedCommand for an unknown snapshot version.
         """
         if data[:1] != bytes([SNAPSHOT_VERSION]):
             raise MalformedCommand(f"{len(data)} bytes are not a metadata snapshot, version {SNAPSHOT_VERSION}")

@@ -1,9 +1,9 @@
-"""The sparse map of one partition: which entry holds which offsets, how late and how large what follows it is.
+"""The sparse index of one partition, which maps offsets, timestamps and sizes to log entries.
 
-A point is made of every so many entries with records, or so many bytes; of each it is known where it is, the digest of
-all before it, the bytes before it, and the greatest timestamp up to the next point.
-Rule: a function of the log's prefix alone, so that every replica has the same points and finds the same records due.
-Knows nothing of what is committed, and of the inside of a batch.
+An index point is added every POINT_ENTRIES entries with records, or every POINT_BYTES. Each point stores its position,
+the digest and total size of everything before it, and the maximum timestamp up to the next point.
+
+Invariant: the index depends only on the log prefix, so all replicas have the same points and agree on retention.
 """
 
 from __future__ import annotations
@@ -22,14 +22,14 @@ NO_TIMESTAMP: Final = -1
 
 
 class LogPoint(NamedTuple):
-    """An entry whose offset is known: the records from that entry on begin at `base_offset`."""
+    """An index point: the records from entry `entry_index` on start at `base_offset`."""
 
     entry_index: Index
     base_offset: int
 
 
 class OffsetIndex:
-    """Points in the order of the log."""
+    """The index points in log order."""
 
     __slots__ = (
         "_bytes_since_point",
@@ -42,13 +42,13 @@ class OffsetIndex:
         "total_bytes",
     )
 
-    _HEAD = struct.Struct(">QIII")  # all bytes ever, since the last point entries and bytes, number of points
+    _HEAD = struct.Struct(">QIII")  # total bytes, entries and bytes since the last point, number of points
 
     def __init__(self) -> None:
         self._indexes = array("q")
         self._offsets = array("q")
         self._times = array("q")
-        self._sizes = array("q")  # bytes of all entries with records before the point, those that are gone included
+        self._sizes = array("q")  # the size of all record entries before the point, including deleted ones
         self._chains = array("Q")  # the digest up to the entry before the point
         self._entries_since_point = 0
         self._bytes_since_point = 0
@@ -59,18 +59,18 @@ class OffsetIndex:
 
     @property
     def kept_bytes(self) -> int:
-        """Of the entries with records from the first point on."""
+        """The size of the record entries from the first point on."""
         return self.total_bytes - self._sizes[0] if self._sizes else 0
 
     @property
     def dropped_bytes(self) -> int:
-        """Of those before the first point."""
+        """The size of the record entries before the first point."""
         return self.total_bytes - self.kept_bytes
 
     def note(self, index: int, base_offset: int, timestamp: int, size: int, chain: bytes) -> None:
-        """Count an entry with records, and make it a point when the last one is far enough back.
+        """Account for an entry with records, and add a point for it if one is due.
 
-        chain: of the digest before the entry.
+        `chain` is the digest before the entry.
         """
         times = self._times
         if not times or self._entries_since_point >= POINT_ENTRIES or self._bytes_since_point >= POINT_BYTES:
@@ -87,29 +87,29 @@ class OffsetIndex:
         self.total_bytes += size
 
     def at(self, position: int) -> LogPoint | None:
-        """The point at a position; None behind the last one."""
+        """Return the point at `position`, or None if that is past the last point."""
         if position >= len(self._indexes):
             return None
         return LogPoint(Index(self._indexes[position]), self._offsets[position])
 
     @property
     def first_chain(self) -> bytes:
-        """The digest before the first point, of which there must be one."""
+        """The digest before the first point, which must exist."""
         return self._chains[0].to_bytes(8, "big")
 
     def position_of(self, offset: int) -> int:
-        """Of the last point at or before `offset`, or the first one."""
+        """Return the position of the last point at or before `offset`, or of the first point."""
         return max(bisect_right(self._offsets, offset) - 1, 0)
 
     def position_of_time(self, timestamp: int, first: int) -> int | None:
-        """Of the first point, from position `first` on, whose entries reach `timestamp` (ms)."""
+        """Return the first position at or after `first` whose entries reach `timestamp` (ms), or None."""
         for position in range(first, len(self._times)):
             if self._times[position] >= timestamp:
                 return position
         return None
 
     def latest(self, first: int) -> tuple[int, int] | None:
-        """(position, timestamp) of the point, from position `first` on, with the greatest timestamp in ms."""
+        """Return (position, timestamp in ms) of the point with the greatest timestamp, from position `first` on."""
         times = self._times[first:]
         if not times:
             return None
@@ -117,25 +117,25 @@ class OffsetIndex:
         return first + times.index(latest), latest
 
     def expired(self, before_ms: int) -> int:
-        """How many points, from the first on, hold nothing as late as `before_ms`; one without a time stays."""
+        """Count the leading points whose records are all older than `before_ms`. A point without a timestamp stays."""
         for position, latest in enumerate(self._times):
             if latest == NO_TIMESTAMP or latest >= before_ms:
                 return position
         return len(self._times)
 
     def beyond(self, bytes_max: int) -> int:
-        """How many points, from the first on, can go with `bytes_max` bytes still there behind them."""
+        """Count the leading points that can be dropped while retaining at least `bytes_max` bytes."""
         if bytes_max <= 0:
             return len(self._sizes)
         return max(bisect_right(self._sizes, self.total_bytes - bytes_max) - 1, 0)
 
     def drop(self, count: int) -> None:
-        """Forget the first so many points."""
+        """Discard the first `count` points."""
         for column in (self._indexes, self._offsets, self._times, self._sizes, self._chains):
             del column[:count]
 
     def pack(self, *, with_points: bool = True) -> bytes:
-        """All of it; or, without points, as it was before the first of them."""
+        """Serialize the index. Without `with_points`, serialize its state before the first point."""
         if not with_points and self._sizes:
             return self._HEAD.pack(self._sizes[0], 0, 0, 0)
         columns = (self._indexes, self._offsets, self._times, self._sizes, self._chains)
@@ -144,7 +144,7 @@ class OffsetIndex:
         return b"".join((head, *map(pack_column, columns)))
 
     def unpack(self, data: bytes, position: int) -> int:
-        """Replace it by a packed one that begins at `position`; returns the position after it."""
+        """Restore the index packed at `position` and return the position after it."""
         self.total_bytes, entries, size, count = self._HEAD.unpack_from(data, position)
         self._entries_since_point, self._bytes_since_point = entries, size
         position += self._HEAD.size

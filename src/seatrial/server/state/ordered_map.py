@@ -1,7 +1,7 @@
-"""A map in the order of its keys, of which a copy as of now costs next to nothing (copy-on-write).
+"""A sorted map with cheap copy-on-write snapshots.
 
-Items are in leaves of some hundred; `items` takes the list of leaves as it is, and whoever changes a leaf that such a
-list holds makes itself a copy first.  So a snapshot can be read at leisure, on another thread too, while writes go on.
+Items are stored in leaves of a few hundred. `items` copies only the list of leaves, and a writer copies a shared leaf
+before changing it. A snapshot can therefore be read slowly, even on another thread, while writes continue.
 """
 
 from __future__ import annotations
@@ -15,14 +15,14 @@ LEAF_ITEMS_MAX: Final = 512
 
 
 class OrderedMap(Generic[V]):
-    """From bytes to values that nobody changes."""
+    """A sorted map from bytes to immutable values."""
 
     __slots__ = ("_floors", "_is_shared", "_leaves", "_length")
 
     def __init__(self) -> None:
-        self._floors = [b""]  # of each leaf, a key that none of its own is below
-        self._leaves: list[dict[bytes, V]] = [{}]  # each in no order
-        self._is_shared = [False]  # whether a copy may hold the leaf
+        self._floors = [b""]  # a lower bound for the keys of each leaf
+        self._leaves: list[dict[bytes, V]] = [{}]  # each leaf is unsorted
+        self._is_shared = [False]  # whether a snapshot may reference the leaf
         self._length = 0
 
     def __len__(self) -> int:
@@ -41,7 +41,7 @@ class OrderedMap(Generic[V]):
             self._split(at)
 
     def remove(self, key: bytes) -> None:
-        """The key must be there."""
+        """Remove a key, which must exist."""
         at = bisect_right(self._floors, key) - 1
         del self._writable(at)[key]
         self._length -= 1
@@ -62,7 +62,7 @@ class OrderedMap(Generic[V]):
         self._is_shared.insert(at + 1, False)
 
     def items(self) -> Iterator[tuple[bytes, V]]:
-        """All that is there now, in the order of the keys, whatever is written while it is read."""
+        """Iterate over the current items in key order, unaffected by later writes."""
         leaves = self._leaves.copy()
         self._is_shared = [True] * len(leaves)
         return ((key, leaf[key]) for leaf in leaves for key in sorted(leaf))

@@ -1,18 +1,18 @@
-"""One partition as a state machine: which committed entry holds which offsets, and where the log starts.
+"""The state machine for one partition, which maps committed entries to offsets and tracks the log start offset.
 
-Rule: an offset is a function of the log's prefix alone.  Record batches stay opaque in their entries; this machine
-keeps only what finds them: the next offset, a sparse index-to-offset map, the entries that were refused, the last
-batches of each idempotent producer, and where each term began.  Entries without records take no offsets.
-The start of the log moves by an entry as well (`encode_trim`), so at the same place on every replica.
-Batches of a transaction, and the marker that ends it, are commands of their own (`transactions_here`); so is what
-compaction leaves of older records (`compacted`), and takes the place of their entries.
+Record batches stay opaque in their entries. The machine keeps only the metadata needed to find them: the next offset, a
+sparse offset index, the rejected entries, each idempotent producer's last batches, and the start of each term. Entries
+without records consume no offsets. The log start offset also moves through an entry (`encode_trim`), so it moves at the
+same point on every replica. Transactional batches and markers have their own commands (`partition_transactions`), as do
+compacted records, which replace their original entries (`compacted_log`).
 
-**A snapshot holds no records**, so that one which stands for entries that are still needed would lose them on the
-replica that installs it.  What a replica is sent is therefore the state just before the first entry that is kept
-(`base`), together with all that is known of the entries from there on: which were refused, what the producers have
-written up to `known_to`, and which transactions were open and aborted by then.  It applies those entries by that
-knowledge, because the producers of that earlier moment are not remembered by anybody.
-Knows nothing of where entries are stored, and of the inside of a batch.
+Invariant: an offset depends only on the log prefix.
+
+**A snapshot holds no records.** If it covered entries that are still needed, the replica that installs it would lose
+them. A replica is therefore sent the state just before the first retained entry (`base`), plus the known outcome of the
+later entries up to `known_to`: which were rejected, what each producer has written, and which transactions are open or
+aborted. The replica applies those entries from that knowledge, because no node retains the producer state as of the
+base.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ __all__ = [
 
 # kind, format version, producer epoch, record count, producer id, base sequence, max timestamp
 COMMAND_HEAD: Final = struct.Struct(">BBhiqiq")
-NUMBER: Final = struct.Struct(">q")  # of the transaction, behind the head of a command that is part of one
+NUMBER: Final = struct.Struct(">q")  # the transaction number, which follows the header of a transactional command
 BATCH_BYTES_MAX: Final = ENTRY_BYTES_MAX - max(COMMAND_HEAD.size + NUMBER.size, PIECE_HEAD_BYTES)
 TRIM: Final = struct.Struct(">BBq")  # kind, format version, offset
 FORMAT_VERSION: Final = 1
@@ -83,12 +83,12 @@ _BATCH_AT: Final = (0, COMMAND_HEAD.size, 0, *(3 * (COMMAND_HEAD.size + NUMBER.s
 
 
 def holds_records(command: bytes) -> bool:
-    """Whether a command brings records; others free a disk that is full, or let readers go on."""
+    """Return whether a command carries records. Other commands free disk space or unblock readers."""
     return command[:1] in _RECORDS
 
 
 class AppendOutcome(NamedTuple):
-    """What became of a batch.  `base_offset` is that of its first record, -1 where it was refused."""
+    """The result of an append. `base_offset` is the offset of its first record, or -1 if it was rejected."""
 
     base_offset: int
     error: AppendError
@@ -96,13 +96,13 @@ class AppendOutcome(NamedTuple):
 
 
 class TrimOutcome(NamedTuple):
-    """Where the log starts after an entry that moves its start."""
+    """The log start offset after a trim."""
 
     log_start_offset: int
 
 
 class ProducerView(NamedTuple):
-    """A producer as it is shown; `transaction_began_at`: offset of its open transaction here, or -1."""
+    """A summary of a producer. `transaction_began_at` is the first offset of its open transaction, or -1."""
 
     producer_id: int
     epoch: int
@@ -111,9 +111,9 @@ class ProducerView(NamedTuple):
 
 
 class LogBase(NamedTuple):
-    """What the first entry that is kept follows: index and term of the entry before it, and the members then.
+    """The index, term and configuration of the log just before its first retained entry.
 
-    configuration: as the last entry that changed them has it; None where none had by then.
+    `configuration` is the data of the last configuration entry up to that point, or None if there was none.
     """
 
     entry_index: Index
@@ -131,10 +131,10 @@ def encode_append(
     max_timestamp: int = NO_TIMESTAMP,
     transaction: int = 0,
 ) -> bytes:
-    """The command that appends one record batch; the batch's bytes are copied once, into it.
+    """Encode the command that appends one record batch, copying the batch once.
 
-    `producer_id` -1: not idempotent.  `max_timestamp` in milliseconds since 1970.  `transaction`: the number of that
-    which the batch is part of; 0 of none.
+    `producer_id` is -1 for a non-idempotent producer. `max_timestamp` is Unix time in milliseconds. `transaction` is
+    the number of the batch's transaction, or 0 for none.
     """
     kind = CommandKind.APPEND_IN_TRANSACTION if transaction else CommandKind.APPEND
     head = COMMAND_HEAD.pack(
@@ -146,9 +146,9 @@ def encode_append(
 def encode_end(
     marker: bytes, *, producer_id: int, producer_epoch: int, transaction: int, commits: bool, timestamp: int
 ) -> bytes:
-    """The command that ends a producer's transaction here; older epochs than this one are refused from then on.
+    """Encode the command that ends a producer's transaction in this partition and fences its older epochs.
 
-    marker: the control batch that tells readers of it.
+    `marker` is the control batch that consumers see.
     """
     kind = CommandKind.COMMIT if commits else CommandKind.ABORT
     head = COMMAND_HEAD.pack(kind, FORMAT_VERSION, producer_epoch, 1, producer_id, -1, timestamp)
@@ -156,19 +156,19 @@ def encode_end(
 
 
 def encode_trim(offset: int) -> bytes:
-    """The command that moves the start of the log up to `offset`, or to its end where that is before."""
+    """Encode the command that advances the log start offset to `offset`, or at most to the end of the log."""
     return TRIM.pack(CommandKind.TRIM, FORMAT_VERSION, offset)
 
 
 def batch_view(entry: Entry) -> memoryview:
-    """The record batch of an entry that takes offsets, without a copy."""
+    """Return a zero-copy view of the record batch in an entry that consumes offsets."""
     return memoryview(entry.data)[_BATCH_AT[entry.data[0]] :]
 
 
 class PartitionLog(Fingerprinted):
-    """The state machine of one partition (a `StateMachine`).
+    """The `StateMachine` for one partition.
 
-    Offsets are 0-based; `high_watermark` is the next offset after the last applied record.
+    Offsets are 0-based, and `high_watermark` is the offset after the last applied record.
     """
 
     __slots__ = (
@@ -187,11 +187,11 @@ class PartitionLog(Fingerprinted):
         "_trimmed_at",
     )
 
-    # version, index, chain, next offset, start, known to; counts of refused entries, terms and configurations
+    # version, index, chain, next offset, start, known to; counts of rejected entries, terms and configurations
     _SNAPSHOT = struct.Struct(">Bq8sqqqIII")
     _CONFIGURATION = struct.Struct(">qI")  # index, bytes
     _SNAPSHOT_VERSION = 2
-    _SNAPSHOT_COMPACTED = 3  # of a log with compacted records, which older releases would not find
+    _SNAPSHOT_COMPACTED = 3  # used for a log with compacted records, which older releases cannot read
 
     def __init__(self) -> None:
         super().__init__()
@@ -199,8 +199,8 @@ class PartitionLog(Fingerprinted):
         self._log_start_offset = 0
         self._trimmed_at = Index(0)
         self._points = OffsetIndex()
-        self._refused: set[int] = set()  # batches that were; where `_known_to` is ahead, also later ones
-        self._known_to = 0  # what is known of entries up to there came with a snapshot; 0: all up to the last one
+        self._refused: set[int] = set()  # indexes of rejected batches, including unapplied ones up to `_known_to`
+        self._known_to = 0  # outcomes up to this index came from a snapshot; 0 if none is ahead
         self._epochs = array("q")
         self._epoch_starts = array("q")  # offsets
         self._epoch_indexes = array("q")
@@ -211,17 +211,17 @@ class PartitionLog(Fingerprinted):
 
     @property
     def producers(self) -> ProducerTable:
-        """To read only."""
+        """The producer table. Callers must not modify it."""
         return self._producers
 
     @property
     def transactions(self) -> TransactionsHere:
-        """To read only."""
+        """The transaction state. Callers must not modify it."""
         return self._transactions
 
     @property
     def compacted(self) -> Compacted:
-        """To read only."""
+        """The compaction state. Callers must not modify it."""
         return self._compacted
 
     @property
@@ -230,7 +230,7 @@ class PartitionLog(Fingerprinted):
 
     @property
     def last_stable_offset(self) -> int:
-        """All records before it are of no transaction, or of one that has ended."""
+        """The offset before which no record belongs to an open transaction."""
         end = self._next_offset
         return min(max(self._transactions.stable_before(end), self._log_start_offset), end)
 
@@ -241,17 +241,17 @@ class PartitionLog(Fingerprinted):
 
     @property
     def uncompacted_from(self) -> int:
-        """The first offset whose record, if it is kept, is in the entry that brought it."""
+        """The offset from which retained records are still in their original entries."""
         return max(self._log_start_offset, self._compacted.end)
 
     @property
     def kept_bytes(self) -> int:
-        """Of the entries that hold the records that are kept."""
+        """The size of the entries that hold retained records."""
         return self._points.kept_bytes + (self._compacted.size if self._compacted else 0)
 
     @property
     def deleted_bytes(self) -> int:
-        """Of the entries that held records that are not kept, or kept elsewhere."""
+        """The size of the entries whose records were deleted or compacted."""
         return self._points.dropped_bytes
 
     @property
@@ -260,9 +260,9 @@ class PartitionLog(Fingerprinted):
         return Term(self._epochs[-1]) if self._epochs else Term(0)
 
     def apply(self, entry: Entry) -> AppendOutcome | TrimOutcome | None:
-        """Apply the next committed entry; None for an entry that is no command.
+        """Apply the next committed entry. Return None if it is not an append, a marker or a trim.
 
-        Raises MalformedCommand for bytes that no version of this machine wrote.
+        Raises MalformedCommand if the data is not in any known format.
         """
         chain = self._digest.chain
         self._digest.absorb(entry)
@@ -298,7 +298,7 @@ class PartitionLog(Fingerprinted):
         return AppendOutcome(base_offset, AppendError.NONE, False)
 
     def _apply_in_transaction(self, entry: Entry, chain: bytes) -> AppendOutcome:
-        """A batch that is part of a transaction, or the marker that ends one."""
+        """Apply a transactional batch or a transaction marker."""
         data = entry.data
         epoch, count, producer_id, sequence, timestamp = self._unpack(data)
         (number,) = NUMBER.unpack_from(data, COMMAND_HEAD.size)
@@ -321,7 +321,7 @@ class PartitionLog(Fingerprinted):
         return AppendOutcome(offset, AppendError.NONE, False)
 
     def _take(self, producer_id: int, epoch: int, number: int, sequence: int, count: int) -> AppendOutcome | None:
-        """Note a batch of a transaction; or else why it has no offset."""
+        """Record a transactional batch and return None, or return the outcome if it is rejected or a duplicate."""
         error, duplicate_of = self._transactions.check(producer_id & ID_MASK, epoch, number), -1
         if not error:
             error, duplicate_of = self._producers.check(producer_id, epoch, sequence, count)
@@ -356,14 +356,14 @@ class PartitionLog(Fingerprinted):
         return TrimOutcome(self._log_start_offset)
 
     def _compact(self, entry: Entry) -> None:
-        """A piece of what compaction leaves, or what puts all of them in the place of the records before."""
+        """Apply a compaction piece or switch."""
         known = self._compacted
         if self._known_to < entry.index and known.apply(entry, self._next_offset, self._log_start_offset):
             self._trimmed_at = self.applied_index
             self._forget()
 
     def _forget(self) -> None:
-        """Drop what is known of entries that nobody needs any more."""
+        """Drop the metadata of entries that are no longer needed."""
         points, start = self._points, self.uncompacted_from
         points.drop(len(points) if start == self._next_offset else points.position_of(start))
         self._compacted.forget_before(self._log_start_offset)
@@ -375,11 +375,11 @@ class PartitionLog(Fingerprinted):
 
     @property
     def trimmed_at(self) -> Index:
-        """The entry by which entries were last given up; 0 where a snapshot that was restored says which."""
+        """The index of the last entry that made older entries obsolete, or 0 after a restore."""
         return self._trimmed_at
 
     def producers_shown(self) -> list[ProducerView]:
-        """The producers of this partition, by id."""
+        """Return a summary of each producer, sorted by id."""
         opened = dict(self._transactions.open())
         shown: dict[int, ProducerView] = {}
         for known_as, epoch, last_sequence in self._producers.last_written():
@@ -391,7 +391,7 @@ class PartitionLog(Fingerprinted):
         return [shown[producer_id] for producer_id in sorted(shown)]
 
     def base(self) -> LogBase:
-        """What the first entry that is needed follows: all up to there may go, from disks as well."""
+        """Return the position just before the first needed entry. Entries up to it may be deleted from disk."""
         first = self._points.at(0)
         index = self.applied_index if first is None else Index(first.entry_index - 1)
         term = bisect_right(self._epoch_indexes, index)
@@ -399,9 +399,9 @@ class PartitionLog(Fingerprinted):
         return LogBase(index, Term(self._epochs[term - 1] if term else 0), members[-1] if members else None)
 
     def due(self, *, before_ms: int | None, bytes_max: int | None) -> int:
-        """Where the log should start: behind what is older than a time, and what is more than so many bytes.
+        """Return the log start offset that the time and size retention limits call for. None means no limit.
 
-        In steps of the sparse map, so that as much stays as is allowed, or a little more.  None: for ever, and all.
+        The offset moves in steps of the sparse index, so slightly more than the limit may be retained.
         """
         points, drop, compacted = self._points, 0, self._compacted
         start = self._log_start_offset
@@ -420,9 +420,10 @@ class PartitionLog(Fingerprinted):
     # ---- finding records -------------------------------------------------------------------------------------------
 
     def records_of(self, entry: Entry) -> int:
-        """How many offsets an applied entry, that is kept, takes: 0 for no-ops, duplicates, refused batches, trims.
+        """Return the number of offsets that an applied, retained entry consumes.
 
-        And for records that compaction wrote anew: those have their offsets from before.
+        This is 0 for no-ops, duplicates, rejected batches and trims, and for compacted records, which keep their
+        original offsets.
         """
         assert entry.index <= self._digest.index, f"entry {entry.index} is not applied yet"
         if entry.kind != COMMAND or entry.index in self._refused:
@@ -433,22 +434,22 @@ class PartitionLog(Fingerprinted):
         return count
 
     def locate(self, offset: int) -> LogPoint:
-        """A point at or before `offset`, from which a reader walks entries forward by `records_of`.
+        """Return an index point at or before `offset`, from which a reader scans forward using `records_of`.
 
-        For an offset before the first kept one it is the first point; in an empty log the place of the next entry.
+        An offset before the log start maps to the first point. An empty log returns the position of the next entry.
         """
         return self._point(self._points.position_of(offset))
 
     def locate_time(self, timestamp: int) -> LogPoint | None:
-        """A point from which the first batch with a maximum timestamp ≥ `timestamp` (ms) is reached by walking on."""
+        """Return a point from which a scan reaches the first batch whose maximum timestamp is ≥ `timestamp` (ms)."""
         position = self._points.position_of_time(timestamp, 0)
         return None if position is None else self._point(position)
 
     def locate_max_timestamp(self, *, first: int = 0) -> tuple[LogPoint, int] | None:
-        """A point from which the batch with the greatest timestamp is reached, and that timestamp (ms).
+        """Return a point from which a scan reaches the batch with the greatest timestamp, and that timestamp (ms).
 
-        first: how many points to leave out.  That batch is one of the point's `POINT_ENTRIES`; of the first point's,
-        some may be deleted.
+        `first` is the number of points to skip. The batch is among the point's `POINT_ENTRIES` entries. Some of the
+        first point's entries may already be deleted.
         """
         found = self._points.latest(first)
         return None if found is None else (self._point(found[0]), found[1])
@@ -457,10 +458,10 @@ class PartitionLog(Fingerprinted):
         return self._points.at(position) or LogPoint(Index(self._digest.index + 1), self._next_offset)
 
     def end_offset_for_epoch(self, epoch: int) -> tuple[int, int]:
-        """(epoch, end offset) of the last term at or below `epoch`, or (-1, -1) (KIP-101, KIP-320).
+        """Return (epoch, end offset) of the last term at or below `epoch` (KIP-101, KIP-320).
 
-        For the newest term applied here it is the high watermark; for one that is newer still, (-1, -1); for one
-        before the first, (`epoch`, start of the first term), as Kafka's LeaderEpochFileCache answers.
+        The newest applied term ends at the high watermark, and a newer epoch returns (-1, -1). An epoch before the
+        first term returns (`epoch`, start of the first term), like Kafka's LeaderEpochFileCache.
         """
         if not self._epochs or epoch > self._epochs[-1] or epoch < 0:
             return -1, -1
@@ -471,18 +472,18 @@ class PartitionLog(Fingerprinted):
         return found, self._epoch_starts[after]
 
     def epoch_at(self, offset: int) -> int:
-        """The term in which the record at this offset was appended, or one there would be; -1 before the first."""
+        """Return the term in which the record at `offset` was or would be appended, or -1 before the first term."""
         found = bisect_right(self._epoch_starts, offset)
         return self._epochs[found - 1] if found > 0 else -1
 
     # ---- snapshots -------------------------------------------------------------------------------------------------
 
     def snapshot_parts(self) -> Iterator[bytes]:
-        """The whole state, without any record."""
+        """Serialize the whole state, which contains no records."""
         return self._packed(self._digest.index, self._digest.chain, self._next_offset, at_base=False)
 
     def snapshot_at_base(self) -> bytes:
-        """For a replica that has no entry after `base` yet: the state there, and what is known of the entries since."""
+        """Serialize the state at `base` and the outcomes of later entries, for a replica that lacks those entries."""
         first = self._points.at(0)
         if first is None:
             return self.snapshot()
@@ -513,7 +514,7 @@ class PartitionLog(Fingerprinted):
         return iter_chain(first, self._producers.parts(), self._transactions.parts())
 
     def restore(self, data: bytes) -> None:
-        """Replace the state by a snapshot's.  Raises MalformedCommand on a snapshot of an unknown version."""
+        """Replace the state with a snapshot. Raises MalformedCommand for an unknown version."""
         if len(data) < self._SNAPSHOT.size or data[0] not in (self._SNAPSHOT_VERSION, self._SNAPSHOT_COMPACTED):
             raise MalformedCommand(
                 f"{len(data)} bytes are not a partition log's snapshot, version {self._SNAPSHOT_VERSION} or "

@@ -1,10 +1,10 @@
-"""Transactions in one partition: which are open here, where they began, and which were aborted (KIP-98).
+"""The open and aborted transactions of one partition (KIP-98).
 
-Rule: a function of the log's prefix, so that every replica knows how far `read_committed` may read.  Each transaction
-of a producer has a number, given by the coordinator and rising: what comes for one that has ended, a batch that was
-late or an end that was repeated, changes nothing and takes no offset.
-A producer's open transaction is never forgotten; what has ended is, by log position, as producers are (`producers`).
-Knows nothing of coordinators, and of why a transaction ended.
+The coordinator gives each of a producer's transactions an increasing number. A late batch or a repeated marker for an
+ended transaction changes nothing and consumes no offset. Open transactions are never evicted. Ended ones are evicted by
+log position, as in `producers`.
+
+Invariant: this state depends only on the log prefix, so every replica knows how far `read_committed` may read.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ MAX_ENDED: Final = 10_000
 
 
 class OpenTransaction(NamedTuple):
-    """`first_offset`: of its first record here."""
+    """An open transaction. `first_offset` is the offset of its first record in this partition."""
 
     epoch: int
     number: int
@@ -29,14 +29,14 @@ class OpenTransaction(NamedTuple):
 
 
 class _Ended(NamedTuple):
-    """The last transaction of a producer that ended here; older epochs than this are fenced."""
+    """A producer's last ended transaction in this partition. Older epochs are fenced."""
 
     epoch: int
     number: int
 
 
 class AbortedTransaction(NamedTuple):
-    """`last_offset` is that of its marker; `stable_offset`: how far all was decided once it had ended."""
+    """An aborted transaction. `last_offset` is its marker, and `stable_offset` is the last stable offset after it."""
 
     producer_id: int
     first_offset: int
@@ -45,7 +45,7 @@ class AbortedTransaction(NamedTuple):
 
 
 class TransactionsHere:
-    """All that one partition knows of transactions."""
+    """The transaction state of one partition."""
 
     __slots__ = ("_aborted", "_ended", "_limit", "_open")
 
@@ -68,42 +68,42 @@ class TransactionsHere:
 
     @property
     def producers(self) -> Container[int]:
-        """Those with an open transaction."""
+        """The ids of the producers with an open transaction."""
         return self._open
 
     def open(self) -> Iterator[tuple[int, OpenTransaction]]:
-        """(producer, transaction), the oldest first."""
+        """Iterate over (producer id, open transaction), oldest first."""
         return iter(self._open.items())
 
     def fenced_epoch(self, producer_id: int) -> int:
-        """Batches of older epochs are refused; -1 where none is."""
+        """Return the epoch below which the producer's batches are rejected, or -1."""
         ended = self._ended.get(producer_id)
         return -1 if ended is None else ended.epoch
 
     def has_ended(self, producer_id: int, number: int) -> bool:
-        """The producer's transaction of this number, or a later one."""
+        """Return whether the producer's transaction `number`, or a later one, has ended."""
         ended = self._ended.get(producer_id)
         return ended is not None and number <= ended.number
 
     def stable_before(self, high_watermark: int) -> int:
-        """The last stable offset: all records before it are decided."""
+        """Return the last stable offset, before which all transactions are decided."""
         if not self._open:
             return high_watermark
-        # Known from a snapshot it may have begun later than what is applied here.
+        # A transaction restored from a snapshot may start beyond the applied high watermark.
         return min(next(iter(self._open.values())).first_offset, high_watermark)
 
     def aborted(self, first: int, end: int) -> list[AbortedTransaction]:
-        """Those that have records, or their marker, among the offsets from `first` to before `end`."""
+        """Return the aborted transactions that overlap the offsets [first, end), counting their markers."""
         found = []
         for one in self._aborted[bisect_left(self._aborted, first, key=attrgetter("last_offset")) :]:
             if one.first_offset < end:
                 found.append(one)
             if one.stable_offset >= end:
-                break  # all that ended later began behind there
+                break  # transactions that ended later also started at or after `end`
         return found
 
     def check(self, producer_id: int, epoch: int, number: int) -> AppendError:
-        """Whether a batch may come into this transaction."""
+        """Return the error that prevents adding a batch to this transaction, or NONE."""
         ended = self._ended.get(producer_id)
         if ended is not None:
             if epoch < ended.epoch:
@@ -114,12 +114,12 @@ class TransactionsHere:
         return AppendError.NONE if known is None or known.number == number else AppendError.INVALID_TXN_STATE
 
     def appended(self, producer_id: int, epoch: int, number: int, offset: int) -> None:
-        """A batch that `check` let pass stands at `offset`."""
+        """Record that a batch accepted by `check` was appended at `offset`."""
         if producer_id not in self._open:
             self._open[producer_id] = OpenTransaction(epoch, number, offset)
 
     def end(self, producer_id: int, epoch: int, number: int, *, commits: bool, offset: int) -> None:
-        """The transaction has its marker at `offset`; it must not have ended before."""
+        """End a transaction with its marker at `offset`. It must not have ended already."""
         self._ended.pop(producer_id, None)
         self._ended[producer_id] = _Ended(epoch, number)
         if len(self._ended) > self._limit:
@@ -130,11 +130,11 @@ class TransactionsHere:
             self._aborted.append(AbortedTransaction(producer_id, known.first_offset, offset, stable))
 
     def forget_before(self, log_start_offset: int) -> None:
-        """No record before it is kept."""
+        """Drop the aborted transactions that ended before `log_start_offset`."""
         del self._aborted[: bisect_left(self._aborted, log_start_offset, key=attrgetter("last_offset"))]
 
     def parts(self) -> Iterator[bytes]:
-        """All of it as of this call; nothing where there was never a transaction."""
+        """Serialize the state at the time of this call. The result is empty if there has never been a transaction."""
         if not self:
             return iter(())
         return self._packed(list(self._open.items()), list(self._ended.items()), self._aborted.copy())
@@ -155,7 +155,7 @@ class TransactionsHere:
             yield cls._ABORTED.pack(*one)
 
     def unpack(self, data: bytes, position: int) -> None:
-        """Replace it by a packed one that begins at `position`, if one does: older snapshots end there."""
+        """Restore the state packed at `position`. Older snapshots end at that position, which means an empty state."""
         self._open, self._ended, self._aborted = {}, {}, []
         if position == len(data):
             return

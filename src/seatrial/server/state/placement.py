@@ -1,7 +1,7 @@
-"""Which nodes hold a new topic's partitions, and which takes the place of one that leaves.
+"""Replica placement for new partitions, and the choice of a replacement for a leaving node.
 
-Rule: pure functions; every node gets its turn as preferred leader, replicas of one partition are on different nodes,
-and on different racks as far as there are racks.  Knows nothing of load in bytes.
+The functions are pure. Preferred leaders rotate across all nodes, and a partition's replicas are on different nodes
+and, as far as possible, on different racks. Data volume is not considered.
 """
 
 from __future__ import annotations
@@ -15,10 +15,10 @@ from seatrial.server.raft.ids import NodeId
 def assign_replicas(
     racks: Mapping[int, str | None], *, partitions: int, replication_factor: int, first: int
 ) -> tuple[tuple[int, ...], ...]:
-    """For each partition its replicas, the preferred leader first.
+    """Return the replicas of each partition, with the preferred leader first.
 
-    `racks`: the rack (or None) of each node that can be used; `first` moves the start, so that topic after topic
-    does not load the same node.  Raises ValueError where there are fewer nodes than `replication_factor`.
+    `racks` maps each eligible node to its rack or None. `first` shifts the starting node, so that successive topics do
+    not load the same one. Raises ValueError if there are fewer nodes than `replication_factor`.
     """
     nodes = _rack_alternated(racks)
     if not 1 <= replication_factor <= len(nodes):
@@ -26,7 +26,7 @@ def assign_replicas(
     assignments: list[tuple[int, ...]] = []
     for partition in range(partitions):
         start = first + partition
-        # The followers' start moves on with each round, so that a node's partitions are not all on the same peers.
+        # Shift the followers in each round, so that a node's partitions do not all share the same peers.
         shift = start // len(nodes) % max(len(nodes) - 1, 1)
         leader = nodes[start % len(nodes)]
         others = [nodes[(start + 1 + step) % len(nodes)] for step in range(len(nodes) - 1)]
@@ -36,7 +36,7 @@ def assign_replicas(
 
 
 def _rack_alternated(racks: Mapping[int, str | None]) -> list[int]:
-    """All nodes, taken from one rack after the other."""
+    """Return all nodes, alternating between racks."""
     by_rack: dict[str, list[int]] = {}
     for node in sorted(racks):
         by_rack.setdefault(racks[node] or "", []).append(node)
@@ -45,7 +45,7 @@ def _rack_alternated(racks: Mapping[int, str | None]) -> list[int]:
 
 
 def _spread(leader: int, candidates: Sequence[int], racks: Mapping[int, str | None], count: int) -> list[int]:
-    """`count` of the candidates in their order, those that bring a new rack before the others."""
+    """Choose `count` candidates in order, preferring those on an unused rack."""
     chosen: list[int] = []
     used = {racks[leader]}
     for node in candidates:
@@ -59,5 +59,8 @@ def _spread(leader: int, candidates: Sequence[int], racks: Mapping[int, str | No
 def choose_node(
     racks: Mapping[NodeId, str | None], load: Mapping[NodeId, int], *, taken: Sequence[str | None]
 ) -> NodeId | None:
-    """One more node for a partition: of a rack that is not `taken`, then the least loaded; None of none."""
+    """Choose a node for a partition, preferring a rack not in `taken` and then low load.
+
+    Return None if there is none.
+    """
     return min(racks, key=lambda node: (racks[node] in taken, load.get(node, 0), node), default=None)

@@ -1,12 +1,12 @@
-"""Idempotent producers that begin in the middle: as whom a partition's log knows them.
+"""Alias ids for idempotent producers whose first sequence number in a partition is not 0.
 
-The log takes a producer that it does not know only from sequence 0 on (`producers`), and every replica and every
-stored log keep to that.  But a producer may be older than the partition, whose topic was deleted and made anew, or have
-lost its first batch with a leader.  So a leader writes such a producer into the log under an id of its own, which holds
-the first sequence above the producer's, and counts sequences from there.  The records' own bytes stay as they came.
-Rule: the log's rules are the same with it and without; all that it needs to know again is in the ids.  A first sequence
-other than 0 is taken only after a while, in which a batch that was overtaken can come.
-Knows nothing of requests.
+The log accepts an unknown producer only from sequence 0 (see `producers`), and all replicas and stored logs rely on
+that. However, a producer may be older than the partition, if the topic was recreated, or may have lost its first batch
+in a leader failure. The leader logs such a producer under an alias id, whose upper bits hold the first sequence number,
+and counts sequences from there. The record bytes are not changed.
+
+The log's rules are the same with and without aliases, and all state can be rebuilt from the ids. A first sequence other
+than 0 is accepted only after a delay, which lets a reordered earlier batch arrive.
 """
 
 from __future__ import annotations
@@ -17,8 +17,8 @@ from seatrial.marks import reached
 from seatrial.server.state.partition_log import PartitionLog
 from seatrial.server.state.producers import ID_BITS, ID_MASK, SEQUENCE_MASK
 
-OVERTAKEN_US: Final = 500_000  # a client sends a refused batch again after 100 ms or so, perhaps to another node first
-GIVEN_UP_US: Final = 5_000_000  # the batch that was first refused does not come again
+OVERTAKEN_US: Final = 500_000  # clients retry a rejected batch after about 100 ms, possibly at another node first
+GIVEN_UP_US: Final = 5_000_000  # stop waiting for a retry of the earliest rejected batch
 KEPT: Final = 1_000
 
 
@@ -28,7 +28,7 @@ class _Start(NamedTuple):
 
 
 class _Early(NamedTuple):
-    """A batch that may have overtaken others; `sequence`: the lowest that came."""
+    """A batch that may have overtaken earlier ones. `sequence` is the lowest seen so far."""
 
     epoch: int
     sequence: int
@@ -36,23 +36,23 @@ class _Early(NamedTuple):
 
 
 class ProducerStarts:
-    """What the leader of one partition knows of that, in one term."""
+    """The alias state that a partition's leader keeps for one term."""
 
     __slots__ = ("_early", "_log", "_starts", "_taken", "_term")
 
     def __init__(self, log: PartitionLog) -> None:
         self._log = log
         self._term = 0
-        self._taken: dict[int, _Start] = {}  # in this term, in the log or on their way to it
+        self._taken: dict[int, _Start] = {}  # accepted in this term, whether or not applied yet
         self._starts: dict[int, int] | None = None  # first sequences other than 0, from the ids in the log
         self._early: dict[int, _Early] = {}
 
     def known_as(
         self, producer_id: int, epoch: int, sequence: int, *, term: int, is_established: bool, now_us: int
     ) -> tuple[int, int] | None:
-        """(id, sequence) for the log; None: not now, for there may be batches before this one.
+        """Return the (id, sequence) to write to the log, or None if an earlier batch may still arrive.
 
-        is_established: the leader has applied all that leaders before it had committed.
+        `is_established` means that the leader has applied everything that earlier leaders committed.
         """
         if producer_id >> ID_BITS:
             return producer_id, sequence
@@ -71,7 +71,7 @@ class ProducerStarts:
             return known.sequence
         if sequence != 0:
             if known is not None:
-                return 0  # a new epoch begins at 0, and the log says so
+                return 0  # a new epoch must start at 0, which the log enforces
             if not is_established or not self._has_waited(producer_id, epoch, sequence, now_us):
                 return None
             reached("an idempotent producer began in the middle")

@@ -1,9 +1,9 @@
-"""Idempotent producers of one partition: what each wrote last, so that a retry is recognised.
+"""The recent batches of a partition's idempotent producers, used to detect retries.
 
-Rule: the decision depends on the log's prefix alone, so it is the same on every replica and survives leader changes.
-As in Kafka the last five batches of a producer are remembered; unlike Kafka a producer is forgotten by log position
-(least recently written first, above a fixed number), never by time.
-Knows nothing of offsets' meaning and of batches' contents.
+As in Kafka, the last five batches of each producer are remembered. Unlike in Kafka, producers are evicted by log
+position (least recently written first, above a fixed count) and never by time.
+
+Invariant: every decision depends only on the log prefix, so it is the same on all replicas and survives leader changes.
 """
 
 from __future__ import annotations
@@ -16,12 +16,12 @@ from typing import Final, NamedTuple
 REMEMBERED_BATCHES: Final = 5  # Kafka's limit on in-flight requests of an idempotent producer
 MAX_PRODUCERS: Final = 10_000
 SEQUENCE_MASK: Final = 0x7FFFFFFF  # sequences are 31 bits and wrap to 0
-ID_BITS: Final = 32  # the cluster gives out ids from 0 on; what is above them is another's (`producer_starts`)
+ID_BITS: Final = 32  # the cluster allocates ids from 0; the higher bits are used by `producer_aliases`
 ID_MASK: Final = (1 << ID_BITS) - 1
 
 
 class AppendError(IntEnum):
-    """Why a batch was refused, by Kafka's names and numbers."""
+    """The reason why a batch was rejected, using Kafka's error names and codes."""
 
     NONE = 0
     OUT_OF_ORDER_SEQUENCE_NUMBER = 45
@@ -31,7 +31,7 @@ class AppendError(IntEnum):
 
 
 class RememberedBatch(NamedTuple):
-    """Sequences of its first and last record, and its first offset."""
+    """The first and last sequence numbers of a batch, and its first offset."""
 
     first_sequence: int
     last_sequence: int
@@ -39,9 +39,9 @@ class RememberedBatch(NamedTuple):
 
 
 class Producer(NamedTuple):
-    """One producer id: its newest epoch and that epoch's last batches, oldest first.
+    """A producer's newest epoch and that epoch's last batches, oldest first.
 
-    Never changed, because a snapshot may be reading it.
+    It is immutable because a snapshot may be reading it.
     """
 
     epoch: int
@@ -69,22 +69,22 @@ class ProducerTable:
         return self._producers
 
     def epoch_of(self, producer_id: int) -> int | None:
-        """None: a producer that is not known."""
+        """Return the producer's epoch, or None if it is unknown."""
         producer = self._producers.get(producer_id)
         return None if producer is None else producer.epoch
 
     def last_written(self) -> Iterator[tuple[int, int, int]]:
-        """(id, epoch, last sequence) of each, least recently written first."""
+        """Yield (id, epoch, last sequence) for each producer, least recently written first."""
         for producer_id, producer in self._producers.items():
             yield producer_id, producer.epoch, producer.batches[-1].last_sequence
 
     def check(self, producer_id: int, epoch: int, sequence: int, count: int) -> tuple[AppendError, int]:
-        """(NONE, -1): append it.  (NONE, offset): a duplicate of the batch at `offset`.  Otherwise refused."""
+        """Return (NONE, -1) to append, (NONE, offset) for a duplicate of the batch at `offset`, or (error, -1)."""
         producer = self._producers.get(producer_id)
         if producer is None:
-            # Kafka takes any first sequence; then a batch that overtakes the first one would have it refused for
-            # ever.  Sequences start at 0, so anything else is a gap, unless this table forgot the producer.  Leaders
-            # see to those that begin in the middle (`producer_starts`).
+            # Kafka accepts any first sequence, but then a batch that overtakes the first one causes that one to be
+            # rejected forever. Sequences start at 0, so any other value is a gap unless the producer was evicted.
+            # Leaders handle producers that start mid-sequence (`producer_aliases`).
             if sequence == 0:
                 return AppendError.NONE, -1
             if self._forgotten:
@@ -105,9 +105,9 @@ class ProducerTable:
     def remember(
         self, producer_id: int, epoch: int, sequence: int, count: int, base_offset: int, *, kept: Container[int] = ()
     ) -> None:
-        """Record a batch that `check` let pass and that was appended at `base_offset`.
+        """Record that a batch accepted by `check` was appended at `base_offset`.
 
-        kept: producers that must not be forgotten for it, as those with an open transaction.
+        `kept` holds the producers that must not be evicted, such as those with an open transaction.
         """
         batch = RememberedBatch(sequence, (sequence + count - 1) & SEQUENCE_MASK, base_offset)
         producer = self._producers.pop(producer_id, None)
@@ -115,14 +115,14 @@ class ProducerTable:
             producer = Producer(epoch, (batch,))
         else:
             producer = Producer(epoch, (*producer.batches[1 - REMEMBERED_BATCHES :], batch))
-        self._producers[producer_id] = producer  # last in the order of the dict: the most recently written
+        self._producers[producer_id] = producer  # reinserted last, as the most recently written
         if len(self._producers) > self._limit:
             oldest = (known for known in self._producers if known & ID_MASK not in kept)
             del self._producers[next(oldest, producer_id)]
             self._forgotten = True
 
     def parts(self) -> Iterator[bytes]:
-        """The table as of this call, in its order, which is part of the state."""
+        """Serialize the table at the time of this call. Its order is part of the state."""
         return self._packed(list(self._producers.items()), self._forgotten)
 
     @classmethod
@@ -134,7 +134,7 @@ class ProducerTable:
                 yield cls._BATCH.pack(*batch)
 
     def unpack(self, data: bytes, position: int) -> int:
-        """Replace the table by a packed one that begins at `position`; returns the position after it."""
+        """Restore the table packed at `position` and return the position after it."""
         count, forgotten = self._HEAD.unpack_from(data, position)
         position += self._HEAD.size
         self._producers, self._forgotten = {}, bool(forgotten)

@@ -1,8 +1,8 @@
-"""Who may do what in the cluster: users' SCRAM credentials and ACLs, as part of its metadata.
+"""The SCRAM credentials and ACLs in the cluster metadata.
 
-Rule: passwords never come here, only what SCRAM derives from them (RFC 5802).  Numbers of resources, patterns,
-operations and permissions are Kafka's own.  ACLs are one immutable value, replaced by each change, so that whoever
-remembers what follows from them sees by its identity that they are others.
+Passwords are never stored, only the keys that SCRAM derives from them (RFC 5802). Resources, patterns, operations and
+permissions use Kafka's numeric codes. The ACLs are one immutable tuple that each change replaces, so a cache can detect
+changes by identity.
 """
 
 from __future__ import annotations
@@ -14,15 +14,15 @@ import msgspec
 
 from seatrial.server.state.cluster_model import MetadataError
 
-ANY: Final = 1  # in a filter, of everything that has a number
-MATCH: Final = 2  # in a filter, of patterns: all that hold for this name
+ANY: Final = 1  # in a filter: matches any value of a numeric field
+MATCH: Final = 2  # in a filter: matches every pattern that applies to the name
 LITERAL: Final = 3
 PREFIXED: Final = 4
-EVERYTHING: Final = "*"  # as a literal name
+EVERYTHING: Final = "*"  # the wildcard resource name
 
 
 class Acl(msgspec.Struct, frozen=True, order=True):
-    """Somebody is allowed, or denied, an operation on what a pattern names."""
+    """A rule that allows or denies a principal an operation on the resources that match a pattern."""
 
     resource: int
     pattern: int
@@ -33,14 +33,14 @@ class Acl(msgspec.Struct, frozen=True, order=True):
     permission: int
 
     def covers(self, name: str) -> bool:
-        """Whether it is about what has this name."""
+        """Return whether the pattern applies to the resource `name`."""
         if self.pattern == PREFIXED:
             return name.startswith(self.name)
         return self.name in (name, EVERYTHING)
 
 
 class AclFilter(msgspec.Struct, frozen=True):
-    """Which ACLs are meant; None: whatever it is."""
+    """A filter over ACLs. A field that is None matches any value."""
 
     resource: int = ANY
     pattern: int = ANY
@@ -51,7 +51,7 @@ class AclFilter(msgspec.Struct, frozen=True):
     permission: int = ANY
 
     def takes(self, acl: Acl) -> bool:
-        """Whether this one is meant."""
+        """Return whether the filter matches `acl`."""
         return (
             self.resource in (ANY, acl.resource)
             and self._takes_pattern(acl)
@@ -68,7 +68,7 @@ class AclFilter(msgspec.Struct, frozen=True):
 
 
 class Credential(msgspec.Struct, frozen=True, order=True):
-    """What a server must know to let a user in by SCRAM.  mechanism: 1: SHA-256, 2: SHA-512."""
+    """A user's SCRAM credential. `mechanism` is 1 for SHA-256 and 2 for SHA-512."""
 
     user: str
     mechanism: int
@@ -79,7 +79,7 @@ class Credential(msgspec.Struct, frozen=True, order=True):
 
 
 class AddAcls(msgspec.Struct, frozen=True, tag=True):
-    """Those that are there already stay."""
+    """Add ACLs, ignoring any that already exist."""
 
     acls: list[Acl]
 
@@ -89,7 +89,7 @@ class RemoveAcls(msgspec.Struct, frozen=True, tag=True):
 
 
 class SetCredentials(msgspec.Struct, frozen=True, tag=True):
-    """Of one user, all or none: `removed` are mechanisms, of which it must have a credential."""
+    """Atomically update one user's credentials. Each mechanism in `removed` must have an existing credential."""
 
     user: str
     credentials: list[Credential]
@@ -100,7 +100,7 @@ SecurityCommand: TypeAlias = AddAcls | RemoveAcls | SetCredentials
 
 
 class SecurityOutcome(NamedTuple):
-    """removed: for each filter, the ACLs that it took away."""
+    """The result of a security command. `removed` holds the removed ACLs for each filter."""
 
     error: MetadataError = MetadataError.NONE
     message: str = ""
@@ -108,7 +108,7 @@ class SecurityOutcome(NamedTuple):
 
 
 class Security:
-    """The part of the metadata's state."""
+    """The security part of the metadata state."""
 
     def __init__(self, acls: list[Acl] | None = None, credentials: list[Credential] | None = None) -> None:
         self.acls: tuple[Acl, ...] = tuple(acls or ())  # sorted
@@ -116,7 +116,7 @@ class Security:
 
     @property
     def credentials(self) -> Mapping[tuple[str, int], Credential]:
-        """By user and mechanism."""
+        """The credentials, keyed by (user, mechanism)."""
         return self._credentials
 
     @property

@@ -1,9 +1,10 @@
-"""Client sessions: the answers to a client's last commands, so that a retry is answered and not applied again.
+"""Client sessions, which cache the results of recent commands so that a retry is not applied twice.
 
-Rule: the table is a function of the log's prefix.  Whole sessions are forgotten by log position (least recently used
-first, above a fixed number), a session's answers by sequence (lowest first, above a fixed number).  What is too old to
-be told apart from a new command is refused as expired (dissertation §6.3), never applied twice.
-Knows nothing of what commands and answers mean.
+Sessions are evicted by log position (least recently used first, above a fixed count), and a session's results by
+sequence number (lowest first, above a fixed count).
+
+Invariant: the table depends only on the log prefix. A command too old to be distinguished from a new one is rejected as
+expired (dissertation §6.3) and is never applied twice.
 """
 
 from __future__ import annotations
@@ -15,21 +16,21 @@ from typing import Final, NamedTuple
 from seatrial.server.state.snapshot_chunks import PartReader
 
 MAX_SESSIONS: Final = 10_000
-MAX_ANSWERS: Final = 16  # of one session: how many commands a client may have on their way at once
+MAX_ANSWERS: Final = 16  # per session, which limits how many commands a client may have in flight
 FIRST_SEQUENCE: Final = 1
 
 
 class Session(NamedTuple):
-    """Whose command it is (1 to 255 bytes), and its number: the client counts up from 1, and repeats it in a retry."""
+    """A command's client id (1 to 255 bytes) and sequence number. Numbers start at 1, and a retry reuses its number."""
 
     client_id: bytes
     sequence: int
 
 
 class _Answers(NamedTuple):
-    """Of one session; never changed, because a snapshot may be reading them."""
+    """The cached results of one session. They are immutable because a snapshot may be reading them."""
 
-    floor: int  # sequences up to this one are forgotten
+    floor: int  # sequences up to this one have been evicted
     by_sequence: dict[int, bytes]
 
 
@@ -51,7 +52,7 @@ class SessionTable:
         return len(self._sessions)
 
     def find(self, session: Session) -> bytes | None:
-        """The answer to this very command, if it was applied and is remembered; that counts as a use."""
+        """Return the cached result of this command, if any, and mark the session as recently used."""
         answers = self._sessions.get(session.client_id)
         if answers is None or session.sequence not in answers.by_sequence:
             return None
@@ -59,10 +60,10 @@ class SessionTable:
         return answers.by_sequence[session.sequence]
 
     def has_expired(self, session: Session) -> bool:
-        """The command is not remembered, but may have been applied: only too much has happened since."""
+        """Return whether the command may have been applied even though its result has been evicted."""
         answers = self._sessions.get(session.client_id)
         if answers is None:
-            # A client that was never seen begins with the first sequence; one that was forgotten does not.
+            # A new client starts with the first sequence number, but an evicted one does not.
             return self._forgotten and session.sequence != FIRST_SEQUENCE
         return session.sequence <= answers.floor
 
@@ -78,7 +79,7 @@ class SessionTable:
             self._forgotten = True
 
     def parts(self) -> Iterator[bytes]:
-        """The table as of this call, in its order, which is part of the state."""
+        """Serialize the table at the time of this call. Its order is part of the state."""
         return self._packed(list(self._sessions.items()), self._forgotten)
 
     @classmethod

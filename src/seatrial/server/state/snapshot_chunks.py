@@ -1,7 +1,4 @@
-"""A state machine's snapshot in parts: how large ones are put together, and read again, without being in memory whole.
-
-Knows nothing of files and of what the parts mean.
-"""
+"""Helpers that write and read large snapshots in parts, without holding them in memory whole."""
 
 from __future__ import annotations
 
@@ -15,24 +12,24 @@ from seatrial.server.state.commands import MalformedCommand
 
 T = TypeVar("T")
 READ_BYTES: Final = 64 << 10
-STEP_BYTES: Final = 256 << 10  # read in one step of a restore ...
-TAKE_COST: Final = 128  # ... where reading anything costs as much as reading so many bytes
+STEP_BYTES: Final = 256 << 10  # the budget for one step of a restore
+TAKE_COST: Final = 128  # the fixed cost of each read, in bytes of that budget
 
 
 class PartReader:
-    """Reads a snapshot from its first byte on.  Raises MalformedCommand where it ends too early."""
+    """A sequential reader of snapshot data. It raises MalformedCommand if the data ends early."""
 
     __slots__ = ("_at", "_buffer", "_data", "_position", "_spent")
 
     def __init__(self, data: SnapshotData) -> None:
         self._data = data
         self._buffer = b""
-        self._at = 0  # where the buffer begins
+        self._at = 0  # the offset of the buffer in the data
         self._position = 0  # in the buffer
         self._spent = 0
 
     def take(self, size: int) -> bytes:
-        """The next `size` bytes."""
+        """Return the next `size` bytes."""
         start, end = self._position, self._position + size
         if end > len(self._buffer):
             self._at += start
@@ -45,7 +42,7 @@ class PartReader:
         return self._buffer[start:end]
 
     def ends_step(self) -> bool:
-        """Whether so much was read since this last said so that somebody else should have a turn."""
+        """Return True, and reset the budget, if enough has been read that the caller should yield."""
         if self._spent < STEP_BYTES:
             return False
         self._spent = 0
@@ -53,9 +50,9 @@ class PartReader:
 
 
 def with_last_list(packed: bytes, items: Mapping[str, T], pack: Callable[[str, T], bytes]) -> Iterator[bytes]:
-    """The parts of a MessagePack value that ends in a list, from the packed value with that list empty.
+    """Stream a MessagePack value that ends in a list, given its encoding with that list empty.
 
-    The list is made of the items in the order of their keys.
+    The list is filled with `items` in key order.
     """
     assert packed.endswith(b"\x90"), f"the value ends in {packed[-1:].hex()}, not in an empty list"
     count = len(items)
@@ -71,7 +68,7 @@ def with_last_list(packed: bytes, items: Mapping[str, T], pack: Callable[[str, T
 
 
 def pack_column(column: array[int]) -> bytes:
-    """Its numbers, big-endian."""
+    """Encode an integer array as big-endian bytes."""
     if sys.byteorder == "little":
         column = column[:]
         column.byteswap()

@@ -1,8 +1,7 @@
-"""Commands about topics: what each does to them, as pure functions of the topics and nodes that there are.
+"""Topic commands, and pure functions that compute their effects.
 
-Rule: a command changes nothing or all that it says.  Partitions are only ever added behind the last one, and who adds
-them names how many there were, so that two who ask at once do not add twice.
-Knows nothing of groups, ids and listeners (`metadata`), and of what settings mean.
+Invariant: a command is applied completely or not at all. Partitions are only added at the end, and the command states
+the current count, so that two concurrent requests do not both add them.
 """
 
 from __future__ import annotations
@@ -18,7 +17,7 @@ from seatrial.server.state.cluster_model import MetadataError, Node, NodeState, 
 
 
 class CreateTopic(msgspec.Struct, frozen=True, tag=True):
-    """`assignments`: for each partition its replicas, the preferred leader first (`placement.assign_replicas`)."""
+    """Create a topic. `assignments` holds each partition's replicas, with the preferred leader first."""
 
     name: str
     assignments: tuple[tuple[int, ...], ...]
@@ -26,13 +25,13 @@ class CreateTopic(msgspec.Struct, frozen=True, tag=True):
 
 
 class DeleteTopic(msgspec.Struct, frozen=True, tag=True):
-    """By id, so that a topic of the same name that was made meanwhile is safe."""
+    """Delete a topic by id, so that a newer topic with the same name is not affected."""
 
     topic_id: bytes
 
 
 class AddPartitions(msgspec.Struct, frozen=True, tag=True):
-    """`assignments` of partitions from `first` on, which is how many the topic has now."""
+    """Add partitions numbered from `first`, which must equal the topic's current partition count."""
 
     topic_id: bytes
     first: int
@@ -40,7 +39,7 @@ class AddPartitions(msgspec.Struct, frozen=True, tag=True):
 
 
 class SetTopicConfigs(msgspec.Struct, frozen=True, tag=True):
-    """Settings by name; None takes one away.  `replaces`: those that are not named go as well."""
+    """Change a topic's settings. None removes a setting, and `replaces` also removes all that are not listed."""
 
     topic_id: bytes
     changes: dict[str, str | None]
@@ -48,7 +47,7 @@ class SetTopicConfigs(msgspec.Struct, frozen=True, tag=True):
 
 
 class SetBrokerConfigs(msgspec.Struct, frozen=True, tag=True):
-    """As SetTopicConfigs, of one broker by its id as text, or ("") of all brokers that have no setting of their own."""
+    """Change one broker's settings as in SetTopicConfigs. `broker` is its id as a string, or "" for the defaults."""
 
     broker: str
     changes: dict[str, str | None]
@@ -56,9 +55,9 @@ class SetBrokerConfigs(msgspec.Struct, frozen=True, tag=True):
 
 
 class ElectPreferred(msgspec.Struct, frozen=True, tag=True):
-    """Partitions, as (topic id, number), whose leaders shall hand over to the first of their replicas.
+    """Ask the leaders of the (topic id, partition) pairs to transfer leadership to their first replica.
 
-    Changes no state: whoever leads one of them as it hears of this does it, once.
+    This changes no state. A node that leads one of the partitions when it applies the command makes one attempt.
     """
 
     partitions: tuple[tuple[bytes, int], ...]
@@ -70,14 +69,14 @@ TopicCommand: TypeAlias = (
 
 
 class Refusal(NamedTuple):
-    """Why a command changes nothing."""
+    """The reason why a command was rejected."""
 
     error: MetadataError
     message: str
 
 
 def changed_configs(configs: Mapping[str, str], changes: Mapping[str, str | None], *, replaces: bool) -> dict[str, str]:
-    """The settings after a change of them."""
+    """Return the settings after applying `changes`."""
     after = {} if replaces else dict(configs)
     for name, value in changes.items():
         if value is None:
@@ -90,7 +89,7 @@ def changed_configs(configs: Mapping[str, str], changes: Mapping[str, str | None
 def refuse_assignments(
     assignments: Sequence[Sequence[int]], nodes: Mapping[NodeId, Node], first: int
 ) -> Refusal | None:
-    """Why partitions, numbered from `first` on, cannot be placed so; None where they can."""
+    """Validate the assignments of partitions numbered from `first`. Return the reason for rejection, or None."""
     for number, replicas in enumerate(assignments, first):
         if not replicas or len(set(replicas)) != len(replicas):
             message = f"partition {number} needs replicas on different nodes, not {list(replicas)}"
@@ -109,7 +108,7 @@ def refuse_assignments(
 def new_partitions(
     assignments: Sequence[Sequence[int]], *, first: int, first_group: int, index: int
 ) -> tuple[Partition, ...]:
-    """Partitions numbered from `first` on, made by the entry at `index`."""
+    """Build partitions numbered from `first`, created by the entry at `index`."""
     return tuple(
         Partition(first + number, GroupId(first_group + number), tuple(map(NodeId, replicas)), target_index=index)
         for number, replicas in enumerate(assignments)
@@ -119,7 +118,7 @@ def new_partitions(
 def with_more_partitions(
     topic: Topic, command: AddPartitions, nodes: Mapping[NodeId, Node], *, first_group: int, index: int
 ) -> Topic | Refusal:
-    """The topic with the partitions added."""
+    """Return the topic with the partitions added, or the reason for rejection."""
     if command.first != len(topic.partitions):
         text = f"topic {topic.name!r} has {len(topic.partitions)} partitions, and not {command.first} as it was thought"
         return Refusal(MetadataError.PARTITIONS_DIFFER, text)

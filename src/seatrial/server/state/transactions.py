@@ -1,8 +1,9 @@
-"""Transactions as a state machine: who may write under each transactional id, and how far its last transaction got.
+"""The state machine for transactions: each transactional id's producer and the state of its last transaction.
 
-Rule: what is decided is decided by the coordinator that leads this Raft group, and arrives here as its outcome; a
-transaction is committed or aborted from the entry on that says so, whatever becomes of that coordinator.
-Knows nothing of requests, of markers and of timers.
+The coordinator that leads this Raft group makes all decisions and logs their outcomes.
+
+Invariant: a transaction is committed or aborted as of the entry that records the decision, even if the coordinator
+fails afterwards.
 """
 
 from __future__ import annotations
@@ -19,22 +20,22 @@ from seatrial.server.state.digest import AppliedDigest, Fingerprinted
 from seatrial.server.state.snapshot_chunks import with_last_list
 
 FORMAT_VERSION: Final = 1
-NEVER: Final = -1  # in the place of a time
+NEVER: Final = -1  # a timestamp that is not set
 
 
 class TransactionState(IntEnum):
-    """Of the last transaction; numbers are stored."""
+    """The state of the last transaction. The numeric values are persisted."""
 
-    EMPTY = 0  # there was none since the producer began
+    EMPTY = 0  # no transaction since the producer was initialized
     OPEN = 1
-    COMMITTING = 2  # decided; not all that took part in it know yet
+    COMMITTING = 2  # decided, but not all participants have their marker yet
     ABORTING = 3
     COMMITTED = 4
     ABORTED = 5
 
 
 class Participant(msgspec.Struct, frozen=True, array_like=True, order=True):
-    """What a transaction writes to: a partition, or the offsets of a group (then `topic_id` is empty)."""
+    """A target of a transaction: a partition or, if `topic_id` is empty, a group's offsets."""
 
     topic_id: bytes
     partition: int = -1
@@ -42,18 +43,19 @@ class Participant(msgspec.Struct, frozen=True, array_like=True, order=True):
 
 
 class Pair(msgspec.Struct, frozen=True, array_like=True):
-    """By which a producer is known; a later epoch fences an earlier one."""
+    """A producer id and epoch. A later epoch fences an earlier one."""
 
     producer_id: int
     epoch: int
 
 
 class Transaction(msgspec.Struct, frozen=True, array_like=True):
-    """The last one of a transactional id.
+    """The last transaction of a transactional id.
 
-    before: the pair that `producer` replaced because its owner had asked for that, so that the owner can ask again.
-    markers: what the ends of this transaction carry, once it is decided.
-    `began_ms`, `changed_ms`: wall clock.
+    Attributes:
+        before: The previous id and epoch, if the producer itself requested the change, so that it can retry.
+        markers: The id and epoch for the transaction's markers, once it is decided.
+        began_ms, changed_ms: Wall-clock times.
     """
 
     producer: Pair
@@ -68,14 +70,14 @@ class Transaction(msgspec.Struct, frozen=True, array_like=True):
 
 
 class SaveTransaction(msgspec.Struct, frozen=True, array_like=True, tag=1):
-    """The id's last transaction is now as this says."""
+    """Replace the transactional id's last transaction."""
 
     transactional_id: str
     transaction: Transaction
 
 
 class ForgetTransaction(msgspec.Struct, frozen=True, array_like=True, tag=2):
-    """The id was not used for long; unless it was meanwhile, as `changed_ms` tells."""
+    """Expire an unused transactional id, unless `changed_ms` shows that it has been used since."""
 
     transactional_id: str
     changed_ms: int
@@ -90,7 +92,10 @@ class _Packed(msgspec.Struct, frozen=True, array_like=True):
 
 
 class _State(msgspec.Struct, frozen=True, array_like=True):
-    """The snapshot, in order of its keys: equal states give equal bytes.  The list is last (`with_last_list`)."""
+    """The snapshot, sorted by key so that equal states produce equal bytes.
+
+    The list must be last (`with_last_list`).
+    """
 
     index: int
     chain: bytes
@@ -103,12 +108,11 @@ _state_decoder = msgspec.msgpack.Decoder(_State)
 
 
 def encode_command(command: Command) -> bytes:
-    """The bytes to propose."""
     return bytes([FORMAT_VERSION]) + _encoder.encode(command)
 
 
 def decode_command(data: bytes) -> Command:
-    """Raises MalformedCommand."""
+    """Decode a command. Raises MalformedCommand."""
     return unpack(_command_decoder, data, FORMAT_VERSION, "a command of transactions")
 
 
@@ -117,7 +121,7 @@ def _pack(transactional_id: str, transaction: Transaction) -> bytes:
 
 
 class TransactionsMachine(Fingerprinted):
-    """The state machine (a `StateMachine`)."""
+    """The `StateMachine` for transactions."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -125,11 +129,11 @@ class TransactionsMachine(Fingerprinted):
 
     @property
     def transactions(self) -> Mapping[str, Transaction]:
-        """By transactional id; to read only."""
+        """The transactions by transactional id. Callers must not modify them."""
         return self._transactions
 
     def apply(self, entry: Entry) -> None:
-        """Apply the next committed entry; there is nothing to tell but that it is done."""
+        """Apply the next committed entry. Commands have no result."""
         self._digest.absorb(entry)
         if entry.kind != COMMAND:
             return
@@ -146,7 +150,7 @@ class TransactionsMachine(Fingerprinted):
         return with_last_list(bytes([FORMAT_VERSION]) + _encoder.encode(state), self._transactions.copy(), _pack)
 
     def restore(self, data: bytes) -> None:
-        """Replace the state by a snapshot's.  Raises MalformedCommand on bytes that are none."""
+        """Replace the state with a snapshot. Raises MalformedCommand for invalid data."""
         state = unpack(_state_decoder, data, FORMAT_VERSION, "a snapshot of transactions")
         self._digest = AppliedDigest(state.index, state.chain)
         self._transactions = {packed.transactional_id: packed.transaction for packed in state.transactions}
