@@ -1,15 +1,15 @@
-"""How late things come, learnt as TCP learns when to send again (RFC 6298): so late may be what is still coming.
+"""Estimate an upper bound on delays as smoothed mean plus four deviations, like TCP's retransmission timer (RFC 6298).
 
-A node that gets little of a busy machine takes longer for a loop turn than an election timeout.  Timeouts that did not
-grow with that would have every leader replaced again and again, which is more work, and makes the node later still.
-Rule: one long pause counts little, and is soon forgotten.  Knows nothing of clocks.
+On a busy host, one loop iteration can take longer than an election timeout. If timeouts did not grow with the delay,
+leaders would be replaced repeatedly, which adds work and makes the node slower still. A single long pause has little
+weight and decays quickly.
 """
 
 from __future__ import annotations
 
 
 class Lateness:
-    """at_most_us: what took longer counts as that long."""
+    """A delay estimator. Samples and the result are capped at `at_most_us`."""
 
     __slots__ = ("_at_most_us", "_deviation_us", "_mean_us")
 
@@ -24,5 +24,5 @@ class Lateness:
 
     @property
     def bound_us(self) -> int:
-        """Hardly anything takes longer."""
+        """A bound that few delays exceed."""
         return min(self._mean_us + 4 * self._deviation_us, self._at_most_us)

@@ -1,14 +1,16 @@
-"""Whether there is room for records where they have to go: on this node's disk, and on those of a group's majority.
+"""Admission control for records, based on the free space on this node and on a majority of the group.
 
-    a leader     refuses records while its own disk is low, or so many of the group's that no majority takes them; in
-                 the first case it hands over to a peer that has room
-    a follower   whose disk is full takes of an AppendEntries what needs no room, and answers for that alone: the
-                 leader sends the rest again.  Heartbeats, votes, snapshots and the groups without records go on
-    peers        are told with each greeting (`introductions`), so that leaders know, and keep back what is not taken
+A leader rejects records while its own disk is low, or while too few voters have space to form a majority. In the first
+case it transfers leadership to a peer with space.
 
-Rule: nothing is acknowledged that was not taken; whatever was refused is taken as soon as there is room, without a
-restart.  What a peer said counts for a few greetings.
-Knows nothing of how a disk is asked (`disk_room`), and of what commands mean.
+A follower with a full disk accepts and acknowledges only the part of an AppendEntries that needs no space, and the
+leader resends the rest. Heartbeats, votes, snapshots and groups without records are not affected.
+
+Nodes report their disk state in each peer greeting, so that leaders can withhold entries that would be dropped. A
+report expires after a few greetings.
+
+Invariant: only accepted entries are acknowledged. Records are accepted again as soon as there is space, without a
+restart.
 """
 
 from __future__ import annotations
@@ -26,25 +28,26 @@ if TYPE_CHECKING:
     from seatrial.server.replication.replica import Replica
 
 BELIEVED_US: Final = 3_000_000
-HAND_OVER_US: Final = 5_000_000  # how often one group may be handed over
-PROBE_US: Final = 2_000_000  # how often each group may try what a full peer takes
+HAND_OVER_US: Final = 5_000_000  # the minimum interval between leadership transfers of one group
+PROBE_US: Final = 2_000_000  # the interval at which each group probes a full peer
 
 
 class Room:
-    """One node's view.  disk: its own; None where that is of no size."""
+    """One node's view of disk pressure in the cluster. `disk` is its own disk, or None if that has no size limit."""
 
     def __init__(self, node_id: NodeId, disk: DiskRoom | None, now_us: Callable[[], int]) -> None:
         self.disk = disk
         self._node_id = node_id
         self.appends_held = 0
         self._now_us = now_us
-        self._peers: dict[NodeId, tuple[DiskState, int]] = {}  # those without room, and when they said so
-        self._greeted_us: dict[NodeId, int] = {}  # when each peer was last heard
+        # Peers that are short of space, and the time of their report.
+        self._peers: dict[NodeId, tuple[DiskState, int]] = {}
+        self._greeted_us: dict[NodeId, int] = {}  # the time of each peer's last greeting
         self._handed_us: dict[GroupId, int] = {}
-        self._short_since_us: int | None = None  # when that was first seen
-        self._probed_us: dict[NodeId, int] = {}  # those that are full, and when they were last probed
+        self._short_since_us: int | None = None  # when the local shortage was first seen
+        self._probed_us: dict[NodeId, int] = {}  # full peers, and when they were last probed
 
-    # ---- what peers say --------------------------------------------------------------------------------------------
+    # ---- peer reports ----------------------------------------------------------------------------------------------
 
     @property
     def state(self) -> DiskState:
@@ -58,7 +61,7 @@ class Room:
         return str(self.state) if self.is_short else ""
 
     def told(self) -> dict[str, Any] | None:
-        """For people; None where the disk is of no size."""
+        """Return the disk status for display, or None if the disk has no size limit."""
         if self.disk is None:
             return None
         return {
@@ -69,7 +72,7 @@ class Room:
         }
 
     def look(self, now_s: float) -> None:
-        """About once a second."""
+        """Check the local disk. Call this about once per second."""
         if self.disk is not None:
             self.disk.look()
             if not self.is_short:
@@ -78,9 +81,10 @@ class Room:
                 self._short_since_us = self._now_us()
 
     def heard(self, peer: NodeId, state: str) -> int | None:
-        """What a peer said of its disk; "" where it said nothing, as those do that have room.
+        """Record a peer's disk state, which is "" if it has enough space.
 
-        How many probes of each group it may be sent until it says more (`RaftNode.hold`); None: as before.
+        Return the number of probes that each group may send it until its next report (see `RaftNode.hold`), or None for
+        no change.
         """
         now_us = self._greeted_us[peer] = self._now_us()
         if state in (DiskState.LOW, DiskState.FULL):
@@ -88,7 +92,7 @@ class Room:
         else:
             self._peers.pop(peer, None)
         if state == DiskState.FULL:
-            # What needs no room it takes all the same, and whether there is any is found out by sending it.
+            # A full peer still accepts entries that need no space, and only a probe shows whether there are any.
             probes = int(now_us - self._probed_us.get(peer, -PROBE_US) >= PROBE_US)
             self._probed_us[peer] = now_us if probes else self._probed_us[peer]
             return probes
@@ -100,10 +104,10 @@ class Room:
         state, said_us = self._peers.get(node, (DiskState.OK, 0))
         return state if self._now_us() - said_us < BELIEVED_US else DiskState.OK
 
-    # ---- records of clients ----------------------------------------------------------------------------------------
+    # ---- records from clients --------------------------------------------------------------------------------------
 
     def refusal(self, replica: Replica, size: int) -> str | None:
-        """Why so many bytes of a client's cannot be taken by this group now, with what to do about it."""
+        """Return an error message, with the remedy, if the group cannot accept `size` bytes of client data now."""
         node = replica.node
         if node.is_leader:
             if self.disk is not None and (refusal := self.disk.refusal(size)) is not None:
@@ -122,17 +126,17 @@ class Room:
         return None
 
     def refuses(self, replica: Replica, command: bytes) -> bool:
-        """Whether a command that another node passed on is not taken for want of room."""
+        """Return whether a forwarded command must be dropped for lack of space."""
         needs_room = replica.options.needs_room
         return needs_room is not None and needs_room(command) and self.refusal(replica, len(command)) is not None
 
     def transferee(self, replica: Replica) -> NodeId | None:
-        """Whom a group is to be handed over to, because this node leads it, has no room, and the other one has."""
+        """Return a peer with free space to transfer leadership to, if this node leads the group and is short of space."""
         node, now_us = replica.node, self._now_us()
         if not self.is_short or replica.options.needs_room is None or not node.is_leader:
             return None
         if self._short_since_us is None or now_us - self._short_since_us < BELIEVED_US:
-            return None  # peers whose disk is the same one may not have said so yet
+            return None  # peers that share this disk may not have reported it yet
         if now_us - self._handed_us.get(replica.group, -HAND_OVER_US) < HAND_OVER_US:
             return None
         able = [
@@ -149,10 +153,10 @@ class Room:
         self._handed_us[replica.group] = now_us
         return NodeId(-max(able)[1])
 
-    # ---- records of leaders ----------------------------------------------------------------------------------------
+    # ---- records from leaders --------------------------------------------------------------------------------------
 
     def admitted(self, replica: Replica, message: AppendEntries) -> AppendEntries | None:
-        """The message, as much of it as can be taken, or None: to be dropped."""
+        """Return the message truncated to the entries that can be stored, or None if it must be dropped."""
         needs_room = replica.options.needs_room
         if self.disk is None or needs_room is None:
             return message

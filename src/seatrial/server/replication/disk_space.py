@@ -1,11 +1,11 @@
-"""Whether the disk has room for more records: they are refused long before a write fails.
+"""Track free disk space, so that records are rejected long before a write fails.
 
-A write that fails ends the node (`storage`), and with it reads, elections and the very deletions that would make room.
-So the last part of the disk is kept for these: clients' records are refused while less is free, and taken again once
-there is more, without anybody's doing.  A follower, too, stops taking records, but only when half of that is left:
-what leaders had taken before they knew is stored, and the deletions behind it can be.
-Rule: an append costs an addition; the disk is asked once a second and once in so many bytes.
-Knows nothing of what is written, and of other nodes' disks (`room`).
+A failed write stops the node, and with it reads, elections and the deletions that would free space. The last part of
+the disk is reserved for those. Client records are rejected while less than the reserve is free, and accepted again
+automatically afterwards. A follower stops accepting records only when half of the reserve is left, so that it can store
+the records that leaders accepted in the meantime and the deletions that follow them.
+
+An append only updates a counter. The disk is queried once per second and once every LOOK_BYTES.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ LOOK_BYTES: Final = 16 << 20
 
 
 class DiskState(StrEnum):
-    """OK; LOW: what is left is not for clients' records; FULL: nor for those that a leader sends."""
+    """The disk's state. LOW rejects client records, and FULL also rejects records replicated by a leader."""
 
     OK = "ok"
     LOW = "low"
@@ -30,22 +30,26 @@ class DiskState(StrEnum):
 
 
 class DiskRoom:
-    """One data directory's.  free_bytes: asks the disk; reserve_bytes: not for records, 0: they may fill the disk."""
+    """The free space of one data directory.
+
+    `free_bytes` queries the disk. `reserve_bytes` is the space that records may not use, or 0 to let them fill the
+    disk.
+    """
 
     def __init__(
         self, free_bytes: Callable[[], int], reserve_bytes: int, now_us: Callable[[], int], logger: Logger
     ) -> None:
         self.reserve_bytes = reserve_bytes
-        self.state = DiskState.OK  # as of when the disk was last asked
-        self.free_bytes = 0  # likewise
+        self.state = DiskState.OK  # as of the last query
+        self.free_bytes = 0  # as of the last query
         self._free_bytes = free_bytes
         self._now_us = now_us
         self._logger = logger
-        self._left = 0  # bytes to take until the disk is asked again
+        self._left = 0  # bytes that may be accepted before the next query
         self._asked_us: int | None = None
 
     def refusal(self, size: int) -> str | None:
-        """Why so many bytes of records cannot be taken now, with what to do about it; None: they can, and are."""
+        """Account for `size` bytes of client records, or return an error message with the remedy if they do not fit."""
         if self._state_with(size) is DiskState.OK:
             return None
         return (
@@ -54,11 +58,11 @@ class DiskRoom:
         )
 
     def takes(self, size: int) -> bool:
-        """Whether so many bytes of records that a leader sends can be taken now, and are."""
+        """Account for `size` bytes of replicated records, and return whether they fit."""
         return self._state_with(size) is not DiskState.FULL
 
     def look(self) -> None:
-        """To be called about once a second, so that it is known how things stand where nothing is written."""
+        """Refresh the state. Call this about once per second, so that it stays current without writes."""
         self._state_with(0)
 
     def _state_with(self, size: int) -> DiskState:
@@ -87,7 +91,7 @@ class DiskRoom:
             self._tell(was, {"free_bytes": free, "reserve_bytes": self.reserve_bytes})
 
     def _tell(self, was: DiskState, figures: dict[str, int]) -> None:
-        """Of a state that is another than it was."""
+        """Log a change of state."""
         if was is DiskState.OK:
             reached("records were refused because the disk was nearly full")
             self._logger.warning("disk_low", **figures, message="no records are taken from clients")

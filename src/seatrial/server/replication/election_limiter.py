@@ -1,12 +1,13 @@
-"""How many groups of one node may stand for election at once.
+"""Limit how many groups on one node campaign at the same time.
 
-A vote costs a sync of its group's file: a thousand elections at once would take longer than their own timeouts, and so
-never end.  How many are too many depends on the disks, of the voters too, and on who else uses them; what shows it is a
-candidate whose votes do not come in time.  So the limit is found as TCP finds its window: halved when such a candidate
-began after the last halving (those of one flock share one cause), raised by one with every election that is won.
-Rule: whoever was not elected in time makes room for the others, and queues again: it stays a candidate meanwhile, and
-may still win.  Groups that cannot be elected never keep out those that can.
-Knows nothing of time and of groups, but for their names.
+Each vote costs a sync of the group's log, so a thousand concurrent elections would exceed their own timeouts and never
+finish. The right limit depends on the disks of all voters and on their other load, and the only signal is a candidate
+whose votes arrive too late. The limit therefore adapts like TCP's congestion window. It grows by one for each election
+won, and is halved when a candidate times out that started after the previous halving (earlier ones share the same
+cause).
+
+Invariant: a group that times out gives up its slot and queues again, so groups that cannot win never block those that
+can. It remains a candidate meanwhile and may still win.
 """
 
 from __future__ import annotations
@@ -23,11 +24,11 @@ CAMPAIGNS_FIRST: Final = 8
 
 
 class Campaigns:
-    """Those under way on one node, and how many there may be."""
+    """The elections in progress on one node, and the limit on their number."""
 
     def __init__(self) -> None:
         self.limit = CAMPAIGNS_FIRST
-        self._under_way: dict[GroupId, int] = {}  # and how many there had been before it
+        self._under_way: dict[GroupId, int] = {}  # maps to the election's sequence number
         self._begun = 0
         self._begun_before_halving = 0
 
@@ -36,16 +37,16 @@ class Campaigns:
 
     @property
     def room(self) -> int:
-        """How many more groups may stand for election now."""
+        """The number of additional groups that may campaign now."""
         return max(self.limit - len(self._under_way), 0)
 
     @property
     def has_room(self) -> bool:
-        """Whether another group may."""
+        """Whether another group may campaign now."""
         return len(self._under_way) < self.limit
 
     def look(self, group: GroupId, role: int) -> None:
-        """The group's role is this now."""
+        """Record the group's current role."""
         if role in (Role.PRE_CANDIDATE, Role.CANDIDATE):
             if group not in self._under_way:
                 self._under_way[group] = self._begun
@@ -54,11 +55,11 @@ class Campaigns:
             self.limit = min(self.limit + 1, CAMPAIGNS_MAX)
 
     def ran_out_of_time(self, group: GroupId, role: int) -> bool:
-        """The group's election timeout has passed.  True if it was standing: then it is the others' turn."""
+        """Handle a group's election timeout. Return True if it was campaigning, in which case it loses its slot."""
         number = self._under_way.pop(group, None)
         if number is None:
             return False
-        # A pre-candidate that hears nothing wrote nothing: its peers are out of reach.
+        # A pre-candidate writes nothing, so its timeout means unreachable peers rather than slow disks.
         if role == Role.CANDIDATE and number >= self._begun_before_halving:
             reached("fewer groups stood for election at once because votes took too long")
             self._begun_before_halving = self._begun
@@ -66,5 +67,5 @@ class Campaigns:
         return True
 
     def ended(self, group: GroupId) -> None:
-        """The group is closed."""
+        """Release the slot of a closed group."""
         self._under_way.pop(group, None)

@@ -1,10 +1,9 @@
-"""How old what one replica shows may be, by its leader's word: the lease of a follower's reads.
+"""Bound the staleness of follower reads by using read indexes from the leader.
 
-A read index that was asked for at a time, and is applied here, proves that everything committed by that time is shown.
-So no clocks are compared: the age is the time that has passed here since the latest such question was asked.
+Once a read index requested at time T has been applied locally, the replica reflects everything committed by T. The
+staleness is therefore the local time elapsed since the latest such request, and no clocks are compared.
 
-Rule: the leader is asked only while somebody wants to know, and again when it did not answer.
-Knows nothing of what is read.
+The leader is queried only while a reader is waiting, and the query is retried if it fails.
 """
 
 from __future__ import annotations
@@ -20,7 +19,7 @@ NEVER: Final = -1
 
 
 class Asked(Protocol):
-    """As much of a `Replica` as this is about."""
+    """The part of `Replica` that this module uses."""
 
     @property
     def closed(self) -> bool: ...
@@ -33,21 +32,23 @@ class Asked(Protocol):
 
 
 class Freshness:
-    """Of one replica.  vouched_us: all that was committed by then, on the host's clock, is shown here (or NEVER)."""
+    """The freshness of one replica. It reflects everything committed by `vouched_us` on the host's clock (or NEVER)."""
 
     __slots__ = ("_pending_us", "_replica", "_retry", "_until_us", "_wanted_us", "vouched_us")
 
     def __init__(self, replica: Asked) -> None:
         self.vouched_us = NEVER
         self._replica = replica
-        self._pending_us = NEVER  # when the latest question without an answer was asked
+        self._pending_us = NEVER  # when the latest pending request was sent
         self._wanted_us = NEVER
         self._until_us = NEVER
         self._retry: asyncio.TimerHandle | None = None
 
     def want(self, since_us: int, until_us: int) -> None:
-        """Somebody waits until `until_us` for this to show all that was committed by `since_us`, which is no later than
-        now.  Who waits for a change of the replica (`Replica.changed`) is woken when it does."""
+        """Try, until `until_us`, to confirm that the replica reflects everything committed by `since_us`.
+
+        `since_us` must not be in the future. Waiters on `Replica.changed` are woken on confirmation.
+        """
         self._wanted_us = max(self._wanted_us, since_us)
         self._until_us = max(self._until_us, until_us)
         if max(self._pending_us, self.vouched_us) < since_us and self._retry is None:

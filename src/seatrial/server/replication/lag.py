@@ -1,7 +1,7 @@
-"""How far behind a follower is, in offsets and in seconds, from the leader's memory of its own recent past.
+"""Estimate a follower's lag in offsets and seconds from the leader's recent history.
 
-Rule: the leader remembers now and then (index, offset, time); a follower's match index is looked up in that memory, so
-that the hot path pays nothing.  Knows nothing of Raft beyond the index.
+The leader periodically samples (index, offset, time) and looks up a follower's match index in those samples, so the hot
+path pays nothing.
 """
 
 from __future__ import annotations
@@ -13,8 +13,9 @@ SAMPLES_MAX: Final = 240
 
 
 class Sample(NamedTuple):
-    """From `since_us` to `until_us`, at least, everything up to index `at` was committed and nothing behind it, and the
-    next offset was `offset`."""
+    """A period, at least from `since_us` to `until_us`, in which the commit index was `at` and the next offset
+    `offset`.
+    """
 
     at: int  # Raft index
     offset: int
@@ -23,14 +24,14 @@ class Sample(NamedTuple):
 
 
 class Lag(NamedTuple):
-    """`offsets` records and `seconds` behind; where the memory is too short for it, at least that much."""
+    """A follower's lag in records and seconds. Both are lower bounds if the history is too short."""
 
     offsets: int
     seconds: float
 
 
 class LagMemory:
-    """One partition's recent past, newest last."""
+    """The recent samples of one partition, newest last."""
 
     __slots__ = ("_samples",)
 
@@ -41,7 +42,7 @@ class LagMemory:
         return len(self._samples)
 
     def remember(self, index: int, offset: int, now_us: int) -> None:
-        """To be called now and then, and before the first thing that a follower may come to lack."""
+        """Take a sample. Call this periodically, and before the first append that a follower may lag behind on."""
         samples = self._samples
         if samples and samples[-1].at == index:
             samples[-1] = samples[-1]._replace(until_us=now_us)
@@ -51,11 +52,11 @@ class LagMemory:
             del samples[0]
 
     def forget(self) -> None:
-        """All of it: from here on somebody else may commit."""
+        """Discard all samples, because another leader may commit from now on."""
         self._samples.clear()
 
     def of(self, match_index: int, commit_index: int, high_watermark: int, now_us: int) -> Lag:
-        """The lag of a follower whose log is known to agree up to `match_index`."""
+        """Return the lag of a follower whose log matches up to `match_index`."""
         if match_index >= commit_index:
             return Lag(0, 0.0)
         now = Sample(commit_index, high_watermark, now_us, now_us)
@@ -67,6 +68,6 @@ class LagMemory:
         later = self._samples[after] if after < len(self._samples) else now
         share = (match_index - before.at) / max(later.at - before.at, 1)
         offset = before.offset + round((later.offset - before.offset) * share)
-        # What it lacks first was committed after `before` and no later than `later`: as late as its place between them.
+        # The first missing entry was committed between `before` and `later`, so interpolate its time.
         lacking_us = before.until_us + (later.since_us - before.until_us) * share
         return Lag(high_watermark - offset, (now_us - lacking_us) / 1e6)

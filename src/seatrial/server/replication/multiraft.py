@@ -1,10 +1,10 @@
-"""The host of all Raft groups of a node: one event loop, one timer, one transport, one storage.
+"""The host of all Raft groups on a node, which share one event loop, timer, transport and storage.
 
-Rule: a group that got any input is processed once, at the end of the loop turn, so that the messages of all groups
-leave in one write a peer and their saves in one group commit; a group without input costs nothing but its place in
-the timer's heap.  Where a group breaks off half-way (its log cannot be read back; a bug), all stop and `on_fatal` is
-told: what it had taken on is neither done nor undone, and a node that went on could send a vote that was never saved.
-Knows nothing of what groups are for.
+A group that received input is processed once, at the end of the loop iteration. The messages of all groups therefore go
+out in one write per peer, and their saves in one group commit. An idle group costs only an entry in the timer heap.
+
+Invariant: if processing a group fails (an unreadable log, or a bug), all groups stop and `on_fatal` is called. The
+group's work is half done, and a node that continued could send a vote that was never saved.
 """
 
 from __future__ import annotations
@@ -35,18 +35,18 @@ from seatrial.server.replication.replica import Machine, Replica, ReplicaOptions
 from seatrial.server.storage.base import LogStorage
 from seatrial.server.transport.base import Transport
 
-# Deadlines are rounded up to this, so that the heartbeats of many groups leave together.
+# Deadlines are rounded up to this step, so that the heartbeats of many groups are sent together.
 TIMER_STEP_US = 5_000
-REST_US = 1 << 50  # armed as good as never: waking arms it anew
-LATE_SHARE = 4  # a timer that is late by this part of an election timeout lets what has come meanwhile be read first
+REST_US = 1 << 50  # effectively never; waking the group rearms the timer
+LATE_SHARE = 4  # if the timer is late by 1/LATE_SHARE of an election timeout, pending input is read first
 READ_FIRST_S = 0.001
-LATE_TIMEOUTS_MAX = 8  # election timeouts that a node gives others in addition, at most, because it is late itself
-WATCHES_A_TIMEOUT = 4  # looks in an election timeout whether the leaders of resting followers are there
-GIVE_WAY_TIMEOUTS = 10  # election timeouts that a new group's preferred leader is given to be the first
-PROCESSED_A_TURN = 256  # groups; then connections and timers get their turn
-# Messages of groups that this node has not opened yet (a new topic's first election): kept for a moment.
+LATE_TIMEOUTS_MAX = 8  # the maximum extra election timeouts that a delayed node grants its peers
+WATCHES_A_TIMEOUT = 4  # checks per election timeout that the leaders of quiesced followers are alive
+GIVE_WAY_TIMEOUTS = 10  # election timeouts for which other nodes defer to a new group's preferred leader
+PROCESSED_A_TURN = 256  # groups per loop iteration, so that connections and timers also run
+# Messages for groups that are not open yet, such as a new topic's first election, are buffered briefly.
 EARLY_GROUPS_MAX = 1_024
-EARLY_MESSAGES_MAX = 8  # of one group
+EARLY_MESSAGES_MAX = 8  # per group
 
 
 class MultiRaft:
@@ -70,7 +70,7 @@ class MultiRaft:
         self.storage = storage
         self.transport = transport
         self.replicas: dict[GroupId, Replica] = {}
-        self.listeners: dict[GroupId, Callable[[Message], None]] = {}  # of ids that are no Raft groups
+        self.listeners: dict[GroupId, Callable[[Message], None]] = {}  # for ids that are not Raft groups
         self._early: dict[GroupId, list[Message]] = {}
         self.now_us = clock.now_us
         self.send: Callable[[GroupId, Sequence[Message]], None] = transport.send
@@ -86,7 +86,7 @@ class MultiRaft:
         self._timer: asyncio.TimerHandle | None = None
         self._timer_us = 0
         self._has_read_first = False
-        self._lateness = Lateness(LATE_TIMEOUTS_MAX * raft.election_timeout_us)  # of the timer
+        self._lateness = Lateness(LATE_TIMEOUTS_MAX * raft.election_timeout_us)  # estimates the timer's delay
         self._closed = False
         self._quiet = QuietGroups(
             raft.node_id,
@@ -98,25 +98,26 @@ class MultiRaft:
         self._beat_timer: asyncio.TimerHandle | None = None
         self._watch_timer: asyncio.TimerHandle | None = None
         self._campaigns = Campaigns()
-        # Groups whose time ran out and that may not stand for election yet.  Whoever is drawn is drawn at random: two
-        # nodes that have lost the same leader must not go through its groups side by side, and split each vote.
+        # Groups whose election timer has fired but that may not campaign yet. They are picked at random, because two
+        # nodes that lost the same leader must not go through its groups in the same order and split every vote.
         self._postponed: list[GroupId] = []
         self._is_postponed: set[GroupId] = set()
         self._draw = rng.child("campaigns")
 
     async def start(self) -> None:
-        """Listen for peers and dial them."""
+        """Listen for peers and connect to them."""
         await self.transport.start(self._receive)
 
     def open(
         self, group: GroupId, name: str, machine: Machine, voters: Sequence[NodeId], options: ReplicaOptions
     ) -> Replica:
-        """Begin to take part in a group, from what is stored of it.
+        """Open a group from its stored state and start participating in it.
 
-        `voters`: with which the group began; none on a node that was added later, and learns them from the leader.
+        `voters` are the group's initial voters. They are empty on a node that was added later and learns them from the
+        leader.
 
         Raises:
-            DamagedLog: its stored log is damaged; the group is not opened.
+            DamagedLog: The stored log is damaged, and the group is not opened.
         """
         assert group not in self.replicas, f"group {group} is open already"
         storage = self.storage.open_group(group)
@@ -138,18 +139,18 @@ class MultiRaft:
 
     def _chance_for(self, group: GroupId) -> Callable[[], float]:
         if "forget-vote" in self._raft.unsafe:
-            # A vote that is forgotten does harm only where two nodes ask for it in one term: let timers coincide.
+            # A forgotten vote is harmful only if two nodes campaign in the same term, so make the timers coincide.
             return lambda: 0.3
         return self._rng.child(f"raft/{group}").random
 
     def close_group(self, group: GroupId) -> None:
-        """Stop taking part; what is stored stays."""
+        """Stop participating in a group, keeping its stored data."""
         self.replicas.pop(group).close()
         self._campaigns.ended(group)
         self._quiet.closed(group)
 
     def remove_group(self, group: GroupId, *, done: Callable[[], None] = lambda: None) -> None:
-        """Stop taking part, and delete what is stored; `done` when that will survive a crash."""
+        """Stop participating in a group and delete its data. `done` is called once the deletion is durable."""
         if group in self.replicas:
             self.close_group(group)
         self._early.pop(group, None)
@@ -168,18 +169,18 @@ class MultiRaft:
 
     @property
     def may_campaign(self) -> bool:
-        """Whether another group may stand for election now (see `campaigns`)."""
+        """Whether another group may campaign now (see `election_limiter`)."""
         return self._campaigns.has_room
 
     def campaign(self, replica: Replica) -> None:
-        """Stand for election now, without waiting for the election timeout."""
+        """Start an election without waiting for the election timeout."""
         replica.campaign()
         self._campaigns.look(replica.group, replica.node.role)
 
     def give_way(self, replica: Replica) -> None:
-        """Leave the first election of a new group to its preferred leader, which stands as soon as it has heard of it.
+        """Leave a new group's first election to its preferred leader, which campaigns as soon as it opens the group.
 
-        Of a thousand new groups some nodes open the last ones seconds before others do.
+        With a thousand new groups, some nodes open the last ones seconds before others do.
         """
         replica.patient_until_us = self.now_us() + GIVE_WAY_TIMEOUTS * self._raft.election_timeout_us
 
@@ -195,7 +196,7 @@ class MultiRaft:
         return self._quiet.answered_us(replica, peer)
 
     def failed(self, error: Exception) -> None:
-        """Say and save nothing more, and have the process ended; what was being done is recovered from the disk."""
+        """Stop sending and saving, and report a fatal error. Interrupted work is recovered from disk on restart."""
         if self._closed:
             return
         self._closed = True
@@ -204,7 +205,7 @@ class MultiRaft:
         self._on_fatal(error)
 
     def greeted(self, peer: NodeId, disk: str) -> None:
-        """A peer said how its disk is: what it would not take is hardly sent to it."""
+        """Handle a peer's disk report, throttling replication to it while it is full."""
         probes = self._room.heard(peer, disk)
         if probes is None:
             return
@@ -214,14 +215,14 @@ class MultiRaft:
                 self.mark_dirty(replica)
 
     def hand_over_for_room(self, now_s: float) -> None:
-        """Have groups led where there is room for what they take; to be called about once a second."""
+        """Transfer leadership to nodes with free space if this one is short. Call this about once per second."""
         for replica in self.replicas.values() if self._room.is_short else ():
             transferee = self._room.transferee(replica)
             if transferee is not None:
                 replica.transfer_leadership(transferee)
 
     async def close(self) -> None:
-        """Stop all groups, finish what is queued for the disk, close connections."""
+        """Stop all groups, close the connections and finish queued disk writes."""
         self._closed = True
         for timer in (self._timer, self._beat_timer, self._watch_timer):
             if timer is not None:
@@ -250,15 +251,15 @@ class MultiRaft:
             ):
                 return
             replica.node.step(message, now_us)
-        except Exception as error:  # the process ends with it
+        except Exception as error:  # fatal to the process
             self.failed(error)
             return
-        # What answers a heartbeat is most of what an idle leader hears, and mostly there is nothing to do about it.
+        # Heartbeat responses are most of an idle leader's input, and they usually need no processing.
         if not replica.dirty and (type(message) is not HeartbeatResponse or replica.node.has_ready()):
             self.mark_dirty(replica)
 
     def _receive_apart(self, group: GroupId, message: Message) -> None:
-        """What is for none of the open groups."""
+        """Handle a message that is not for an open group."""
         if group == HOST_GROUP:
             self._receive_from_host(message)
         elif group in self.listeners:
@@ -273,7 +274,7 @@ class MultiRaft:
             self.mark_dirty(replica)
 
     def _keep_early(self, group: GroupId, message: Message) -> None:
-        """A topic that this node has not heard of yet, or that is deleted: Raft repeats what matters, but slowly."""
+        """Buffer a message for a topic that is not yet known here, or deleted. Raft would retransmit, but slowly."""
         if group not in self._early and len(self._early) >= EARLY_GROUPS_MAX:
             del self._early[next(iter(self._early))]
         reached("a message came for a group that was not open yet, and was kept")
@@ -295,7 +296,7 @@ class MultiRaft:
                 deadline_us = replica.node.next_deadline()
                 if deadline_us < replica.armed_us or not replica.armed_us:
                     self._arm(replica, deadline_us)
-        except Exception as error:  # the process ends with it
+        except Exception as error:  # fatal to the process
             self.failed(error)
             return
         self.transport.flush()
@@ -320,21 +321,21 @@ class MultiRaft:
         self._timer = self.loop.call_later(max(0, due_us - self.now_us()) / 1e6, self._tick)
 
     def _tick(self) -> None:
-        """Tick the groups that are due; one whose deadline has moved on is only put back."""
+        """Tick the groups that are due, and rearm those whose deadline has moved."""
         self._timer = None
         now_us = self.now_us()
         late_us = now_us - self._timer_us
         if late_us > self._raft.election_timeout_us // LATE_SHARE and not self._has_read_first:
-            # Heartbeats and answers that nobody has read yet are no silence.
+            # Unread heartbeats and responses must not be mistaken for silence.
             self._has_read_first = True
             self._timer = self.loop.call_later(READ_FIRST_S, self._tick)
             return
         self._has_read_first = False
         self._lateness.note(late_us)
-        was_scheduled, self._scheduled = self._scheduled, True  # what becomes dirty here is processed below
+        was_scheduled, self._scheduled = self._scheduled, True  # groups marked dirty here are processed below
         try:
             self._tick_those_due(now_us)
-        except Exception as error:  # the process ends with it
+        except Exception as error:  # fatal to the process
             self.failed(error)
             return
         finally:
@@ -360,7 +361,7 @@ class MultiRaft:
                 self._tick_replica(replica, now_us)
 
     def _tick_replica(self, replica: Replica, now_us: int) -> None:
-        """Unless the host's beat stands for the group's timers (see `quiet`)."""
+        """Tick a group, unless the host heartbeat replaces its timers (see `quiescence`)."""
         quiet = self._quiet
         if replica.node.is_leader:
             rests = quiet.may_rest(replica)
@@ -400,7 +401,7 @@ class MultiRaft:
             self._postponed.append(replica.group)
 
     def _let_stand(self) -> None:
-        """Look at as many of the postponed groups as there is room for elections: most have heard of a leader."""
+        """Rearm as many postponed groups as there are election slots. Most will have found a leader by now."""
         postponed = self._postponed
         if not postponed:
             return
@@ -415,7 +416,7 @@ class MultiRaft:
                 self._arm(replica, now_us)
 
     def _watch(self) -> None:
-        """Of followers that rest: a timer of each of them would be most of what idle groups cost."""
+        """Check on all quiesced followers with one timer. Per-group timers would dominate the cost of idle groups."""
         for replica, due_us in self._quiet.roused(self.now_us()):
             if not replica.closed:
                 self._arm(replica, due_us)

@@ -1,10 +1,11 @@
-"""The proposals of one group that were made here and have no fate yet.
+"""Track one group's local proposals until their outcome is known.
 
-Rule: a proposal ends in the machine's result only when this very entry (index and term), or the command of this very
-request id, was applied here; it is surely lost only when an entry of a later term was applied in or before its place;
-everything else ends as unknown.  What another node passed on, and sends once, is taken once, however often its message
-comes: a write that is carried out again after a later one would take that one back.
-Knows nothing of how entries are replicated.
+Invariant: a proposal succeeds only when its own entry (index and term), or the command with its request id, is applied
+locally. It has definitely failed only when an entry of a later term is applied at or before its index. Every other
+outcome is unknown.
+
+A forwarded command that its sender never retries is accepted only once, even if the message is duplicated. Otherwise a
+repeated write could undo a later one.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from seatrial.server.errors import OutcomeUnknown, ProposalLost
 from seatrial.server.raft.ids import Index, Term
 from seatrial.server.raft.messages import COMMAND, Entry
 
-TAKEN_MAX: Final = 4096  # of the commands that others passed on, so many are known again
+TAKEN_MAX: Final = 4096  # the number of forwarded commands remembered for deduplication
 
 
 class Waiter:
@@ -34,10 +35,10 @@ class Waiter:
 
 
 class OpenProposals:
-    """Those appended here, in the order of their indexes, and those passed on to a leader, by request id.
+    """The pending proposals: local ones in index order, and forwarded ones by request id.
 
-    `request_id`: the id by which a command that was passed on is known again, from its bytes.
-    `once_id`: the same of a command that its sender sends but once; None: there are none, or this is not one.
+    `request_id` extracts the id that identifies a forwarded command. `once_id` does the same for a command that its
+    sender never retries and returns None for others. It may be None if there are no such commands.
     """
 
     __slots__ = ("_name", "_once_id", "_request_id", "_requests", "_taken", "waiters")
@@ -60,26 +61,27 @@ class OpenProposals:
 
     @property
     def forwarded(self) -> int:
-        """How many wait for a command that was passed on."""
+        """The number of pending forwarded commands."""
         return len(self._requests)
 
     def appended(self, term: Term, index: Index, future: asyncio.Future[Any]) -> None:
-        """`future` waits for the entry with this id."""
+        """Register `future` to wait for the entry with this term and index."""
         self.waiters.append(Waiter(term, index, future))
 
     def passed_on(self, request_id: bytes, future: asyncio.Future[Any]) -> None:
-        """`future` waits for the command with this request id; forgotten when it is cancelled."""
+        """Register `future` to wait for the command with this request id. Cancelling it removes the registration."""
         self._requests[request_id] = future
         future.add_done_callback(lambda ended: self._forget(request_id, ended))
 
     def _forget(self, request_id: bytes, ended: asyncio.Future[Any]) -> None:
-        if self._requests.get(request_id) is ended:  # it may have been sent again under the same id
+        if self._requests.get(request_id) is ended:  # the command may have been resent under the same id
             del self._requests[request_id]
 
     def was_taken(self, data: bytes) -> bool:
-        """Whether this command, which another node passed on and sends once, came before; from now on it has.
+        """Return whether this forwarded, never-retried command has been seen before, and remember it.
 
-        A copy can only come to where the first went; what is forgotten in a restart came over a connection of before.
+        A duplicate can only reach the node that received the original. Forgetting ids on restart is safe, because they
+        arrived over connections that no longer exist.
         """
         name = None if self._once_id is None else self._once_id(data)
         if name is None:
@@ -92,7 +94,7 @@ class OpenProposals:
         return False
 
     def applied(self, entry: Entry, result: Any) -> None:
-        """`entry` was applied here with this result."""
+        """Complete the proposal, if any, that was waiting for `entry`."""
         waiters = self.waiters
         if waiters and waiters[0].index == entry.index:
             waiter = waiters.popleft()
@@ -106,7 +108,7 @@ class OpenProposals:
                 future.set_result(result)
 
     def term_begun(self, entry: Entry) -> None:
-        """Terms never fall along a log, so no entry of an older term can follow `entry`: those proposals are lost."""
+        """Fail the proposals from terms before `entry`'s. Terms never decrease along a log, so they are lost."""
         kept: deque[Waiter] = deque()
         for waiter in self.waiters:
             if waiter.term < entry.term:
@@ -118,21 +120,21 @@ class OpenProposals:
         self.waiters.extend(kept)
 
     def skipped_to(self, index: Index) -> None:
-        """A snapshot up to `index` took the place of entries that were never seen here."""
+        """Mark the proposals up to `index` as unknown, because a snapshot replaced entries that were never seen here."""
         while self.waiters and self.waiters[0].index <= index:
             reached("a snapshot was installed over an open proposal")
             hidden = OutcomeUnknown(f"{self._name} caught up by a snapshot that hides the entry's fate")
             fail(self.waiters.popleft().future, hidden)
 
     def give_up(self, term: Term) -> None:
-        """The lead of `term` was lost a while ago: what is still open of it, and before it, is unknown."""
+        """Mark the proposals up to `term` as unknown, some time after leadership in that term was lost."""
         while self.waiters and self.waiters[0].term <= term:
             waiter = self.waiters.popleft()
             reached("a proposal's fate stayed unknown after the lead was lost")
             fail(waiter.future, OutcomeUnknown(f"lost the lead of {self._name} with entry {waiter.index} open"))
 
     def close(self) -> None:
-        """Nothing more will be applied here."""
+        """Mark all proposals as unknown, because nothing more will be applied."""
         gone = OutcomeUnknown(f"{self._name} was closed on this node")
         for waiter in self.waiters:
             reached("a group was closed with a proposal open")
@@ -143,6 +145,6 @@ class OpenProposals:
 
 
 def fail(future: asyncio.Future[Any], error: Exception) -> None:
-    """End a future in an error, unless it has ended or nobody waits any more."""
+    """Set `error` on a future unless it is already done or cancelled."""
     if not future.done():
         future.set_exception(error)

@@ -1,18 +1,21 @@
-"""One beat a node stands for the heartbeats of its groups: it says which of them the node leads, busy or idle.
+"""Quiesce idle groups by replacing their heartbeats with one host heartbeat that lists the groups a node leads.
 
-    leader's host                           follower's host
-    a group that is led here: listed  ────▶ its election timer rests while beats with its (group, term) come;
-                                            one watch a host looks whether they still do
-    idle for a moment: falls quiet          (no heartbeats of its own; whatever happens to it wakes it)
-    led no more: unlisted             ────▶ its own timers count again
-      (only what changed is told; all of it at times, and to a host that missed a change)
-    beats unanswered by a majority:
-      quiet groups wake, and check their quorum
+On the leader's host:
+- Every group that it leads is listed with its term, whether busy or idle, and is unlisted when leadership ends.
+- A briefly idle group quiesces and sends no heartbeats of its own. Any input wakes it.
+- If a majority stops responding to host heartbeats, the quiesced groups wake and check their quorum.
+- Only changes to the list are sent. The full list is sent periodically, and to any host that missed a change.
 
-Heartbeats of 1,000 idle groups cost 40 % of a core a node; this costs one small message a beat.  Safety does not rest
-on it: Raft is safe whatever the timers do, and a group is told only what its host knows first hand (a leader, that its
-followers' hosts answered just now; a follower, that the leader's host still names this group and term).
-Groups are listed only where there are many (`GROUPS_MIN`).  Knows nothing of what groups are for.
+On a follower's host:
+- A group's election timer is suspended while host heartbeats list its (group, term), and resumes when it is unlisted.
+- One timer per host checks that those heartbeats are still arriving.
+
+Per-group heartbeats for 1,000 idle groups cost 40 % of a core per node, whereas this costs one small message per
+interval. It is used only if there are at least `GROUPS_MIN` groups.
+
+Safety does not depend on it. Raft is safe whatever the timers do, and a group is given only facts that its host knows
+directly: on a leader, that the followers' hosts have just responded, and on a follower, that the leader's host still
+lists this group and term.
 """
 
 from __future__ import annotations
@@ -30,26 +33,28 @@ from seatrial.server.raft.messages import ForwardProposal, Heartbeat, HeartbeatR
 from seatrial.server.replication.delay_estimator import Lateness
 from seatrial.server.replication.replica import Replica
 
-HOST_GROUP: Final = GroupId(2)  # not a Raft group: what hosts say to each other travels under this id
+HOST_GROUP: Final = GroupId(2)  # not a Raft group; host-to-host messages use this id
 GROUPS_MIN: Final = 64
-IDLE_BEATS: Final = 1  # a group that had nothing to do for so many heartbeats falls quiet
-# So many election timeouts without a beat are silence.  With hundreds of groups a loop turn may take one of them; and
-# what silence does, to all of them at once, would make a node that is late later still.  Of a host that is late all the
-# time, more are.
+IDLE_BEATS: Final = 1  # a group quiesces after this many idle heartbeat intervals
+# A host counts as silent after this many election timeouts without a heartbeat. With hundreds of groups, one loop
+# iteration may take a whole timeout, and waking them all at once would slow an overloaded node further. The threshold
+# rises, up to the maximum, for a host that is consistently late.
 SILENCE_TIMEOUTS: Final = 3
 SILENCE_TIMEOUTS_MAX: Final = 10
-# The whole list is repeated, for hosts that missed it: after so many beats, or one for so many groups in it.
+# The full list is resent for hosts that missed it, every LIST_EVERY_BEATS heartbeats or, if that is longer, after one
+# heartbeat per GROUPS_A_BEAT listed groups.
 LIST_EVERY_BEATS: Final = 10
 GROUPS_A_BEAT: Final = 32
 _HEAD: Final = Struct(">BQ")  # kind, epoch of the list
-_BASE: Final = Struct(">Q")  # with changes: the epoch of the list that they change
-BEAT, BEAT_WITH_LIST, ANSWER, BEAT_WITH_CHANGES, ANSWER_LOST = range(5)  # the last: the list is not known here
-_LINE_BYTES: Final = 24  # of a list: group, term, commit index
-_UNLISTED: Final = 0  # as a term among the changes: the group is in the list no more
+_BASE: Final = Struct(">Q")  # the epoch of the list that the changes apply to
+# ANSWER_LOST: the receiver does not have the list.
+BEAT, BEAT_WITH_LIST, ANSWER, BEAT_WITH_CHANGES, ANSWER_LOST = range(5)
+_LINE_BYTES: Final = 24  # one list item: group, term, commit index
+_UNLISTED: Final = 0  # as the term in a change: the group was removed from the list
 
 
 class Heard:
-    """What another node's host said last, the groups that it leads, and when; and how long it is silent in between."""
+    """The last heartbeat from another host: the groups that it leads, the time, and the usual gap between heartbeats."""
 
     __slots__ = ("at_us", "came_us", "epoch", "pauses", "terms")
 
@@ -57,12 +62,12 @@ class Heard:
         self.epoch = -1
         self.at_us = -(1 << 62)
         self.terms: dict[int, int] = {}
-        self.came_us = 0  # the last beat or answer, of whatever list
+        self.came_us = 0  # when the last heartbeat or response arrived, for any epoch
         self.pauses = Lateness(silence_max_us)
 
 
 class QuietGroups:
-    """Both sides of it, for one host.  groups_min, idle_beats: as the constants; a simulation makes them smaller."""
+    """The leader and follower sides of quiescence for one host. Simulations lower `groups_min` and `idle_beats`."""
 
     def __init__(
         self,
@@ -82,44 +87,45 @@ class QuietGroups:
         self._timeout_us = election_timeout_us
         self.groups_min = GROUPS_MIN
         self.idle_beats = IDLE_BEATS
-        self._led: dict[GroupId, Replica] = {}  # groups that this node leads, as it says
-        self._quiet: dict[GroupId, Replica] = {}  # of these, the ones that have nothing to say themselves
+        self._led: dict[GroupId, Replica] = {}  # the groups listed as led by this node
+        self._quiet: dict[GroupId, Replica] = {}  # the quiesced subset of `_led`
         self._epoch = 0
         self._listed_epoch = 0
-        self._changed: dict[GroupId, None] = {}  # listed or unlisted since the last beat
-        self._lost: set[NodeId] = set()  # peers that do not know the list
-        self._beats_to_list = 0  # so many more until the whole list is sent
+        self._changed: dict[GroupId, None] = {}  # listed or unlisted since the last heartbeat
+        self._lost: set[NodeId] = set()  # peers that need the full list
+        self._beats_to_list = 0  # heartbeats until the full list is sent
         self._beat_us = 0
         self._answered_us: dict[NodeId, int] = {}
         self._heard: defaultdict[NodeId, Heard] = defaultdict(lambda: Heard(self._silence_max_us))
-        self._resting: dict[NodeId, dict[GroupId, Replica]] = {}  # followers, by leader
-        self._unnamed: list[Replica] = []  # that rested, and that their leader's host names no more
+        self._resting: dict[NodeId, dict[GroupId, Replica]] = {}  # quiesced followers, by leader
+        self._unnamed: list[Replica] = []  # quiesced followers that their leader's host no longer lists
 
     def __len__(self) -> int:
-        """How many groups are quiet."""
+        """Return the number of quiesced groups."""
         return len(self._quiet)
 
     def _is_silent(self, peer: NodeId, since_us: int, now_us: int) -> bool:
-        """Whether its host, heard last then, was silent for longer than it ever is."""
+        """Return whether the peer's host, last heard at `since_us`, has been silent for unusually long."""
         silent_us = now_us - since_us
         return silent_us >= self._silence_us and silent_us >= self._heard[peer].pauses.bound_us
 
     def _came(self, peer: NodeId, now_us: int) -> Heard:
         heard = self._heard[peer]
-        if heard.came_us and now_us - heard.came_us < self._silence_max_us:  # else it was gone, and not late
+        # A longer gap means that it was down, not slow.
+        if heard.came_us and now_us - heard.came_us < self._silence_max_us:
             heard.pauses.note(now_us - heard.came_us)
         heard.came_us = now_us
         return heard
 
-    # ---- a leader's side -------------------------------------------------------------------------------------------
+    # ---- leader side -----------------------------------------------------------------------------------------------
 
     @property
     def names_any(self) -> bool:
-        """Whether there is anything to beat for."""
+        """Whether any groups are listed, so that host heartbeats are needed."""
         return bool(self._led)
 
     def name(self, replica: Replica) -> bool:
-        """Asked when a leader's heartbeat is due: whether the beat of the host says from now on that it leads."""
+        """List a group when its heartbeat is due. Return False if the node has too few groups for listing."""
         if len(self._replicas) < self.groups_min:
             return False
         if replica.group not in self._led:
@@ -128,12 +134,12 @@ class QuietGroups:
         return True
 
     def role_changed(self, replica: Replica) -> None:
-        """A group that is led in another term, or by somebody else, is not the one that was named."""
+        """Unlist a group whose term or leader has changed."""
         if replica.group in self._led:
             self.closed(replica.group)
 
     def may_rest(self, replica: Replica) -> bool:
-        """Asked then, too: whether the beat of the host is all that the group has to say from now on."""
+        """List a group when its heartbeat is due, and quiesce it if possible. Return whether it quiesced."""
         if not self.name(replica) or replica.idle_beats < self.idle_beats:
             return False
         node = replica.node
@@ -143,7 +149,7 @@ class QuietGroups:
         if any(follower.match_index != last_index for follower in node.followers()):
             return False
         self._quiet[replica.group] = replica
-        self._list_changed(replica.group)  # with what is committed, for who missed it
+        self._list_changed(replica.group)  # publishes the commit index to followers that missed it
         return True
 
     def _list_changed(self, group: GroupId) -> None:
@@ -151,7 +157,7 @@ class QuietGroups:
         self._changed[group] = None
 
     def wake(self, replica: Replica, now_us: int) -> None:
-        """Something happens to a quiet group: what its host knows of its followers' nodes, it may know."""
+        """Wake a quiesced group, and credit it with a heartbeat response from each peer whose host is responding."""
         if self._quiet.pop(replica.group, None) is None:
             return
         replica.idle_beats = 0
@@ -159,34 +165,34 @@ class QuietGroups:
             replica.node.step(HeartbeatResponse(peer, self._node_id, replica.node.term, 0), now_us)
 
     def bear_with(self, replica: Replica, now_us: int) -> None:
-        """Before a busy leader checks its quorum: where its followers' answers are late, their hosts may be there."""
+        """Before a busy leader checks its quorum, credit late followers with the liveness of their hosts."""
         late_us = now_us - self._timeout_us * 3 // 4
         if any(last_response_us < late_us for _, _, last_response_us, _ in replica.node.followers()):
             for peer in self._answering(replica, now_us):
                 replica.node.vouch(peer, now_us)
 
     def _answering(self, replica: Replica, now_us: int) -> list[NodeId]:
-        """Members whose hosts answer beats."""
+        """Return the members whose hosts are responding to host heartbeats."""
         configuration = replica.node.configuration
         answered = sorted(self._answered_us.items())
         return [p for p, at_us in answered if not self._is_silent(p, at_us, now_us) and takes_part(configuration, p)]
 
     def answered_us(self, replica: Replica, peer: NodeId) -> int:
-        """When the peer's host last answered a beat that stood for this group's; 0 where none does."""
+        """Return when the peer's host last responded to a host heartbeat, or 0 if the group is not quiesced."""
         return self._answered_us.get(peer, 0) if replica.group in self._quiet else 0
 
     def closed(self, group: GroupId) -> None:
-        """The group is not led here any more, nor in this term: nobody must take it for that."""
+        """Unlist a group that this node no longer leads in the listed term."""
         self._quiet.pop(group, None)
         if self._led.pop(group, None) is not None:
             self._list_changed(group)
 
     def beat(self, now_us: int) -> list[Replica]:
-        """Send this host's beat; returns the groups to wake because a majority of their nodes is silent."""
+        """Send the host heartbeat. Return the groups to wake because a majority of their nodes is silent."""
         if not self._led:
             return []
         if now_us - self._beat_us >= self._silence_us:
-            self._answered_us.clear()  # nothing was asked for a while: an old answer is not silence
+            self._answered_us.clear()  # no heartbeats were sent for a while, so old responses do not indicate silence
         self._beat_us = now_us
         self._beats_to_list -= 1
         to_most = self._changes() if self._beats_to_list > 0 else self._whole_list()
@@ -198,7 +204,7 @@ class QuietGroups:
         for peer in self._peers():
             data = self._whole_list() if peer in self._lost else to_most
             self._send(HOST_GROUP, [ForwardProposal(self._node_id, peer, Term(0), data)])
-            # The first beat of all: count the silence from here.
+            # For the first heartbeat, measure silence from now.
             if self._is_silent(peer, self._answered_us.setdefault(peer, now_us), now_us):
                 silent.add(peer)
         self._lost.clear()
@@ -217,7 +223,7 @@ class QuietGroups:
         return _HEAD.pack(BEAT_WITH_LIST, self._epoch) + self._lines(self._led)
 
     def _changes(self) -> bytes:
-        """A beat for those that know the list of the last one."""
+        """Encode a heartbeat for peers that have the previous list."""
         if not self._changed:
             return _HEAD.pack(BEAT, self._epoch)
         head = _HEAD.pack(BEAT_WITH_CHANGES, self._epoch) + _BASE.pack(self._listed_epoch)
@@ -233,10 +239,10 @@ class QuietGroups:
                 flat.extend((group, replica.node.term, replica.node.commit_index))
         return flat.tobytes()
 
-    # ---- a follower's side -----------------------------------------------------------------------------------------
+    # ---- follower side ---------------------------------------------------------------------------------------------
 
     def receive(self, message: Message, now_us: int) -> list[tuple[Replica, Message]]:
-        """A beat or an answer from another host; returns messages that groups here have missed."""
+        """Handle a host heartbeat or response, and return the messages that local groups have missed."""
         if not isinstance(message, ForwardProposal) or len(message.data) < _HEAD.size:
             return []
         kind, epoch = _HEAD.unpack_from(message.data)
@@ -263,7 +269,7 @@ class QuietGroups:
         return missed
 
     def _listed(self, leader: NodeId, heard: Heard, epoch: int, lines: bytes) -> list[tuple[Replica, Message]]:
-        """Take lines into the leader's list, which is that of `epoch` then; returns what groups here have missed."""
+        """Merge `lines` into the leader's list, advance it to `epoch`, and return the messages that groups missed."""
         flat = array("Q")
         flat.frombytes(lines[: len(lines) - len(lines) % _LINE_BYTES])
         heard.epoch = epoch
@@ -276,10 +282,10 @@ class QuietGroups:
         return self._behind(leader, flat)
 
     def _behind(self, leader: NodeId, flat: array[int]) -> list[tuple[Replica, Message]]:
-        """Groups that did not hear of their last commit before the leader fell quiet.
+        """Return heartbeats for the groups that missed their last commit index before the leader quiesced.
 
-        Beyond what a follower acknowledged it may hold entries that conflict with what is committed.  An entry of the
-        leader's own term shows that there are none up to it (§5.3, log matching).
+        Beyond what it acknowledged, a follower may hold entries that conflict with committed ones. An entry of the
+        leader's own term proves that there is no conflict up to it (§5.3, log matching).
         """
         behind: list[tuple[Replica, Message]] = []
         for group, term, commit in zip(flat[0::3], flat[1::3], flat[2::3], strict=True):
@@ -303,7 +309,7 @@ class QuietGroups:
                 self._unnamed.append(resting.pop(group))
 
     def rest(self, replica: Replica) -> None:
-        """This follower, led quietly, needs no timer of its own until `roused` names it."""
+        """Suspend the timer of a follower with a listed leader, until `roused` returns it."""
         assert replica.node.leader is not None
         self._resting.setdefault(replica.node.leader, {})[replica.group] = replica
 
@@ -312,7 +318,7 @@ class QuietGroups:
         return bool(self._unnamed) or any(self._resting.values())
 
     def roused(self, now_us: int) -> list[tuple[Replica, int]]:
-        """Followers that rested and need their timers again, and when: their leader's host is silent, or woke them."""
+        """Return (follower, deadline) for each quiesced follower whose leader's host is silent or has unlisted it."""
         roused = [(replica, now_us + self._timeout_us) for replica in self._unnamed]
         self._unnamed.clear()
         for leader, resting in self._resting.items():
@@ -325,7 +331,7 @@ class QuietGroups:
         return replica.node.leader == leader and replica.node.term == term
 
     def is_led_quietly(self, replica: Replica, now_us: int) -> bool:
-        """Whether this follower's leader was vouched for by its host a moment ago."""
+        """Return whether a recent host heartbeat from this follower's leader lists its group and term."""
         node = replica.node
         leader = node.leader
         if leader is None or leader == self._node_id:
@@ -334,7 +340,7 @@ class QuietGroups:
         return heard.terms.get(replica.group) == node.term and not self._is_silent(leader, heard.at_us, now_us)
 
     def remind(self, replica: Replica, now_us: int) -> None:
-        """Before a vote is asked of a quiet follower: its leader is as alive as if it had sent a heartbeat."""
+        """Give a quiesced follower a heartbeat from its live leader, before it handles a vote request."""
         node = replica.node
         if self.is_led_quietly(replica, now_us):
             assert node.leader is not None

@@ -1,7 +1,7 @@
-"""Linearizable reads of one group: all that begin in one loop turn share one read index.
+"""Linearizable reads for one group. All reads that start in one loop iteration share a read index.
 
-Rule: a read's future ends only after everything up to a read index that the leader vouched for, and that was asked
-for after the read began, is applied here.  Knows nothing of what is read.
+Invariant: a read completes only after the replica has applied a read index that was requested after the read started
+and was confirmed by the leader.
 """
 
 from __future__ import annotations
@@ -18,13 +18,13 @@ from seatrial.server.raft.node import RaftNode
 from seatrial.server.raft.read_index import ReadState
 from seatrial.server.replication.proposals import fail
 
-READ_PATIENCE_US: Final = 2_000_000  # an index that was not answered by then is given up (the caller may ask again)
-READ_ATTEMPT_S: Final = 0.5  # a read index request may be lost with its leader: ask again
-RETRY_S: Final = 0.02  # between two attempts while no leader is known
+READ_PATIENCE_US: Final = 2_000_000  # a read index request is abandoned after this time, and the caller may retry
+READ_ATTEMPT_S: Final = 0.5  # retry interval, because a request may be lost with its leader
+RETRY_S: Final = 0.02  # retry interval while no leader is known
 
 
 class Readable(Protocol):
-    """What waiting for a linearizable read needs of a replica."""
+    """The part of a replica that a linearizable read uses."""
 
     def read_barrier(self) -> asyncio.Future[None]: ...
 
@@ -32,9 +32,9 @@ class Readable(Protocol):
 
 
 async def until_current(replica: Readable, timeout_s: float) -> None:
-    """Return when the replica has applied everything that was committed when this was called; asks again meanwhile.
+    """Wait, with retries, until the replica has applied everything that was committed before this call.
 
-    Raises DeadlinePassed (definite) when no leader could vouch for it in time.
+    Raises DeadlinePassed (definite) if no leader confirms the read in time.
     """
     loop = asyncio.get_running_loop()
     deadline = loop.time() + timeout_s
@@ -53,7 +53,7 @@ async def until_current(replica: Readable, timeout_s: float) -> None:
 
 
 class ReadBatch:
-    """All reads that joined one read index."""
+    """The reads that share one read index."""
 
     __slots__ = ("asked_us", "futures", "index")
 
@@ -64,12 +64,12 @@ class ReadBatch:
 
 
 class ReadBarriers:
-    """The reads that wait: for this turn's read index, for its answer, or for that index to be applied."""
+    """The pending reads, which wait for a read index to be requested, then confirmed, then applied."""
 
     __slots__ = ("_asked", "_joining", "_name", "_ripening", "batches")
 
     def __init__(self, name: str) -> None:
-        self.batches = 0  # read indexes asked for so far; also the context of the last one
+        self.batches = 0  # the number of requests so far, which is also the latest context
         self._name = name
         self._joining: ReadBatch | None = None
         self._asked: dict[int, ReadBatch] = {}  # by context, oldest first
@@ -89,7 +89,7 @@ class ReadBarriers:
         self._joining.futures.append(future)
 
     def ask(self, node: RaftNode, now_us: int) -> None:
-        """Ask for one read index for all that joined."""
+        """Request one read index for all reads that have joined."""
         batch, self._joining = self._joining, None
         assert batch is not None
         for context in list(self._asked):
@@ -119,7 +119,7 @@ class ReadBarriers:
         self.applied(last_applied)
 
     def applied(self, last_applied: Index) -> None:
-        """Everything up to there is applied: end the reads that waited for it."""
+        """Complete the reads whose index is at most `last_applied`."""
         if not self._ripening:
             return
         ripe = [batch for batch in self._ripening if batch.index <= last_applied]

@@ -1,11 +1,10 @@
-"""One Raft group on this node: the pure node, its storage and its state machine, wired in the order Raft demands.
+"""One Raft group on this node, which connects the Raft core to its storage and state machine.
 
-Rule (raft.Ready): a Ready's `messages` leave at once, its save is queued, what is committed is applied, reads are
-answered, and only when the save is durable do `messages_after_save` leave and the node advance; several Readys may be
-on their way to disk, and they finish in order.  A proposal's future ends in the machine's result only when this
-very entry (index and term) was applied here.  An exception on the way breaks this order (its Ready was taken, and is
-never finished), so it ends the node (`Host.failed`).
-Knows nothing of Kafka, HTTP or what commands mean.
+Invariant (see raft.Ready): for each Ready, `messages` are sent, the save is queued, committed entries are applied and
+reads are completed. Only when the save is durable are `messages_after_save` sent and the node advanced. Several Readys
+may be in flight, and they finish in order. A proposal succeeds only when its own entry (index and term) is applied.
+
+An exception leaves a Ready taken but never finished, which breaks this order, so it stops the node (`Host.failed`).
 """
 
 from __future__ import annotations
@@ -28,12 +27,12 @@ from seatrial.server.replication.read_barriers import ReadBarriers
 from seatrial.server.replication.write_pipeline import SaveQueue
 from seatrial.server.storage.base import GroupStorage
 
-ENTRY_BYTES = 256  # what applying an entry again costs, in bytes of a snapshot
-READYS_A_TURN = 16  # then other groups get their turn
+ENTRY_BYTES = 256  # the cost of replaying one entry, in equivalent snapshot bytes
+READYS_A_TURN = 16  # then other groups are processed
 
 
 class Machine(Protocol):
-    """A state machine that also keeps a digest of everything applied, to compare replicas by."""
+    """A state machine that also keeps a digest of all applied entries, for comparing replicas."""
 
     @property
     def digest(self) -> str: ...
@@ -46,7 +45,7 @@ class Machine(Protocol):
 
 
 class Host(Protocol):
-    """What a replica wants of the process it lives in."""
+    """The services that a replica needs from its process."""
 
     loop: asyncio.AbstractEventLoop
 
@@ -60,29 +59,30 @@ class Host(Protocol):
     def role_changed(self, replica: Replica) -> None: ...
 
     def configuration_changed(self, replica: Replica) -> None:
-        """Another configuration is in effect here, committed or not."""
+        """Handle a new configuration taking effect, whether or not it is committed."""
 
     def heard_us(self, replica: Replica, peer: NodeId) -> int:
-        """When the peer's node last answered in the name of this group, which leads and rests; 0 where it does not."""
+        """Return when the peer's host last responded on behalf of this quiesced leader, or 0 if not quiesced."""
 
     def failed(self, error: Exception) -> None:
-        """Something broke off half-way: nothing more may leave this node, nor be saved by it."""
+        """Handle a fatal error. The node must not send or save anything more."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ReplicaOptions:
-    """How a group is kept.
+    """The options of one group.
 
-    `snapshot_entries` / `snapshot_bytes`: a snapshot is made when that much was applied since the last one; and as much
-    as that one holds, so that a large state is not written again and again for few changes.
-    `keep_entries`: how much of the log stays behind a snapshot for slow followers; None keeps all of it.  Of large
-    entries it is what came since the snapshot before: whoever lacks more is sent the snapshot sooner.
-    `request_id`: the id by which a forwarded command is known again, from its bytes (None: it has none).
-    `once_id`: the same of a command that its sender sends but once; None: there are none, or this is not one.
-    `predict`: only for the planted bug `ack-before-commit`: a result made up before the entry is committed.
-    `needs_room`: whether a command is data of clients, which is not taken while disks are nearly full; None: none is.
-    `stable`: what the Raft node is to see of the group's storage; None: the storage itself.
-    `grace_us`: how long after losing the lead a proposal may still end in a definite answer.
+    Attributes:
+        snapshot_entries, snapshot_bytes: A snapshot is taken once either amount has been applied since the last one,
+            and at least as much as that snapshot's size, so that a large state is not rewritten for few changes.
+        keep_entries: How many entries are retained before a snapshot for slow followers, or None for all. With large
+            entries, only those since the previous snapshot are kept, and slower followers get the snapshot.
+        request_id: Extracts the id of a forwarded command, or returns None if it has none.
+        once_id: Like `request_id`, but only for commands that their sender never retries.
+        predict: Fabricates a result before the entry commits. Used only by the deliberate bug `ack-before-commit`.
+        needs_room: Returns whether a command is client data, which is rejected while disks are nearly full.
+        stable: Wraps the group's storage for the Raft node. If None, the node reads the storage directly.
+        grace_us: How long after losing leadership a proposal may still get a definite outcome.
     """
 
     snapshot_entries: int = 20_000
@@ -118,13 +118,13 @@ class Replica:
         self.host = host
         self.options = options
         self.closed = False
-        self.armed_us = 0  # when the host's timer will next look at this group
-        self.patient_until_us = 0  # while nobody has stood for election in this group, it is left to another node
+        self.armed_us = 0  # when the host's timer next checks this group
+        self.patient_until_us = 0  # until then, the group's first election is left to another node
         self.dirty = False
-        self.idle_beats = 0  # heartbeats since anything but heartbeats happened, on a leader
+        self.idle_beats = 0  # on a leader: heartbeat intervals without other activity
         self.last_applied: Index = Index(0)
         self.applied_term: Term = Term(0)
-        self.durable_term: Term = storage.hard_state.term  # what a power failure would leave of the node's
+        self.durable_term: Term = storage.hard_state.term  # the term that would survive a power loss
         self._told_commit: Index = Index(0)
         self.proposals = OpenProposals(name, options.request_id, options.once_id)
         self.reads = ReadBarriers(name)
@@ -149,15 +149,15 @@ class Replica:
             self.last_applied = snapshot.meta.last_included_index
             self.applied_term = snapshot.meta.last_included_term
 
-    # ---- what others ask of it -------------------------------------------------------------------------------------
+    # ---- requests --------------------------------------------------------------------------------------------------
 
     def propose(self, data: bytes) -> asyncio.Future[Any]:
-        """Append `data` here, as the leader; the future gives what applying it returned.
+        """Append `data` as the leader, and return a future for the result of applying it.
 
-        The future fails with ProposalLost (surely not applied) or OutcomeUnknown (may have been).
+        The future fails with ProposalLost (definitely not applied) or OutcomeUnknown (possibly applied).
 
         Raises:
-            NotLeader, ProposalDropped: nothing was appended.
+            NotLeader, ProposalDropped: Nothing was appended.
         """
         term, index = self.node.propose(data, self.host.now_us())
         future: asyncio.Future[Any] = self.host.loop.create_future()
@@ -170,14 +170,14 @@ class Replica:
         return future
 
     def submit(self, data: bytes, request_id: bytes) -> asyncio.Future[Any]:
-        """Propose here or, on a follower, pass it on to the leader; matched by `request_id` when it is applied here.
+        """Propose a command, forwarding it if this node is a follower. The result is matched by `request_id`.
 
-        A command that was passed on may be lost without a word: then the future never ends, and the caller's own
-        deadline has to (its outcome is unknown).
+        A forwarded command may be lost silently. The future then never completes, so the caller needs its own deadline
+        and must treat the outcome as unknown.
 
         Raises:
-            NotLeader: no leader is known here; nothing was sent.
-            ProposalDropped: this node leads, and is full or handing over.
+            NotLeader: No leader is known, and nothing was sent.
+            ProposalDropped: This node is the leader, but has too much uncommitted data or is transferring leadership.
         """
         if self.node.is_leader:
             return self.propose(data)
@@ -188,9 +188,9 @@ class Replica:
         return future
 
     def read_barrier(self) -> asyncio.Future[None]:
-        """Ends when everything committed before the call is applied here: reading then is linearizable.
+        """Return a future that completes once all earlier commits are applied here, making a read linearizable.
 
-        Fails with NoLeader when no leader could vouch for it; asking again is safe.
+        It fails with NoLeader if no leader could confirm the read. Retrying is safe.
         """
         future: asyncio.Future[None] = self.host.loop.create_future()
         self.reads.join(future, self.host.now_us())
@@ -198,11 +198,11 @@ class Replica:
         return future
 
     def now_us(self) -> int:
-        """The host's clock."""
+        """Return the host's monotonic time."""
         return self.host.now_us()
 
     def changed(self) -> asyncio.Future[None]:
-        """Ends at the next apply or change of role, leader or members; shared by all that wait, so never cancel it."""
+        """Return a future for the next apply or change of role, leader or members. It is shared; never cancel it."""
         if self._change is None:
             self._change = self.host.loop.create_future()
         return self._change
@@ -225,7 +225,7 @@ class Replica:
         self.host.mark_dirty(self)
 
     def reconfigure(self, change: ConfigurationChange) -> None:
-        """Begin a change of members.  Raises ProposalRefused, of which ConfigurationRefused says why not now."""
+        """Start a membership change. Raises ProposalRefused or its subclass ConfigurationRefused."""
         self.node.propose_configuration(change, self.host.now_us())
         self.host.mark_dirty(self)
 
@@ -234,9 +234,10 @@ class Replica:
         self.host.mark_dirty(self)
 
     def told(self) -> tuple[Term, Index]:
-        """The term and the commit index to tell of: what is known by a term that is not durable yet is not told.
+        """Return the term and commit index to report, excluding anything learned in a term that is not yet durable.
 
-        So while a term is on its way to the disk, the index stays what it was, or what is applied (that was durable).
+        While a new term is being saved, the index stays at its previous value or at the applied index, which is
+        durable.
         """
         if self.durable_term == self.node.term:
             self._told_commit = self.node.commit_index
@@ -248,17 +249,17 @@ class Replica:
         return self.node.status()
 
     def close(self) -> None:
-        """No longer take part; whoever waits is told that the outcome is unknown."""
+        """Stop participating. Pending proposals fail with an unknown outcome."""
         self.closed = True
         self.saves.close()
         self.proposals.close()
         self.reads.close()
         self.wake_watchers()
 
-    # ---- the wiring ------------------------------------------------------------------------------------------------
+    # ---- Ready processing ------------------------------------------------------------------------------------------
 
     def process(self) -> None:
-        """Carry out what the node has ready; the host calls it once a loop turn while the replica is dirty."""
+        """Process the node's Readys. The host calls this once per loop iteration while the replica is dirty."""
         if self.closed:
             return
         node = self.node
@@ -294,7 +295,7 @@ class Replica:
             self._finish(ready)
 
     def _saved(self, ready: Ready) -> None:
-        """Its save, and every earlier one, is durable."""
+        """Finish a Ready now that its save and all earlier ones are durable."""
         self._finish(ready)
         self.host.mark_dirty(self)
 
@@ -342,13 +343,14 @@ class Replica:
     def _give_up(self, term: Term, more: int = 9) -> None:
         if self.closed or (self.node.is_leader and self.node.term == term):
             return
-        if more and self.node.leader is not None and self.proposals.waiters:  # it will hear what became of them
+        # The new leader's log will reveal their outcome.
+        if more and self.node.leader is not None and self.proposals.waiters:
             self.host.loop.call_later(self.options.grace_us / 1e6, self._give_up, term, more - 1)
         else:
             self.proposals.give_up(term)
 
     def wake_watchers(self) -> None:
-        """End what `changed` gave out: there is something to look at anew."""
+        """Complete the future returned by `changed`."""
         if self._change is not None:
             change, self._change = self._change, None
             if not change.done():
@@ -366,11 +368,12 @@ class Replica:
             self.make_snapshot()
 
     def make_snapshot(self, *, keep_entries: int | None = None, first_needed: int = 0) -> bool:
-        """Save the machine's state as of now, and then forget the log behind it but for the tail that is kept.
+        """Snapshot the state machine and then compact the log, retaining a tail.
 
-        keep_entries: how long a tail; None: as the options say, which may also keep all of it for good, but for what is
-        before `first_needed`.
-        False where another one is being saved just now, the leader's that takes the place of this state included.
+        `keep_entries` overrides the tail length from the options. If the options retain the whole log, only the entries
+        before `first_needed` are dropped.
+
+        Return False if another snapshot, local or from the leader, is being saved.
         """
         if self._snapshot_pending or self.node.is_installing:
             reached("a snapshot was wanted while another one was being saved")
@@ -384,7 +387,7 @@ class Replica:
         elif kept is not None and previous is not None and self._bytes_since_snapshot >= self.options.snapshot_bytes:
             kept = min(kept, self.last_applied - previous.last_included_index)
         self._applied_since_snapshot = self._bytes_since_snapshot = 0
-        # The one in effect at that entry, which is not the latest while a change is not yet applied.
+        # Use the configuration at that entry, which is not the latest while a change is unapplied.
         configuration = self.node.configuration_at(self.last_applied)
         meta = SnapshotMeta(self.last_applied, self.applied_term, configuration)
         parts = self.machine.snapshot_parts()
@@ -392,10 +395,10 @@ class Replica:
         return True
 
     def forget_before(self, first_needed: Index, *, decided_at: Index) -> bool:
-        """Drop the entries before it, behind a snapshot that knows why: the state of an older one would miss them.
+        """Drop the entries before `first_needed`, once a snapshot covers the decision to drop them.
 
-        decided_at: the entry that says that they are not needed.  False where another snapshot is being saved just
-        now: to be asked again.
+        `decided_at` is the entry that made them obsolete. The state in an older snapshot would still need them. Return
+        False if another snapshot is being saved, in which case the caller should retry.
         """
         meta = self.storage.snapshot_meta
         if meta is None or meta.last_included_index < max(first_needed - 1, decided_at):

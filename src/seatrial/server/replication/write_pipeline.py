@@ -1,8 +1,10 @@
-"""What a replica has on its way to the disk: Readys are saved one behind the other, and finished in their order.
+"""The queue of a replica's in-flight saves. Readys are saved and finished in order.
 
-Rule: a Ready is finished only when its save and every earlier one is durable and, where it brings a leader's snapshot,
-the state machine has been restored from that.  A large snapshot stops nobody else: it is written aside first, so that
-the saves of other groups need not wait for it, and the machine is restored in steps of the event loop.
+A large snapshot blocks nothing else. It is written ahead of its save, so that the saves of other groups do not wait for
+it, and the state machine is restored over several loop iterations.
+
+Invariant: a Ready is finished only when its save and all earlier ones are durable and, if it carries a leader's
+snapshot, the state machine has been restored from it.
 """
 
 from __future__ import annotations
@@ -20,9 +22,10 @@ LARGE_BYTES: Final = 256 << 10
 
 
 class SaveQueue:
-    """`restoring` gives the steps of a restore; `finish` is told each Ready, `failed` what went wrong there.
+    """The unfinished Readys of one replica.
 
-    Nothing is told any more once it is closed.
+    `restoring` returns the steps of a restore. `finish` is called with each Ready, and `failed` with any exception from
+    either. No callback runs after `close`.
     """
 
     __slots__ = ("_durable", "_failed", "_finish", "_held", "_loop", "_readys", "_restoring", "_steps", "storage")
@@ -41,16 +44,16 @@ class SaveQueue:
         self._restoring = restoring
         self._finish = finish
         self._failed = failed
-        self._readys: deque[tuple[Ready, bool]] = deque()  # not finished; and whether each has a save of its own
-        self._durable = 0  # how many of their saves are
-        self._held: list[Ready] | None = None  # to be saved once a snapshot is written aside: its own Ready first
-        self._steps: Iterator[None] | None = None  # of the restore under way, for the oldest Ready
+        self._readys: deque[tuple[Ready, bool]] = deque()  # unfinished Readys, and whether each has its own save
+        self._durable = 0  # how many of their saves are durable
+        self._held: list[Ready] | None = None  # Readys waiting for `write_aside`, starting with the snapshot's own
+        self._steps: Iterator[None] | None = None  # the restore in progress for the oldest Ready
 
     def __bool__(self) -> bool:
         return bool(self._readys)
 
     def __iter__(self) -> Iterator[Ready]:
-        """Those that are not finished, the oldest first."""
+        """Iterate over the unfinished Readys, oldest first."""
         return (ready for ready, _ in self._readys)
 
     def close(self) -> None:
@@ -58,7 +61,7 @@ class SaveQueue:
         self._held = self._steps = None
 
     def add(self, ready: Ready, *, has_save: bool) -> None:
-        """Save it, if there is anything to save, and finish it in its turn."""
+        """Save a Ready if it has anything to save, and finish it in order."""
         self._readys.append((ready, has_save))
         if has_save:
             self._save(ready)
@@ -83,13 +86,13 @@ class SaveQueue:
                 self._save(ready)
 
     def _saved(self) -> None:
-        """The oldest save under way is durable."""
+        """Record that the oldest in-flight save is durable."""
         self._durable += 1
         if self._steps is None:
             self._go_on()
 
     def _go_on(self) -> None:
-        """Finish what nothing holds up any more: with the oldest save also what waited behind it without one."""
+        """Finish the Readys whose saves are durable, and those without a save that were queued behind them."""
         try:
             while self._readys and (self._durable or not self._readys[0][1]):
                 ready, has_save = self._readys[0]
@@ -99,16 +102,16 @@ class SaveQueue:
                 self._readys.popleft()
                 self._durable -= has_save
                 self._finish(ready)
-        except Exception as error:  # the process ends with it
+        except Exception as error:  # fatal to the process
             self._failed(error)
 
     def _is_restored(self, ready: Ready, snapshot: Snapshot) -> bool:
-        """Restore the machine by one more step; True once that was the last one."""
+        """Run one step of the restore, and return True once it is complete."""
         if self._steps is None:
             if len(snapshot.data) > LARGE_BYTES:
                 stored = self.storage.read_snapshot()
                 if stored is not None and stored.meta == snapshot.meta:
-                    ready.snapshot = snapshot = stored  # so that what was received need not stay in memory
+                    ready.snapshot = snapshot = stored  # lets the received copy be freed
             self._steps = self._restoring(snapshot.data)
         for _ in self._steps:
             return False
