@@ -1,9 +1,10 @@
-"""Commands for one partition that wait until their leader's log takes them, in the order in which they came.
+"""A FIFO queue of a partition's commands that the leader's log cannot accept yet.
 
-A leader takes only so much that is not committed yet (`raft.proposing`), and nothing while it hands over.  Clients
-would answer a refusal by sending again, behind what they have sent meanwhile, so that records change their order.
-Rule: nothing overtakes what waits; a command waits until it is in the log, refused for good, or withdrawn by whoever
-cancels its future.
+A leader limits its uncommitted data (`raft.proposals`) and accepts nothing during a leadership transfer. If such
+commands were rejected, clients would retry them after later ones, which would reorder records.
+
+Invariant: no command overtakes a queued one. A command waits until it is appended, is rejected permanently, or is
+withdrawn by cancelling its future.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from seatrial.server.raft.errors import NotLeader, ProposalDropped
 from seatrial.server.replication.proposals import fail
 from seatrial.server.replication.replica import Replica
 
-LOOK_AGAIN_S: Final = 0.1  # a leader that gives up handing over tells nobody
+LOOK_AGAIN_S: Final = 0.1  # poll interval, because an aborted leadership transfer triggers no notification
 
 
 class _Waiting(NamedTuple):
@@ -27,17 +28,17 @@ class _Waiting(NamedTuple):
 
 
 class AppendQueue:
-    """In front of one replica's log."""
+    """The queue in front of one replica's log."""
 
     def __init__(self, replica: Replica) -> None:
         self._replica = replica
-        self._waiting: list[_Waiting] = []  # oldest first; few, for a connection waits with one at a time
+        self._waiting: list[_Waiting] = []  # oldest first; short, since each connection queues one command at a time
         self._placing: asyncio.Task[None] | None = None
 
     def append(self, command: bytes, *, may_wait: bool = True) -> asyncio.Future[Any]:
-        """The future gives what applying the command returned.
+        """Append or queue a command, and return a future for the result of applying it.
 
-        Raises backend.NotLeader, and backend.ProposalDropped where it would have to wait and may not.
+        Raises backend.NotLeader, or backend.ProposalDropped if it would have to wait and `may_wait` is false.
         """
         if not self._waiting:
             try:
@@ -57,7 +58,7 @@ class AppendQueue:
         return self._waiting[-1].outcome
 
     def last_placed(self) -> asyncio.Future[None] | None:
-        """Ends when nothing waits any more of what waits now; None: nothing does."""
+        """Return a future that completes when all currently queued commands have left the queue, or None if empty."""
         return self._waiting[-1].placed if self._waiting else None
 
     async def _place(self) -> None:
@@ -65,11 +66,11 @@ class AppendQueue:
             await asyncio.wait([self._replica.changed()], timeout=LOOK_AGAIN_S)
             while self._waiting and self._try(self._waiting[0]):
                 placed = self._waiting.pop(0).placed
-                placed.set_result(None)  # after the outcome, so that a refusal is known before more is read
+                placed.set_result(None)  # after the outcome, so that a rejection is seen before more requests are read
         self._placing = None
 
     def _try(self, waiting: _Waiting) -> bool:
-        """False where it has to wait on."""
+        """Try to append a queued command. Return False if it must keep waiting."""
         outcome = waiting.outcome
         if outcome.done():
             reached("an append was withdrawn before its leader's log had room")
@@ -89,7 +90,7 @@ class AppendQueue:
 
 
 def pass_on(ended: asyncio.Future[Any], outcome: asyncio.Future[Any]) -> None:
-    """Whatever became of the one becomes of the other, unless nobody waits for that any more."""
+    """Copy the result, exception or cancellation of `ended` to `outcome`, unless that is already done."""
     error = None if ended.cancelled() else ended.exception()
     if outcome.done():
         return

@@ -1,7 +1,6 @@
-"""What every replica of a partition on this node has, whatever it holds: its place in the metadata and its leadership.
+"""The base class of local partition replicas, which provides placement and leadership information.
 
-Rule: the placement is the metadata's, as of now; leadership is this replica's own word, first hand.
-Knows nothing of what is stored.
+The placement comes from the current metadata. Leadership comes directly from the local Raft node.
 """
 
 from __future__ import annotations
@@ -13,7 +12,7 @@ from seatrial.server.replication.replica import Replica
 from seatrial.server.state.metadata import Partition as Placement
 from seatrial.server.state.metadata import Topic
 
-IN_SYNC_SILENCE_US = 2_000_000  # a follower that was heard within this, and is nearly caught up, counts as in sync
+IN_SYNC_SILENCE_US = 2_000_000  # a follower is in sync if it responded within this time and is nearly caught up
 IN_SYNC_LAG_ENTRIES = 1_000
 
 
@@ -26,7 +25,7 @@ class HostedReplica:
         self.topic = topic.name
         self.topic_id = topic.topic_id
         self.partition = placement.index
-        self.placement = placement  # as the metadata has it now
+        self.placement = placement  # from the current metadata
         self.replica = replica
         self._alive = alive
 
@@ -40,7 +39,7 @@ class HostedReplica:
 
     @property
     def is_established(self) -> bool:
-        """It leads, and has applied an entry of its own term: nothing that was ever acknowledged is missing."""
+        """Whether this node is leader and has applied an entry of its term, and so has every acknowledged record."""
         return self.replica.node.is_leader and self.replica.applied_term == self.replica.node.term
 
     @property
@@ -57,7 +56,7 @@ class HostedReplica:
 
     @property
     def in_sync(self) -> Sequence[int]:
-        """The leader's own measure; elsewhere the replicas that are thought to be up."""
+        """The in-sync replicas as measured by the leader. On other nodes, the replicas presumed to be alive."""
         if not self.is_leader:
             alive = set(self._alive())
             return [node for node in self.replicas if node in alive]
@@ -65,7 +64,7 @@ class HostedReplica:
         return [NodeId(node) for node in self.replicas if node in caught_up]
 
     def _caught_up(self) -> set[int]:
-        """On the leader: itself, and the followers that answer and are at most a little behind."""
+        """Return the leader itself and the followers that are responding and nearly caught up."""
         node, host = self.replica.node, self.replica.host
         since_us, enough = host.now_us() - IN_SYNC_SILENCE_US, node.commit_index - IN_SYNC_LAG_ENTRIES
         caught_up: set[int] = {node.node_id}

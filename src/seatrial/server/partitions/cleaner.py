@@ -1,10 +1,10 @@
-"""Compacts the partitions that this node leads, of topics that want it: one at a time, beside everything else.
+"""The log cleaner, which compacts the partitions that this node leads, one at a time in the background.
 
-What stays is written into the log again, and then takes the place of what was there (`machines.compacted`); each
-replica frees its own disk later (`retention`).  Records are looked at on a thread of their own.
-Rule: the newest segment is left alone, and so is what comes at or behind an open transaction.  A run that breaks off,
-for whatever reason, leaves everything as it was.
-Knows nothing of what is inside a batch (`kafka.compaction`).
+Surviving records are appended to the log again and then replace the originals (`state.compacted_log`). Each replica
+frees its disk space later (`retention`). Records are examined on a separate thread.
+
+Invariant: the active segment is never compacted, nor is anything from the first open transaction on. An interrupted run
+changes nothing.
 """
 
 from __future__ import annotations
@@ -34,23 +34,23 @@ from seatrial.server.state.metadata import MetadataMachine
 from seatrial.server.storage.errors import StorageError
 
 LOOK_S: Final = 1.0
-PAUSE_S_MIN: Final = 0.05  # whatever a broker is told
+PAUSE_S_MIN: Final = 0.05  # a lower bound on the configured backoff
 
 
 @dataclass(slots=True)
 class _Seen:
-    """What the leader of a partition has counted of its segments, in one term and since it was last compacted."""
+    """The segments that a partition's leader has counted in one term, since the last compaction."""
 
     term: Term
-    since: int  # the first offset that was not compacted then
+    since: int  # the first uncompacted offset at that time
     walk: LogWalk
     segments: ClosedSegments = field(default_factory=ClosedSegments)
 
 
 class Compacting:
-    """One node's part in it.
+    """The log cleaner of one node.
 
-    may_compact: whether all replicas of a partition would understand it.
+    `may_compact` returns whether all replicas of a partition support compaction.
     """
 
     def __init__(
@@ -80,7 +80,7 @@ class Compacting:
         self.look_s = LOOK_S
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Compact partitions periodically until cancelled."""
         while True:
             told = self._defaults().of_broker(CLEANER_BACKOFF_MS)
             await asyncio.sleep(max(int(told[0].value) / 1000, PAUSE_S_MIN) if told else self.look_s)
@@ -91,7 +91,7 @@ class Compacting:
             self._worker.close()
 
     async def _look(self) -> None:
-        """Compact what is due."""
+        """Compact the partitions that are due."""
         self._seen = {hosted: seen for hosted, seen in self._seen.items() if not hosted.replica.closed}
         for hosted in self._some_partitions():
             topic, defaults = self._metadata.topics.get(hosted.topic), self._defaults()
@@ -132,7 +132,10 @@ class Compacting:
         self._logger.info("partition_compacted", group=hosted.replica.name, **done._asdict())
 
     async def _work(self, job: Callable[[], Any]) -> Any:
-        """Its result, from the thread, which then rests for as long as it took: both want the same interpreter."""
+        """Run a job on the worker and return its result.
+
+        Pause for as long as it took, because it competes for the GIL.
+        """
         if self._worker is None:
             self._worker = self._new_worker()
         ended: asyncio.Future[Any] = self._loop.create_future()

@@ -1,7 +1,6 @@
-"""Where Kafka would have begun new segments in a partition: only what is in closed ones is compacted.
+"""Compute where Kafka would have rolled a partition's segments, because only closed segments are compacted.
 
-Here a partition has no segments of its own, so they are counted from its records' sizes and times.
-Knows nothing of where records are stored.
+Partitions have no Kafka-style segments here, so the boundaries are derived from record sizes and timestamps.
 """
 
 from __future__ import annotations
@@ -10,11 +9,11 @@ from typing import Final, NamedTuple
 
 from seatrial.server.kafka.topic_configs import CompactionRule
 
-KEPT: Final = 1_000  # more closed segments than this are counted as one with the last
+KEPT: Final = 1_000  # further closed segments are merged into the last one
 
 
 class _Segment(NamedTuple):
-    """Times in ms."""
+    """A closed segment. Times are in ms."""
 
     end: int  # offset
     size: int
@@ -23,7 +22,7 @@ class _Segment(NamedTuple):
 
 
 class ClosedSegments:
-    """Of the records from one offset on; those of the newest segment come last, and are not closed."""
+    """The segments from some offset on. The newest records form the active segment, which is not closed."""
 
     def __init__(self) -> None:
         self._closed: list[_Segment] = []
@@ -31,7 +30,7 @@ class ClosedSegments:
         self._first_time = self._latest_time = 0
 
     def add(self, base_offset: int, size: int, time_ms: int, rule: CompactionRule) -> None:
-        """The next batch, which may begin a segment."""
+        """Add the next batch, which may start a new segment."""
         is_late = time_ms - self._first_time > min(rule.segment_ms, rule.max_lag_ms)
         if self._size and (self._size + size > rule.segment_bytes or is_late):
             closed = _Segment(base_offset, self._size, self._first_time, self._latest_time)
@@ -51,14 +50,14 @@ class ClosedSegments:
         self._latest_time = max(self._latest_time, time_ms)
 
     def forget_before(self, log_start_offset: int) -> None:
-        """No record before it is kept."""
+        """Drop the segments that lie entirely before `log_start_offset`."""
         while self._closed and self._closed[0].end <= log_start_offset:
             del self._closed[0]
 
     def due(self, rule: CompactionRule, now_ms: int, *, compacted_bytes: int) -> int | None:
-        """The offset up to which it is time to compact; None where it is not.
+        """Return the offset up to which compaction is due, or None.
 
-        compacted_bytes: what the records before these take.
+        `compacted_bytes` is the size of the already compacted records before these segments.
         """
         size, end, earliest = 0, None, now_ms
         for segment in self._closed:

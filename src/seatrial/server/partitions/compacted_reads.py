@@ -1,6 +1,6 @@
-"""Reads what compaction left of a partition's older records: batches with gaps between their offsets, and in them.
+"""Read a partition's compacted records, whose offsets may have gaps between and within batches.
 
-Rule: a replica that was sent the partition's state shows none of it before it has applied the entries that hold it.
+Invariant: a replica restored from a snapshot returns none of them until it has applied the entries that hold them.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from seatrial.server.storage.errors import StorageError
 
 
 def batches_from(machine: PartitionLog, storage: GroupStorage, offset: int) -> Iterator[memoryview]:
-    """From the batch that holds `offset` on, or would.  Raises LogUnreadable."""
+    """Yield the batches from the first one that ends at or after `offset`. Raises LogUnreadable."""
     for piece in machine.compacted.pieces(offset):
         index = piece.entry_index
         if index > machine.applied_index:
@@ -29,14 +29,14 @@ def batches_from(machine: PartitionLog, storage: GroupStorage, offset: int) -> I
             raise LogUnreadable(str(error)) from error
         for _, batch in kept_batches(entry):
             fields = HEADER.unpack_from(batch)
-            if fields[0] + fields[6] >= offset:  # its base, and the last offset in it
+            if fields[0] + fields[6] >= offset:  # base offset + last offset delta
                 yield batch
 
 
 def read_into(
     parts: list[Sendable], machine: PartitionLog, storage: GroupStorage, offset: int, max_bytes: int
 ) -> tuple[int, int, bool]:
-    """Add batches as `PartitionBackend.read` gives them: their size, their end, and whether there is room for more."""
+    """Add batches to `parts` as `PartitionBackend.read` does. Return (size, end offset, whether more would fit)."""
     size, end = 0, offset
     for batch in batches_from(machine, storage, offset):
         if parts and size + len(batch) > max_bytes:
@@ -49,7 +49,7 @@ def read_into(
 
 
 def first_since(machine: PartitionLog, storage: GroupStorage, timestamp_ms: int) -> tuple[int, int] | None:
-    """(offset, timestamp) of the first compacted record at or after the time."""
+    """Return (offset, timestamp) of the first compacted record at or after `timestamp_ms`."""
     start = machine.log_start_offset
     for piece in machine.compacted.pieces(start):
         if piece.max_timestamp >= timestamp_ms:
@@ -60,7 +60,7 @@ def first_since(machine: PartitionLog, storage: GroupStorage, timestamp_ms: int)
 
 
 def latest_compacted(machine: PartitionLog, storage: GroupStorage) -> tuple[int, int] | None:
-    """(offset, timestamp) of the first of the latest compacted records."""
+    """Return (offset, timestamp) of the first compacted record with the greatest timestamp."""
     start, best = machine.log_start_offset, None
     pieces = machine.compacted.pieces(start)
     if not pieces:
@@ -75,7 +75,7 @@ def latest_compacted(machine: PartitionLog, storage: GroupStorage) -> tuple[int,
 
 
 def _times(machine: PartitionLog, storage: GroupStorage, offset: int) -> Iterator[tuple[int, int]]:
-    """(offset, timestamp) of each record from there on; of a batch that cannot be looked at, its last and latest."""
+    """Yield (offset, timestamp) for each record from `offset`. An unparsable batch yields its last offset and time."""
     for batch in batches_from(machine, storage, offset):
         fields = HEADER.unpack_from(batch)
         try:

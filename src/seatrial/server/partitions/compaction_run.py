@@ -1,8 +1,9 @@
-"""One compaction of one partition: what is to stay is written into its log anew, and then takes the old records' place.
+"""One compaction of one partition, which appends the surviving records again and then switches over to them.
 
-Rule: all of it is of one term, so that the pieces of two leaders are never taken for one; until the last entry is
-committed nothing has changed, so it may break off anywhere.  Each step waits for the one before to be committed, so
-that clients' records need not wait for more than one piece.
+Each step waits for the previous one to commit, so client records wait behind at most one piece.
+
+Invariant: a run belongs to a single term, so the pieces of two leaders are never mixed. Nothing changes until the final
+entry is committed, so a run may be interrupted at any point.
 """
 
 from __future__ import annotations
@@ -21,18 +22,18 @@ from seatrial.server.raft.ids import Index, Term
 from seatrial.server.state.compacted_log import NEVER, encode_piece, encode_switch, kept_batches
 from seatrial.server.state.partition_log import batch_view
 
-STEP_BYTES: Final = 256 << 10  # read and looked at in one go
+STEP_BYTES: Final = 256 << 10  # read and examined per step
 PIECE_BYTES: Final = 256 << 10
 PAUSE_S_MAX: Final = 0.1
-KEYS_MAX: Final = 500_000  # noted in one run, which then ends earlier: about 100 MB
+KEYS_MAX: Final = 500_000  # a run ends early after this many keys (about 100 MB)
 
 
 class Interrupted(Exception):
-    """This node does not lead the partition any more, or not in the same term, or others began meanwhile."""
+    """The run was interrupted, because leadership or the term changed or another run started."""
 
 
 class Done(NamedTuple):
-    """What a run did; `end`: the first offset that it left alone."""
+    """The statistics of a run. `end` is the first offset that it did not compact."""
 
     end: int
     records: int
@@ -41,7 +42,7 @@ class Done(NamedTuple):
 
 
 class _Batch(NamedTuple):
-    """What `Compaction.kept` wants to know of one."""
+    """The arguments of `Compaction.kept` for one batch."""
 
     base_offset: int
     leader_epoch: int
@@ -50,7 +51,7 @@ class _Batch(NamedTuple):
 
 
 class CompactionRun:
-    """work: runs a job on a thread, and gives its result."""
+    """One compaction run. `work` runs a job on a thread and returns its result."""
 
     def __init__(
         self,
@@ -69,12 +70,12 @@ class CompactionRun:
         machine = hosted.machine
         aborted = machine.transactions.aborted(machine.log_start_offset, end)
         self._compaction = Compaction(aborted, now_ms=now_ms, tombstones_ms=tombstones_ms)
-        self._kept: list[tuple[int, Kept]] = []  # by first offset; not written yet
+        self._kept: list[tuple[int, Kept]] = []  # (base offset, batch) pairs not yet written
         self._kept_bytes = self._written_bytes = 0
         self._pieces = 0
 
     async def carry_out(self) -> Done:
-        """Raises Interrupted, LogMoved, BackendError and StorageError where it breaks off."""
+        """Run the compaction. Raises Interrupted, LogMoved, BackendError or StorageError if it cannot finish."""
         machine, compaction = self._hosted.machine, self._compaction
         before = [piece.entry_index for piece in machine.compacted.pieces()]
         first_new = machine.uncompacted_from
@@ -92,7 +93,7 @@ class CompactionRun:
         return Done(self._end, compaction.records_seen, compaction.records_kept, self._written_bytes)
 
     async def _note_keys(self, first: int) -> None:
-        """Of all new records, or of as many as can be noted."""
+        """Index the keys of the uncompacted records, stopping early at KEYS_MAX."""
         walk, compaction = self._walk(first), self._compaction
         while placed := walk.take(STEP_BYTES, self._end):
             await self._work(partial(compaction.note_all, [(at, batch_view(entry)) for entry, at in placed]))
@@ -105,7 +106,7 @@ class CompactionRun:
         return LogWalk(self._hosted.machine, self._hosted.replica.storage, first)
 
     def _compacted(self, index: Index) -> list[_Batch]:
-        """What an earlier run left in one piece."""
+        """Read the batches of a piece from an earlier run."""
         storage = self._hosted.replica.storage
         if index < storage.first_index:
             raise LogMoved(f"entry {index} is not kept any more")
@@ -117,7 +118,7 @@ class CompactionRun:
         return found
 
     async def _keep(self, batches: list[_Batch]) -> None:
-        """What stays of them, in order; written as soon as it is a piece."""
+        """Filter the batches in order, and write a piece whenever one is full."""
         compaction = self._compaction
         found = await self._work(lambda: [(one.base_offset, compaction.kept(*one)) for one in batches])
         self._check()
@@ -126,7 +127,7 @@ class CompactionRun:
                 continue
             size = sum(map(len, kept.buffers))
             if self._kept_bytes + size > PIECE_BYTES:
-                await self._write_piece()  # before it, for a batch may be as large as an entry can be
+                await self._write_piece()  # flush first, because one batch may be as large as an entry can be
             self._kept.append((base_offset, kept))
             self._kept_bytes += size
 
@@ -146,7 +147,7 @@ class CompactionRun:
         await self._put(command)
 
     async def _put(self, command: bytes) -> None:
-        """Replicate it, and then leave disks and network to clients for as long as that took."""
+        """Replicate a command, then pause for as long as that took to leave disk and network capacity to clients."""
         self._check()
         loop = self._hosted.replica.host.loop
         begun_s = loop.time()

@@ -1,7 +1,4 @@
-"""Goes through a partition's records from an offset on, some at a time, while the log lives on.
-
-Knows nothing of what they are looked at for.
-"""
+"""Iterate over a partition's records from an offset, in chunks, while the log keeps changing."""
 
 from __future__ import annotations
 
@@ -14,18 +11,18 @@ from seatrial.server.storage.base import GroupStorage
 
 
 class LogMoved(Exception):
-    """Entries that are still to be looked at were given up meanwhile."""
+    """Entries that the iterator still needed have been deleted."""
 
 
 class PlacedEntry(NamedTuple):
-    """An entry with records, and the offset of the first."""
+    """An entry with records, and the offset of its first record."""
 
     entry: Entry
     base_offset: int
 
 
 class LogWalk:
-    """offset: of the next record.  What is before the first that is not compacted is not met."""
+    """An iterator over the uncompacted records. `offset` is the offset of the next record."""
 
     def __init__(self, machine: PartitionLog, storage: GroupStorage, offset: int) -> None:
         self._machine = machine
@@ -34,9 +31,9 @@ class LogWalk:
         self._first = offset
 
     def take(self, max_bytes: int, end: int) -> list[PlacedEntry]:
-        """The next entries with records before `end`, as many as fit so many bytes.
+        """Return the next entries with records before `end`, up to about `max_bytes`.
 
-        Empty only where there is none.  Raises LogMoved, and StorageError where they cannot be read.
+        The result is empty only if there are none. Raises LogMoved, or StorageError if they cannot be read.
         """
         machine, found = self._machine, list[PlacedEntry]()
         while not found and self.offset < end and self._index <= machine.applied_index:

@@ -1,10 +1,11 @@
-"""The partitions that this node holds: opened, moved in and given up as the metadata says.
+"""Open, move and remove this node's partition replicas as the metadata changes.
 
-Rule: what the metadata says is carried out after it was applied.  A replica of which nothing is stored here is opened
-only once this node is known to be up to date with the metadata: by an old state it could be one that was given up
-since, and an empty replica that thinks itself an old one could vote for a leader of the past.  Files are deleted only
-when the metadata no longer wants them here, and that they are gone is reported when it will survive a crash.
-Knows nothing of requests, and of how a group's members change.
+Changes are carried out after their metadata entry is applied. A replica with no local data is opened only once the
+node's metadata is known to be current. Under stale metadata it could be a replica that has since been removed, and an
+empty replica that takes itself for the old one could vote for an obsolete leader.
+
+Invariant: files are deleted only when the metadata no longer places them here, and the deletion is reported only once
+it is durable.
 """
 
 from __future__ import annotations
@@ -34,16 +35,16 @@ if TYPE_CHECKING:
     from seatrial.server.transactions.appends import TransactionalAppends
 
 OPEN_A_TURN: Final = 8
-OPEN_PAUSE_S: Final = 0.01  # while as many groups as may are still electing their leaders
+OPEN_PAUSE_S: Final = 0.01  # pause while the limit on concurrent elections is reached
 RETRY_OPEN_S: Final = 0.1
 
 Key = tuple[str, int]
-# The state machine of one shard of an internal topic, and what makes the coordinator of whoever leads it.
+# Returns the state machine for one shard of an internal topic, and a factory for its leader's coordinator.
 NewShard: TypeAlias = Callable[[], tuple[Any, Callable[[Replica], Any]]]
 
 
 class Hosting:
-    """The partitions with a replica here, by topic and number."""
+    """The local replicas, keyed by topic and partition number."""
 
     def __init__(
         self,
@@ -61,7 +62,7 @@ class Hosting:
     ) -> None:
         self._refusal = refusal
         self.partitions: dict[Key, HostedPartition] = {}
-        self.shards: dict[Key, HostedShard] = {}  # of consumer groups and of transactions
+        self.shards: dict[Key, HostedShard] = {}  # shards of the consumer group and transaction topics
         self.refused: dict[str, str] = {}  # name -> why its stored log cannot be used
         self._node_id = node_id
         self._multiraft = multiraft
@@ -75,12 +76,12 @@ class Hosting:
         self._transactional = transactional
         self._stored: set[GroupId] = set(multiraft.storage.groups())
         self._up_to_date = False
-        self._stale_topics: set[str] = set()  # changed in the metadata, not yet carried out
+        self._stale_topics: set[str] = set()  # changed in the metadata but not yet processed
         self._to_open: deque[Key] = deque()
         self._opening = False
-        self._departures: set[tuple[GroupId, int]] = set()  # replicas given up, and for which target
-        self._moving: set[Key] = set()  # of those here or to be opened here, the ones whose members change
-        self._lagging: dict[HostedPartition, None] = {}  # led here, with a follower that lacks something, or may
+        self._departures: set[tuple[GroupId, int]] = set()  # (group, target index) of removed replicas
+        self._moving: set[Key] = set()  # local or pending replicas whose membership is changing
+        self._lagging: dict[HostedPartition, None] = {}  # partitions led here with a follower that may be lagging
         self._sweep = Sweep(lambda: self.partitions.values())
         self.is_closed = False
 
@@ -90,7 +91,7 @@ class Hosting:
         self._stale_topics.update(topics)
 
     def up_to_date(self) -> None:
-        """This node knows all that was decided before its start: what was held off may be done now."""
+        """Carry out the deferred changes, now that the metadata includes everything committed before startup."""
         self._up_to_date = True
         wanted = {
             partition.group
@@ -106,7 +107,7 @@ class Hosting:
         self.topics_changed(sorted(self._metadata.topics))
 
     def close(self) -> None:
-        """Take part in nothing any more; what is stored stays."""
+        """Stop serving all partitions, keeping their stored data."""
         self.is_closed = True
         for shard in self.shards.values():
             shard.close()
@@ -115,15 +116,15 @@ class Hosting:
         self._to_open.clear()
 
     def hosted(self) -> list[HostedReplica]:
-        """All replicas here, whatever they hold."""
+        """Return all local replicas, including coordinator shards."""
         return [*self.partitions.values(), *self.shards.values()]
 
     def moving(self) -> list[HostedReplica]:
-        """Those whose members change."""
+        """Return the local replicas whose membership is changing."""
         return [hosted for key in sorted(self._moving) if (hosted := self.find(key)) is not None]
 
     def sample_lag(self, now_us: int) -> None:
-        """Remember the leader's past where followers are behind; to be called now and then."""
+        """Sample the leader's position for partitions with lagging followers. Call this periodically."""
         self._lagging.update(dict.fromkeys(self._sweep.some()))
         self._lagging = {hosted: None for hosted in self._lagging if hosted.remember_for_lag(now_us)}
 
@@ -131,11 +132,11 @@ class Hosting:
         self._lagging[hosted] = None
 
     def find(self, key: Key) -> HostedReplica | None:
-        """The replica here, whatever it holds."""
+        """Return the local partition or shard for `key`, if any."""
         return self.partitions.get(key) or self.shards.get(key)
 
     def _drop(self, key: Key) -> None:
-        """Serve it no more; its Raft group goes on until it is closed."""
+        """Stop serving a replica. Its Raft group keeps running until it is closed."""
         self._moving.discard(key)
         hosted = self.partitions.pop(key, None)
         if hosted is not None:
@@ -149,7 +150,7 @@ class Hosting:
             if hosted.replica.group == group:
                 self._drop((hosted.topic, hosted.partition))
 
-    # ---- what changed ----------------------------------------------------------------------------------------------
+    # ---- metadata changes ------------------------------------------------------------------------------------------
 
     def _follow(self) -> None:
         names, self._stale_topics = sorted(self._stale_topics), set()
@@ -187,7 +188,7 @@ class Hosting:
                 reached("a replica of which nothing is stored was held off until the metadata was known to be new")
             return
         if not self._up_to_date:
-            return  # what the metadata says now may be the past
+            return  # the metadata may still be stale
         if hosted is not None:
             reached("a replica was given up after its partition had moved")
             self._logger.info("replica_given_up", group=hosted.replica.name)
@@ -202,14 +203,14 @@ class Hosting:
     # ---- opening ---------------------------------------------------------------------------------------------------
 
     def _want_open(self, key: Key) -> None:
-        """Shards of coordinators first: all members of a group wait for one of them."""
+        """Queue a replica for opening. Coordinator shards go first, because whole consumer groups wait for them."""
         if key[0] in self._new_shards:
             self._to_open.appendleft(key)
         else:
             self._to_open.append(key)
 
     def _open_some(self) -> None:
-        """A few a loop turn: opening touches the disk, and heartbeats must not wait for a thousand of them."""
+        """Open a few replicas per loop iteration, because opening does disk I/O and must not delay heartbeats."""
         self._opening = True
         for _ in range(OPEN_A_TURN):
             if not self._to_open or self.is_closed:
@@ -246,14 +247,15 @@ class Hosting:
             self._multiraft.failed(error)
             return
         except DamagedLog as error:
-            # This replica is refused; the others, and the rest of this node, go on.
+            # Only this replica is rejected. The rest of the node keeps running.
             reached("a damaged replica was refused, and the rest of its node went on")
             self.refused[name] = str(error)
             self._logger.error("group_refused", group=name, reason=str(error))
             return
         if not first:
             self._logger.info("replica_moves_in", group=name)
-        if first and replica.node.term == 0:  # new: the preferred leader need not wait for anybody's election timeout
+        # A new group: the preferred leader campaigns without waiting for a timeout.
+        if first and replica.node.term == 0:
             if partition.replicas[0] == self._node_id:
                 self._multiraft.campaign(replica)
             elif partition.replicas[0] in self._alive():
@@ -272,7 +274,7 @@ class Hosting:
         replica = self._multiraft.open(partition.group, name, machine, first, options)
         needed, kept_from = machine.base().entry_index + 1, replica.storage.first_index
         if needed < kept_from:
-            # A snapshot holds no records: where the log lost its end before it, it stands for nothing.
+            # A snapshot holds no records, so it cannot replace entries that the log has lost.
             self._multiraft.close_group(partition.group)
             raise DamagedLog(name, 0, f"entries {needed} to {kept_from - 1} hold records, and are in no segment")
         hosted = HostedPartition(
@@ -298,7 +300,7 @@ class Hosting:
     def _open_shard(self, name: str, topic: Topic, partition: Partition) -> Replica:
         machine, make_coordinator = self._new_shards[topic.name]()
         first = partition.first_configuration(self._node_id)
-        # Unlike records, entries are not kept: only the latest state counts.
+        # Unlike in a record log, old entries are not retained, because only the latest state matters.
         replica = self._multiraft.open(partition.group, name, machine, first, ReplicaOptions())
         make = partial(make_coordinator, replica)
         self.shards[topic.name, partition.index] = HostedShard(topic, partition, replica, make, alive=self._alive)

@@ -1,8 +1,7 @@
-"""One topic-partition on this node: its replica as the Kafka handlers see it (`kafka.backend.PartitionBackend`).
+"""A local partition replica, as seen by the Kafka handlers (`kafka.backend.PartitionBackend`).
 
-Rule: what is read is what is applied here: never beyond the high watermark, never an entry that was refused, always
-whole batches with their offset and epoch filled in.
-Knows nothing of requests and of how entries are replicated or stored.
+Invariant: reads return only locally applied data. They never pass the high watermark, never include a rejected entry,
+and always return whole batches with the offset and epoch filled in.
 """
 
 from __future__ import annotations
@@ -52,13 +51,14 @@ from seatrial.server.storage.file_regions import FilePart
 if TYPE_CHECKING:
     from seatrial.server.transactions.appends import TransactionalAppends
 
-WALK_BYTES = 1 << 20  # read from storage at a time while looking for an offset
-STEP_BYTES = 64 << 10  # the same between entries that are sent from their files
-LOOKED_AT_BYTES = COMMAND_HEAD.size + NUMBER.size + HEAD.size  # at most, of an entry whose records are only passed on
+WALK_BYTES = 1 << 20  # the read size when scanning for an offset
+STEP_BYTES = 64 << 10  # the read size between entries that are sent zero-copy
+# The most that is read of an entry that is sent zero-copy.
+LOOKED_AT_BYTES = COMMAND_HEAD.size + NUMBER.size + HEAD.size
 
 
 class HostedPartition(HostedReplica):
-    """A partition that has a replica here."""
+    """A partition with records that has a replica on this node."""
 
     def __init__(
         self,
@@ -75,15 +75,15 @@ class HostedPartition(HostedReplica):
         transactional: Callable[[HostedPartition], TransactionalAppends],
     ) -> None:
         super().__init__(topic, placement, replica, alive=alive)
-        self._may_lag = may_lag  # told when there is something that followers may come to lack
-        self._refusal = refusal  # why so many bytes of records cannot be taken
+        self._may_lag = may_lag  # called on an append that followers may lag behind on
+        self._refusal = refusal  # returns an error message if this many bytes do not fit on disk
         self.machine = machine
         self._transactional = transactional
         self._queue = AppendQueue(replica)
         self._starts = ProducerStarts(machine)
         self.appended_bytes = 0
-        self.freed_bytes, self.freed_s = 0, 0.0  # what was deleted when the disk was last freed of it, and when
-        self.looked_through_s: float | None = None  # when records were last looked for that are too old or too many
+        self.freed_bytes, self.freed_s = 0, 0.0  # the deleted bytes and the time when disk space was last freed
+        self.looked_through_s: float | None = None  # the time of the last retention check
         self._trimming: asyncio.Future[TrimOutcome] | None = None
         self.read_bytes = 0
         self._past = LagMemory()
@@ -91,7 +91,7 @@ class HostedPartition(HostedReplica):
         self._readers = readers
         self._freshness = Freshness(replica)
 
-    # ---- who reads where, and how fresh what they see is -------------------------------------------------------------
+    # ---- read replica selection and freshness ------------------------------------------------------------------------
 
     @property
     def vouched_us(self) -> int:
@@ -123,16 +123,16 @@ class HostedPartition(HostedReplica):
         self._readers.told((client, self.topic, self.partition), node, self.replica.host.now_us())
 
     def remember_for_lag(self, now_us: int) -> bool:
-        """To be called now and then while it gives True: a follower lacks something, or may."""
+        """Take a lag sample, and return whether a follower may be lagging. Call this periodically while it is True."""
         applied = self.replica.last_applied
         if not self.is_leader or all(match >= applied for _, match, *_ in self.replica.node.followers()):
-            self._past.forget()  # what others commit meanwhile would seem to be as old as the last look
+            self._past.forget()  # otherwise later commits would appear to be as old as the last sample
             return False
         self._past.remember(applied, self.machine.high_watermark, now_us)
         return True
 
     def follower_lag(self, now_us: int) -> Mapping[int, Lag]:
-        """On the leader: how far each follower is behind."""
+        """Return the lag of each follower. This is meaningful only on the leader."""
         applied, watermark = self.replica.last_applied, self.machine.high_watermark
         followers = self.replica.node.followers()
         return {peer: self._past.of(Index(match), applied, watermark, now_us) for peer, match, *_ in followers}
@@ -151,7 +151,7 @@ class HostedPartition(HostedReplica):
 
     @cached_property
     def in_transactions(self) -> TransactionalAppends:
-        """Made when the first one comes."""
+        """The handler for transactional appends, created on first use."""
         return self._transactional(self)
 
     def append_in_transaction(
@@ -167,7 +167,7 @@ class HostedPartition(HostedReplica):
         return self.begins_at(producer_id, epoch, sequence)
 
     def begins_at(self, producer_id: int, epoch: int, sequence: int) -> tuple[int, int]:
-        """As `known_as`, also in a transaction."""
+        """Like `known_as`, but also allowed inside a transaction."""
         node = self.replica.node
         if not node.is_leader:
             return producer_id, sequence
@@ -187,11 +187,11 @@ class HostedPartition(HostedReplica):
         return self._queue.last_placed()
 
     def put(self, command: bytes) -> asyncio.Future[Any]:
-        """Replicate a command that holds no records of clients; as `append`, but also where disks are nearly full."""
+        """Replicate a command without client records. Unlike `append`, this works when disks are nearly full."""
         return self._queue.append(command)
 
     def rewrite(self, command: bytes) -> asyncio.Future[Any]:
-        """As `put`, for records that are here already; raises backend.DiskNearlyFull as well."""
+        """Like `put`, for compacted records. This also raises backend.DiskNearlyFull."""
         if (refusal := self._refusal(len(command))) is not None:
             raise backend.DiskNearlyFull(refusal)
         return self.put(command)
@@ -202,7 +202,7 @@ class HostedPartition(HostedReplica):
 
     @property
     def is_trimming(self) -> bool:
-        """A move of the log's start is on its way."""
+        """Whether a change of the log start offset is in flight."""
         return self._trimming is not None and not self._trimming.done()
 
     # ---- reading ---------------------------------------------------------------------------------------------------
@@ -258,7 +258,7 @@ class HostedPartition(HostedReplica):
         return backend.RecordsRead(parts, size, read_to)
 
     def _batches(self, index: Index, base_offset: int) -> Iterator[tuple[Entry, int, int]]:
-        """(entry, its first offset, its number of records) from a known point on, as far as it is applied here.
+        """Yield (entry, first offset, record count) for the applied entries from an index point on.
 
         Raises backend.LogUnreadable.
         """
@@ -267,7 +267,7 @@ class HostedPartition(HostedReplica):
     def _entries(
         self, index: Index, base_offset: int, *, from_files: bool
     ) -> Iterator[tuple[Entry, int, int, FilePart | None]]:
-        """As `_batches`; from files, of large entries the first bytes alone, and where the rest is."""
+        """Like `_batches`. With `from_files`, a large entry has only its first bytes, plus a region for the rest."""
         machine, storage = self.machine, self.replica.storage
         last, step = machine.applied_index, STEP_BYTES if from_files else WALK_BYTES
         while index <= last:
@@ -284,7 +284,7 @@ class HostedPartition(HostedReplica):
             index = Index(entries[-1].index + 1)
 
     def offset_for_time(self, timestamp_ms: int) -> tuple[int, int]:
-        """Exact where records can be seen; in a batch that is too large to look at, the batch's first offset."""
+        """Return (offset, timestamp) for a time. For a batch too large to parse, the offset is the batch's first."""
         found = first_since(self.machine, self.replica.storage, timestamp_ms) if self.machine.compacted else None
         if found is not None:
             return found
@@ -305,7 +305,7 @@ class HostedPartition(HostedReplica):
 
     def offset_of_max_timestamp(self) -> tuple[int, int]:
         best = (-1, -1)
-        for first in (0, 1):  # what the first point tells may be of a record that is deleted
+        for first in (0, 1):  # the first point's maximum may belong to a deleted record
             found = self.machine.locate_max_timestamp(first=first)
             if found is None or found[1] <= best[1]:
                 break
@@ -316,7 +316,7 @@ class HostedPartition(HostedReplica):
         return earlier if earlier is not None and earlier[1] >= best[1] else best
 
     def _latest(self, point: LogPoint, latest: int) -> tuple[int, int]:
-        """(offset, timestamp) of the latest record of a point; `latest` is as late as any of them."""
+        """Return (offset, timestamp) of the latest record of an index point. `latest` is an upper bound."""
         best = (-1, -1)
         for entry, base_offset, count in islice(self._batches(point[0], point.base_offset), POINT_ENTRIES):
             if base_offset + count > self.machine.uncompacted_from and max_timestamp(entry) > best[1]:
@@ -326,7 +326,7 @@ class HostedPartition(HostedReplica):
         return best
 
     def _first_latest(self, entry: Entry, base_offset: int, count: int) -> tuple[int, int]:
-        """(offset, timestamp) of the first of an entry's latest records, among those that are kept."""
+        """Return (offset, timestamp) of the entry's first retained record with the greatest timestamp."""
         times = _times(entry, count)
         if times is None:
             return base_offset + count - 1, max_timestamp(entry)
@@ -342,22 +342,22 @@ class HostedPartition(HostedReplica):
 
 
 def _times(entry: Entry, count: int) -> list[int] | None:
-    """Of an entry's records; None where they cannot be seen."""
+    """Return the timestamps of an entry's records, or None if they cannot be parsed."""
     try:
         times = record_times(batch_view(entry))
-    except MalformedMessage:  # stored before it was looked at
+    except MalformedMessage:  # it was stored without being parsed
         return None
     return times if times is not None and len(times) == count else None
 
 
 def max_timestamp(entry: Entry) -> int:
-    """Milliseconds; of an entry that holds records."""
+    """Return the maximum timestamp, in milliseconds, of an entry with records."""
     latest: int = COMMAND_HEAD.unpack_from(entry.data)[6]
     return latest
 
 
 def predict_outcome(machine: PartitionLog) -> Callable[[bytes, Term, Index], AppendOutcome | TrimOutcome]:
-    """For the planted bug `ack-before-commit`: the offset that the batch would get if all before it were committed."""
+    """Return a predictor for the deliberate bug `ack-before-commit`, which assumes that all earlier batches commit."""
     next_offset, in_term = 0, Term(0)
 
     def predict(command: bytes, term: Term, index: Index) -> AppendOutcome | TrimOutcome:

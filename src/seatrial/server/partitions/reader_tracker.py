@@ -1,8 +1,7 @@
-"""Which replica each consumer was last told to read a partition from, so that a leader can spread them.
+"""Track which replica each consumer was directed to, so that a leader can balance reads.
 
-Rule: only what this node itself decided, and no longer than consumers keep to it without asking again (5 minutes in
-librdkafka, `metadata.max.age.ms` in the Java client).  Bounded: what does not fit is not counted.
-Knows nothing of bytes and of what other leaders decided.
+Only this node's own decisions are tracked, and only for as long as consumers follow them without asking again (5
+minutes in librdkafka, `metadata.max.age.ms` in the Java client). Readers beyond READERS_MAX are not counted.
 """
 
 from __future__ import annotations
@@ -17,7 +16,7 @@ Reader: TypeAlias = tuple[str, str, int]  # client, topic, partition
 
 
 class Readers:
-    """Of one node, over all the partitions that it leads or led."""
+    """The readers of all partitions that one node leads or has led."""
 
     __slots__ = ("_counts", "_told")
 
@@ -26,7 +25,7 @@ class Readers:
         self._counts: Counter[int] = Counter()
 
     def told(self, reader: Reader, node: int, now_us: int) -> None:
-        """This reader is to read from that node."""
+        """Record that `reader` was directed to `node`."""
         self._forget(reader)
         self._expire(now_us)
         if len(self._told) < READERS_MAX:
@@ -34,7 +33,7 @@ class Readers:
             self._counts[node] += 1
 
     def count(self, node: int, *, besides: Reader) -> int:
-        """How many read from the node, not counting this one."""
+        """Return the number of readers of `node`, excluding `besides`."""
         own = self._told.get(besides)
         return self._counts[node] - (own is not None and own[0] == node)
 

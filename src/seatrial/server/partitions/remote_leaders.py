@@ -1,8 +1,9 @@
-"""Who leads partitions that have no replica here, by their leaders' own word: what clients are told by the metadata.
+"""Track the leaders of partitions that have no local replica, for use in metadata responses.
 
-Where nobody says anything, the preferred leader is taken to lead, so only the others say that they do: they are few,
-while nothing is wrong.  Each greeting (`introductions`) has all that its sender leads, so nothing is ever taken back.
-Best effort: who is asked and does not lead says so, and the client asks again.
+The preferred leader is assumed by default, so only other leaders announce themselves, and a healthy cluster has few of
+those. Each peer greeting carries the sender's complete list, so nothing has to be retracted.
+
+This is best effort. A node that is not the leader rejects the request, and the client refreshes its metadata.
 """
 
 from __future__ import annotations
@@ -14,11 +15,11 @@ from seatrial.server.partitions.manager import Hosting
 from seatrial.server.raft.ids import NodeId
 from seatrial.server.state.metadata import MetadataMachine
 
-TOLD_MAX: Final = 1_000  # some 10 kB to each peer, twice a second
+TOLD_MAX: Final = 1_000  # about 10 kB to each peer, twice per second
 
 
 class LeadersElsewhere:
-    """Both sides of it, for one node."""
+    """The sending and receiving sides of leader announcements for one node."""
 
     def __init__(self, node_id: NodeId, metadata: MetadataMachine, hosting: Hosting) -> None:
         self._node_id = node_id
@@ -27,7 +28,7 @@ class LeadersElsewhere:
         self._heard: dict[NodeId, dict[int, int]] = {}  # node -> term by group
 
     def told(self) -> Sequence[tuple[int, int]]:
-        """(group, term) of the partitions that others would not think this node to lead."""
+        """Return (group, term) for the partitions that this node leads although other nodes would not assume so."""
         nodes = len(self._metadata.nodes)
         led = [
             (hosted.placement.group, hosted.leader_epoch)
@@ -39,11 +40,11 @@ class LeadersElsewhere:
         return led[:TOLD_MAX]
 
     def heard(self, node: NodeId, led: Iterable[tuple[int, int]]) -> None:
-        """All that another node said to lead just now."""
+        """Replace the list of groups that `node` reports leading."""
         self._heard[node] = dict(led)
 
     def leader_of(self, group: int, up: Collection[int]) -> int | None:
-        """Of these nodes, the one that said so of the latest term."""
+        """Return the node in `up` that reported leading the group in the highest term."""
         terms = {node: self._heard[NodeId(node)].get(group, 0) for node in up if node in self._heard}
         leader = max(terms, key=terms.__getitem__, default=None)
         return leader if leader is not None and terms[leader] else None

@@ -1,9 +1,8 @@
-"""A partition's log as its Raft group sees it: entries where they are kept, and a state where they are not.
+"""A partition's log as seen by its Raft node: the retained entries, and a snapshot for the deleted ones.
 
-Rule: a snapshot holds no records, so it may only ever stand for entries whose records nobody needs.  A replica that is
-behind the first entry kept is therefore sent the state just before that (`PartitionLog.base`), whichever snapshot is
-stored here: that one is for this node's own next start, and stands for entries that are still in the log beside it.
-Knows nothing of what is old, and of who decides that.
+Invariant: a snapshot holds no records, so one that is sent may cover only entries whose records are no longer needed. A
+replica that is behind the first retained entry is therefore sent the state just before it (`PartitionLog.base`). The
+locally stored snapshot is used only for this node's restart, and covers entries that are still in the log.
 """
 
 from __future__ import annotations
@@ -21,7 +20,7 @@ from seatrial.server.storage.base import GroupStorage
 class KeptLog:
     """A `raft.log.StableLog` over a partition's storage.
 
-    founders: with whom the group began, asked for where no entry that is gone had changed its members.
+    `founders` returns the group's initial voters. It is used if no deleted entry changed the membership.
     """
 
     def __init__(self, storage: GroupStorage, machine: PartitionLog, founders: Callable[[], Sequence[NodeId]]) -> None:
@@ -56,7 +55,7 @@ class KeptLog:
 
     @property
     def _base_counts(self) -> bool:
-        """Not at the start, nor while a snapshot is installed: the machine is restored from what is stored then."""
+        """Whether the machine's base is valid. It is not at startup or during an install, until the restore is done."""
         meta = self._storage.snapshot_meta
         applied = self._machine.applied_index
         return applied > 0 and (meta is None or meta.last_included_index <= applied)

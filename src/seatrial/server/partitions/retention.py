@@ -1,9 +1,8 @@
-"""Deletes records that are too old or too many, and then the entries that held them.
+"""Apply time and size retention to records, and then delete the entries that held them.
 
-Rule: a partition's leader decides, by its own clock, what is due; that it is gone is an entry of the log, so that every
-replica's log starts at the same offset.  Each replica then frees its own disk, a good piece at a time: a snapshot has
-to be saved first, and segments go as a whole.
-Knows nothing of what is sent to replicas that are behind (`kept_log`).
+The partition's leader decides what has expired, using its own clock, and writes the decision to the log, so that every
+replica has the same log start offset. Each replica then frees its own disk space in large steps, because a snapshot
+must be saved first and segments are deleted whole.
 """
 
 from __future__ import annotations
@@ -23,12 +22,12 @@ from seatrial.server.state.metadata import MetadataMachine
 from seatrial.server.state.partition_log import TrimOutcome
 
 LOOK_S: Final = 1.0
-FREE_BYTES: Final = 4 << 20  # of records that are deleted, before the disk is freed of them ...
-FREE_AFTER_S: Final = 60.0  # ... or after so long
+FREE_BYTES: Final = 4 << 20  # disk space is freed once this many bytes of records are deleted ...
+FREE_AFTER_S: Final = 60.0  # ... or after this time
 
 
 class Retaining:
-    """One node's part in it."""
+    """The retention task of one node."""
 
     def __init__(
         self,
@@ -53,13 +52,13 @@ class Retaining:
         self.check_s = settings.retention_check_s
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Check retention periodically until cancelled."""
         while True:
             await asyncio.sleep(min(LOOK_S, self.check_s))
             self.look()
 
     def look(self) -> None:
-        """Delete what is due on partitions that this node leads, and free its disk of what is deleted."""
+        """Trim the partitions that this node leads, and free the disk space of deleted records."""
         defaults = Inherited(self._settings, self._node_id, self._metadata.broker_configs)
         for hosted in self._some_partitions():
             if hosted.replica.closed:
@@ -73,7 +72,7 @@ class Retaining:
                 self._free(hosted)
 
     def _is_time(self, hosted: HostedPartition) -> bool:
-        """Whether this partition was last looked at so long ago; what is new waits for a whole interval."""
+        """Return whether the partition's retention check is due. A new partition waits for a full interval."""
         now_s = self._loop.time()
         if hosted.looked_through_s is None:
             hosted.looked_through_s = now_s
