@@ -1,4 +1,4 @@
-"""How nodes reach each other: `NodeTransport`, on frames over TCP (`FramedWire`) or over gRPC (`make_wire("grpc")`)."""
+"""The transport between nodes: `NodeTransport` over framed TCP (`FramedWire`) or gRPC (`make_wire("grpc")`)."""
 
 from seatrial.server.transport.address import parse_address
 from seatrial.server.transport.base import PeerStatus, Transport

@@ -1,10 +1,10 @@
-"""Addresses as they are written: "host:port" and "[IPv6]:port"."""
+"""Parse and format addresses of the form "host:port" and "[IPv6]:port"."""
 
 from __future__ import annotations
 
 
 def parse_address(address: str) -> tuple[str, int]:
-    """Host and port of "host:port" or "[IPv6]:port"; raises ValueError."""
+    """Split "host:port" or "[IPv6]:port" into host and port. Raises ValueError."""
     host, colon, port = address.rpartition(":")
     bare = host.removeprefix("[").removesuffix("]")
     if not colon or not bare or not port.isdecimal() or int(port) > 65535 or (":" in host and host == bare):

@@ -1,7 +1,6 @@
-"""How nodes reach each other: messages of all Raft groups, best effort, in order for each peer while connected.
+"""The transport interface, which delivers the messages of all Raft groups best effort, in order per connection.
 
-Rule: `send` never blocks and never raises; what cannot be sent is dropped and counted (Raft repeats what matters).
-Knows nothing of what messages mean.
+Invariant: `send` never blocks or raises. A message that cannot be sent is dropped and counted, and Raft retransmits.
 """
 
 from __future__ import annotations
@@ -16,10 +15,10 @@ from seatrial.server.raft.messages import Message
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PeerStatus:
-    """What the transport knows of one peer."""
+    """The connection status and counters of one peer."""
 
     connected: bool
-    last_received_us: int | None  # of the clock, any message from it
+    last_received_us: int | None  # when any message last arrived from it
     bytes_sent: int
     bytes_received: int
     messages_dropped: int
@@ -30,19 +29,22 @@ class Transport(Protocol):
     """One node's connections to its peers."""
 
     async def start(self, receive: Callable[[GroupId, Message], None]) -> None:
-        """Listen and begin to connect.  `receive` is called on the event loop, once for each message."""
+        """Start listening and connecting. `receive` is called on the event loop for each message."""
 
     def send(self, group: GroupId, messages: Sequence[Message]) -> None:
-        """Queue for each message's `to`; flushed once at the end of the loop turn, all groups in one write a peer."""
+        """Queue each message for its `to` node.
+
+        Queues are flushed at the end of the loop iteration, one write per peer.
+        """
 
     def flush(self) -> None:
-        """Write what is queued now, and not only at the end of the turn."""
+        """Write the queued messages now instead of at the end of the loop iteration."""
 
     def add_peer(self, peer: NodeId, address: str, *, directory: int = 0) -> None:
-        """Dial it from now on, and accept it: where `directory` is not 0, only with that data directory."""
+        """Connect to a peer and accept its connections. A non-zero `directory` must match its data directory."""
 
     def remove_peer(self, peer: NodeId, *, for_good: bool = False) -> None:
-        """Hang up both ways and refuse it from now on; `for_good`: and tell it so whenever it calls."""
+        """Close both connections and reject the peer from now on. With `for_good`, it is informed of its removal."""
 
     def peers(self) -> Mapping[NodeId, PeerStatus]: ...
 

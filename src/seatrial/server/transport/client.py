@@ -1,7 +1,6 @@
-"""The sending side of a node: its peers, and the links over which messages leave.
+"""The sending side of a node: its peers and the outgoing links to them.
 
-Rule: `send` never blocks and never raises; what cannot be sent is dropped and counted.  A clone shares the connections
-and nothing else.  Knows nothing of what messages mean.
+Invariant: `send` never blocks or raises. A message that cannot be sent is dropped and counted.
 """
 
 from __future__ import annotations
@@ -19,7 +18,7 @@ from seatrial.server.transport.pool import LinkPool
 
 
 class Received:
-    """What came from one peer."""
+    """The receive counters of one peer."""
 
     __slots__ = ("bytes_received", "last_received_us")
 
@@ -43,7 +42,7 @@ class Peer:
         return self.messages, self.snapshots
 
     def status(self, bytes_received: int, last_received_us: int | None) -> PeerStatus:
-        """With what came from it, which is not the sending side's to know."""
+        """Return the peer's status, combined with the counters from the receiving side."""
         return PeerStatus(
             connected=self.messages.connected,
             last_received_us=last_received_us,
@@ -55,30 +54,30 @@ class Peer:
 
 
 class RaftClient:
-    """Sends to peers, each over one connection for messages and one for the chunks of snapshots.
+    """A sender with two connections per peer, one for messages and one for snapshot chunks.
 
-    `lazy`: dial a peer only when there is something for it, and hang up after half a minute without; else it is
-    dialled when it is added, and again for as long as it is a peer.  Snapshots' connections are always lazy.
+    With `lazy`, a peer is connected only when there is something to send, and disconnected after 30 idle seconds.
+    Otherwise it is connected when added and reconnected for as long as it is a peer. Snapshot connections are always
+    lazy.
     """
 
     def __init__(self, pool: LinkPool, *, lazy: bool = True) -> None:
         self._pool, self._lazy = pool, lazy
         self._peers: dict[NodeId, Peer] = {}
         self._dirty: dict[PeerLink, None] = {}
-        self._flushing: asyncio.Handle | None = None  # at the end of this turn
+        self._flushing: asyncio.Handle | None = None  # the flush scheduled for the end of this iteration
         self._is_closed = False
         pool.join()
 
     def clone(self) -> RaftClient:
-        """Another client of the same node: it begins with the same peers, shares their connections, and from then on
-        adds, removes and closes for itself alone."""
+        """Return a client that starts with the same peers and shares their connections, but is otherwise independent."""
         clone = RaftClient(self._pool, lazy=self._lazy)
         for peer, known in self._peers.items():
             clone.add_peer(peer, known.address)
         return clone
 
     def add_peer(self, peer: NodeId, address: str) -> None:
-        """Messages to it go to this "host:port" from now on; raises ValueError for an address that is none."""
+        """Send the peer's messages to this "host:port" from now on. Raises ValueError for an invalid address."""
         assert not self._is_closed, "closed already"
         where = parse_address(address)
         self._pool.start()
@@ -92,7 +91,7 @@ class RaftClient:
         self._peers[peer] = Peer(address, messages, snapshots)
 
     def remove_peer(self, peer: NodeId) -> None:
-        """Send it nothing more; what is queued has a moment to leave.  No error where it is none."""
+        """Stop sending to a peer, allowing queued messages a moment to drain. An unknown peer is ignored."""
         removed = self._peers.pop(peer, None)
         if removed is not None:
             for link in removed.links:
@@ -103,7 +102,7 @@ class RaftClient:
         return self._peers.get(peer)
 
     def peers(self, received: Mapping[NodeId, Received] | None = None) -> Mapping[NodeId, PeerStatus]:
-        """Each peer's state; `received`: what came from them, where somebody knows."""
+        """Return each peer's status. `received` supplies the receive counters, if available."""
         nothing = Received()
         statuses = {}
         for peer, known in sorted(self._peers.items()):
@@ -112,14 +111,17 @@ class RaftClient:
         return statuses
 
     def kick(self, peer: NodeId) -> None:
-        """It was heard from: do not wait any longer to dial it."""
+        """Skip the reconnect backoff for a peer that is known to be up."""
         known = self._peers.get(peer)
         if known is not None:
             for link in known.links:
                 link.kick()
 
     def send(self, group: GroupId, messages: Sequence[Message]) -> None:
-        """Queue for each message's `to`; flushed once at the end of the loop turn, all groups in one write a peer."""
+        """Queue each message for its `to` node.
+
+        Queues are flushed at the end of the loop iteration, one write per peer.
+        """
         queue = self.queue
         for message in messages:
             queue(group, message)
@@ -135,7 +137,7 @@ class RaftClient:
             self._flushing = asyncio.get_running_loop().call_soon(self.flush)
 
     def flush(self) -> None:
-        """Write what is queued now, and not only at the end of the turn."""
+        """Write the queued messages now instead of at the end of the loop iteration."""
         if self._flushing is None:
             return
         self._flushing.cancel()
@@ -145,7 +147,7 @@ class RaftClient:
             link.flush()
 
     async def close(self) -> None:
-        """Let go of all peers; the last client of a pool closes its connections.  No error where it is closed."""
+        """Release all peers. The pool's last client closes the connections. Closing twice is allowed."""
         if self._is_closed:
             return
         self._is_closed = True

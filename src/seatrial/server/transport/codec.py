@@ -1,12 +1,12 @@
-"""Raft messages as frames, and back.
+"""Encode Raft messages as frames and decode them.
 
-A frame is 8 bytes (body length, kind, three zero bytes) and its body.  A message's body begins with group and term;
-the rest is a fixed struct for most kinds (the table `_FIXED`), and written out for the three that carry payloads.
-Sender and receiver are not on the wire: the connection's handshake fixed them.  Heartbeats, and their answers, of
-all groups share one frame.  Numbers are little-endian, 64 bits unsigned.
+A frame is an 8-byte header (body length, kind, three zero bytes) followed by its body. A message body starts with the
+group and term. Most kinds continue with a fixed struct (see `_FIXED`), and the three with payloads have their own
+codecs. Sender and receiver are not on the wire, because the handshake establishes them. The heartbeats of all groups
+share one frame, as do their responses. Numbers are little-endian unsigned 64-bit integers.
 
-Rule: payload bytes are handed on as separate buffers, never joined here; decoding raises MalformedFrame and nothing
-else, whatever the bytes.  Knows nothing of sockets.
+Invariant: payloads are passed on as separate buffers and never concatenated. Decoding raises only MalformedFrame,
+whatever the input.
 """
 
 from __future__ import annotations
@@ -41,10 +41,10 @@ from seatrial.server.raft.messages import (
 )
 
 FRAME_HEADER: Final = struct.Struct("<IBxxx")  # body length, kind
-HELLO, WELCOME, REJECT, PING, PONG = 1, 2, 3, 4, 5  # of connections; see handshake.py and link.py
+HELLO, WELCOME, REJECT, PING, PONG = 1, 2, 3, 4, 5  # connection-level frames; see handshake.py and link.py
 _APPEND_ENTRIES, _INSTALL_SNAPSHOT, _FORWARD_PROPOSAL, _HEARTBEATS, _HEARTBEAT_RESPONSES = 16, 17, 18, 19, 20
 
-# Kind, layout behind group and term, and the attributes that it holds, in the order of the constructor.
+# Kind, struct layout after group and term, message class, and its attributes in constructor order.
 _FIXED: Final[Sequence[tuple[int, str, type[Any], tuple[str, ...]]]] = (
     (32, "QQ", PreVote, ("last_log_index", "last_log_term")),
     (33, "?", PreVoteResponse, ("vote_granted",)),
@@ -68,7 +68,7 @@ Decoded: TypeAlias = list[tuple[GroupId, Message]]
 
 
 class MalformedFrame(Exception):
-    """The bytes are no frame of this protocol version; the connection they came on cannot be trusted further."""
+    """The bytes are not a valid frame of this protocol version, so the connection can no longer be trusted."""
 
 
 def pack_frame(kind: int, body: bytes) -> bytes:
@@ -76,22 +76,22 @@ def pack_frame(kind: int, body: bytes) -> bytes:
 
 
 def encode_message(group: GroupId, message: Message, into: list[Buffer]) -> int:
-    """Append the frame's buffers to `into`; returns their size in bytes."""
+    """Append the frame's buffers to `into` and return their total size."""
     return _ENCODERS[type(message)](group, message, into)
 
 
 def encode_heartbeats(beats: Sequence[int], into: list[Buffer]) -> int:
-    """One frame of (group, term, leader commit, read round), flat."""
+    """Append one frame of flattened (group, term, leader commit, read round) tuples."""
     return _encode_numbers(_HEARTBEATS, beats, into)
 
 
 def encode_heartbeat_responses(answers: Sequence[int], into: list[Buffer]) -> int:
-    """One frame of (group, term, read round), flat."""
+    """Append one frame of flattened (group, term, read round) tuples."""
     return _encode_numbers(_HEARTBEAT_RESPONSES, answers, into)
 
 
 def decode_messages(kind: int, body: memoryview, sender: NodeId, to: NodeId) -> Decoded:
-    """The messages in one frame, payloads copied out of `body`; raises MalformedFrame."""
+    """Decode the messages in one frame, copying payloads out of `body`. Raises MalformedFrame."""
     decoder = _DECODERS.get(kind)
     if decoder is None:
         raise MalformedFrame(f"a frame of the unknown kind {kind}")
@@ -166,7 +166,7 @@ def _decode_append(body: memoryview, sender: NodeId, to: NodeId) -> Decoded:
 
 
 def _configuration(data: bytes) -> Configuration:
-    """Refused here, at the gate: the core may rely on it."""
+    """Validate a configuration on receipt, so that the Raft core can rely on it."""
     try:
         return decode_configuration(data)
     except ValueError as error:

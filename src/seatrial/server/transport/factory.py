@@ -1,6 +1,6 @@
-"""Which wire a node uses, by the name of its setting.
+"""Create a node's wire from the name in its settings.
 
-Rule: gRPC is an extra: it is imported only where it is asked for, and its absence is told with the way out.
+gRPC is an optional dependency. It is imported only when selected, and if it is missing the error explains the fix.
 """
 
 from __future__ import annotations
@@ -16,16 +16,16 @@ WIRES: Final = ("framed", "grpc")
 
 
 class MissingWire(Exception):
-    """The wire that was asked for needs a package that is not installed; the message says which."""
+    """The selected wire requires a package that is not installed."""
 
 
 def make_wire(name: str, tls: Tls | None = None) -> Wire:
-    """Raises MissingWire, and ValueError for a name that is none of WIRES."""
+    """Create the named wire. Raises MissingWire, or ValueError if the name is not in WIRES."""
     if name == "framed":
         return FramedWire(tls)
     if name != "grpc":
         raise ValueError(f"there is no transport {name!r}; choose one of: {', '.join(WIRES)}")
-    # gRPC logs each failed handshake on stderr, where a node has its own log: what matters reaches that one.
+    # gRPC logs every failed handshake to stderr, which holds the node's log. The node logs relevant failures itself.
     os.environ.setdefault("GRPC_VERBOSITY", "NONE")
     try:
         from seatrial.server.transport.grpc import GrpcWire

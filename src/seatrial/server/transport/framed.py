@@ -1,11 +1,10 @@
-"""Frames over plain TCP, or TLS, on asyncio protocols: the default wire.
+"""The default wire: frames over TCP or TLS, using asyncio protocols.
 
-    connection  a node dials each peer and sends on that connection; what the peer has to say comes on the peer's
-                own, so that one direction of a link can fail alone, as it can in a network
-    messages    of all groups, one write for each peer and turn of the loop; heartbeats of all groups in one frame
-    snapshots   on a second connection, dialled when there is a chunk to send
+A node connects to each peer and sends only on that connection. The peer sends on its own connection, so one direction
+can fail independently, as it can in a real network. The messages of all groups go out in one write per peer and loop
+iteration, with all heartbeats in one frame. Snapshots use a second connection, opened on demand.
 
-asyncio sets TCP_NODELAY on every connection.  Knows nothing of what frames mean.
+asyncio sets TCP_NODELAY on every connection.
 """
 
 from __future__ import annotations
@@ -30,14 +29,14 @@ from seatrial.server.transport.wire import (
 
 
 class FramedOutgoing(OutgoingConnection, asyncio.BufferedProtocol):
-    """One TCP connection that this side dialled."""
+    """An outgoing TCP connection."""
 
     _transport: asyncio.Transport
     is_made = is_abandoned = False
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._transport = cast(asyncio.Transport, transport)  # uvloop's is one, but does not inherit from it
-        if self.is_abandoned:  # its TLS handshake ended after its attempt had: the link may have another one by now
+        self._transport = cast(asyncio.Transport, transport)  # uvloop's transport is compatible but not a subclass
+        if self.is_abandoned:  # the TLS handshake outlived its attempt, and the link may have reconnected
             self._transport.abort()
             return
         self.is_made = True
@@ -52,7 +51,7 @@ class FramedOutgoing(OutgoingConnection, asyncio.BufferedProtocol):
         self.closed.set_result(None)
 
     def broke_off(self, error: BaseException) -> None:
-        """Whoever dialled waits no more, perhaps in the turn in which it was made: uvloop tells nobody of its end."""
+        """Abandon the connection attempt. It may have just succeeded, and uvloop would not report its end."""
         if self.is_made:
             self.connection_lost(error if isinstance(error, Exception) else None)
             self._transport.abort()
@@ -66,7 +65,7 @@ class FramedOutgoing(OutgoingConnection, asyncio.BufferedProtocol):
         self._link.flush()
 
     def write(self, buffers: Sequence[Buffer]) -> None:
-        # uvloop raises where asyncio is silent; the link hears of the loss a moment later, and drops what it holds too.
+        # uvloop raises on a closing transport, unlike asyncio. The link is notified shortly and drops its queue too.
         if not self._transport.is_closing():
             self._transport.writelines(buffers)
 
@@ -82,7 +81,7 @@ class FramedOutgoing(OutgoingConnection, asyncio.BufferedProtocol):
 
 
 class FramedIncoming(IncomingConnection, asyncio.BufferedProtocol):
-    """One TCP connection that a peer dialled."""
+    """An incoming TCP connection from a peer."""
 
     _transport: asyncio.Transport | None = None
 
@@ -118,7 +117,7 @@ class FramedIncoming(IncomingConnection, asyncio.BufferedProtocol):
 
 
 class FramedListener:
-    """An asyncio server."""
+    """A listener backed by an asyncio server."""
 
     def __init__(self, server: asyncio.Server) -> None:
         self._server = server
@@ -128,7 +127,7 @@ class FramedListener:
         self._server.close()
 
     async def stopped(self) -> None:
-        """With its listening socket closed, nothing of it is left but its connections."""
+        """Return immediately, because closing the listening socket leaves nothing to wait for."""
 
 
 class FramedWire:
@@ -163,8 +162,8 @@ class FramedWire:
         loop = asyncio.get_running_loop()
         secured: dict[str, Any] = {}
         if self._tls is not None:
-            # Whose handshake fails is told so by TLS and reports it; asyncio tells this side nothing.  Not start_tls,
-            # after which it would: uvloop may have read the first bytes by then, and loses them.
+            # A failed handshake is reported by the connecting side, because asyncio does not notify this side.
+            # start_tls would, but uvloop may have read the first bytes by then and would lose them.
             secured = {
                 "ssl": self._tls.listening,
                 "ssl_handshake_timeout": acceptor.limits.dead_after_s,

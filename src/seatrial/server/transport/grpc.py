@@ -1,9 +1,10 @@
-"""Frames over gRPC: for networks and proxies that pass HTTP/2, and for whoever has its certificates in it already.
+"""A wire that carries frames over gRPC, for HTTP/2 networks and proxies and for existing gRPC certificate setups.
 
-The same frames as over TCP, in chunks (raft.proto): one call for each directed peer and purpose, each on a connection
-of its own, because calls that share one would hold each other up, and one that is cut could not be told from the other.
-Rule: gRPC's own retries and back-off are not used: each attempt is a fresh channel, and when to dial is the link's to
-say, as on any wire.  The only module that imports grpc.  Knows nothing of what frames mean.
+It sends the same frames as TCP, in chunks (raft.proto). There is one call per direction, peer and purpose, each on its
+own connection, because calls that shared a connection would block each other and could not fail independently.
+
+gRPC's retries and backoff are not used. Each attempt uses a new channel, and the link decides when to connect, as with
+any wire. This is the only module that imports grpc.
 """
 
 from __future__ import annotations
@@ -40,7 +41,7 @@ _CHUNK_BYTES: Final = 1 << 20
 _OPTIONS: Final = (
     ("grpc.max_receive_message_length", _CHUNK_BYTES + 1024),
     ("grpc.max_send_message_length", _CHUNK_BYTES + 1024),
-    ("grpc.use_local_subchannel_pool", 1),  # else two channels to one address share a connection
+    ("grpc.use_local_subchannel_pool", 1),  # otherwise two channels to one address share a connection
     ("grpc.enable_http_proxy", 0),
     ("grpc.enable_retries", 0),
 )
@@ -49,7 +50,7 @@ _HUNG_UP: Final = (asyncio.CancelledError, asyncio.InvalidStateError, grpc.RpcEr
 
 
 class GrpcOutgoing(OutgoingConnection):
-    """One call that this side makes, on a channel of its own."""
+    """An outgoing call on its own channel."""
 
     def __init__(self, link: Dialler, channel: grpc.aio.Channel, call: Any) -> None:
         super().__init__(link)
@@ -61,7 +62,7 @@ class GrpcOutgoing(OutgoingConnection):
         self._tasks: list[asyncio.Task[None]] = []
 
     def start(self) -> None:
-        """Say HELLO, and go on."""
+        """Send HELLO and start the reader and writer tasks."""
         loop, name = asyncio.get_running_loop(), f"to node {self._link.hello.to}"
         self._link.made(self)
         self._tasks = [loop.create_task(work, name=name) for work in (self._read_all(), self._write_all())]
@@ -97,7 +98,7 @@ class GrpcOutgoing(OutgoingConnection):
                         self._link.flush()
             await self._call.done_writing()
         except _HUNG_UP:
-            return  # which the reading side hears as well
+            return  # the reader sees the failure too and reports it
 
     def _next_chunk(self) -> bytes:
         parts: list[Buffer] = []
@@ -122,7 +123,7 @@ class GrpcOutgoing(OutgoingConnection):
         except grpc.RpcError as failed:
             error = ConnectionError(_said(failed))
         except asyncio.CancelledError:
-            error = None  # this side hung up
+            error = None  # this side closed the call
         finally:
             self.end()
             self._link.lost(self, error)
@@ -133,7 +134,7 @@ class GrpcOutgoing(OutgoingConnection):
 
 
 class GrpcIncoming(IncomingConnection):
-    """One call of a peer."""
+    """An incoming call from a peer."""
 
     def __init__(self, acceptor: Acceptor, context: Any) -> None:
         super().__init__(acceptor)
@@ -160,11 +161,11 @@ class GrpcIncoming(IncomingConnection):
     def abort(self) -> None:
         self.end()
         self._is_over = True
-        if self._reading is not None and self._is_waiting:  # never out of a write: gRPC could not end the call then
+        if self._reading is not None and self._is_waiting:  # never cancel a write, or gRPC cannot end the call
             self._reading.cancel()
 
     async def serve(self) -> None:
-        """Until the call ends, from whichever side."""
+        """Serve the call until either side ends it."""
         self._acceptor.opened(self)
         self._reading = asyncio.get_running_loop().create_task(self._read_all(), name=f"call from {self.address}")
         try:
@@ -196,7 +197,7 @@ class GrpcIncoming(IncomingConnection):
 
 
 class GrpcListener:
-    """A gRPC server; `held` keeps the port that was handed over, which gRPC binds a second time."""
+    """A gRPC server. `held` is the socket that reserves the port, which gRPC binds a second time."""
 
     def __init__(self, server: grpc.aio.Server, address: str, held: socket.socket | None) -> None:
         self._server, self._held = server, held

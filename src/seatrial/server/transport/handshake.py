@@ -1,10 +1,11 @@
-"""Who is calling whom: the first frame each way of a connection.
+"""The handshake that identifies both ends of a connection.
 
-The dialer sends HELLO and goes on at once; the acceptor checks it before it looks at anything else, and answers
-WELCOME, or REJECT with a reason.  Rule: a HELLO is refused unless protocol version, cluster and both node ids fit, the
-sender was not removed, and it comes with the data directory by which it is known: what a node without its directory
-had voted and acknowledged is lost, so nobody may count on what it says now.
-Knows nothing of messages.
+The connecting side sends HELLO and continues without waiting. The accepting side checks it before processing anything
+else, and responds with WELCOME or with REJECT and a reason.
+
+Invariant: a HELLO is accepted only if the protocol version, cluster id and both node ids match, the sender has not been
+removed, and its data directory is the known one. A node that lost its directory has lost its votes and acknowledgements
+and cannot be trusted.
 """
 
 from __future__ import annotations
@@ -19,31 +20,31 @@ from seatrial.server.raft.ids import NodeId
 from seatrial.server.transport.codec import HELLO, REJECT, WELCOME, MalformedFrame, pack_frame
 
 PROTOCOL_VERSION: Final = 2
-HANDSHAKE_BYTES_MAX: Final = 1024  # of a frame before the handshake is done
+HANDSHAKE_BYTES_MAX: Final = 1024  # the frame size limit until the handshake completes
 CLUSTER_ID_BYTES_MAX: Final = 255
 _MAGIC: Final = b"Seatrial"
 _HELLO: Final = struct.Struct("<8sHBxQQQ")  # magic, version, purpose, sender, to, directory; the cluster id follows
 
 
 class Purpose(IntEnum):
-    """What a connection is for."""
+    """The purpose of a connection."""
 
     MESSAGES = 1
-    SNAPSHOTS = 2  # apart, so that a snapshot's chunks never hold up heartbeats
+    SNAPSHOTS = 2  # separate, so that snapshot chunks never delay heartbeats
 
 
 class Refusal(IntEnum):
-    """Why a HELLO is rejected, as far as the caller may have to act on it."""
+    """The reason for rejecting a HELLO, for the cases that the caller may have to act on."""
 
     OTHER = 0
     REMOVED = 1  # the caller's node id was removed from the cluster
     DIRECTORY = 2  # the caller was known by another data directory
-    STRANGER = 3  # the caller is not known here, or not yet
+    STRANGER = 3  # the caller is not known here, at least not yet
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Hello:
-    """`directory`: the number of the sender's data directory; 0 where it has none."""
+    """A HELLO frame. `directory` is the id of the sender's data directory, or 0 if it has none."""
 
     sender: NodeId
     to: NodeId
@@ -57,9 +58,9 @@ class Hello:
 
 
 class Rejected(Exception):
-    """The other side is not one to talk to; the text and the kind of refusal are sent to it.
+    """The handshake was rejected. The message and the refusal code are sent to the other side.
 
-    `sender`: who it says it is, where that is known.
+    `sender` is the node id that it claimed, if known.
     """
 
     def __init__(self, message: str, refusal: Refusal = Refusal.OTHER, sender: NodeId | None = None) -> None:
@@ -69,7 +70,7 @@ class Rejected(Exception):
 
 
 def check_cluster_id(cluster_id: str) -> None:
-    """Raises ValueError where it is too long for a HELLO."""
+    """Raise ValueError if the cluster id is too long for a HELLO."""
     if len(cluster_id.encode()) > CLUSTER_ID_BYTES_MAX:
         raise ValueError(f"the cluster id {cluster_id!r} is longer than {CLUSTER_ID_BYTES_MAX} bytes")
 
@@ -83,9 +84,9 @@ def check_hello(
     removed: Container[NodeId] = (),
     directories: Mapping[NodeId, int] | None = None,
 ) -> Hello:
-    """The HELLO of a node that may talk to this one; raises Rejected, or MalformedFrame where it is no HELLO.
+    """Decode and validate a HELLO. Raises Rejected, or MalformedFrame if the frame is not a HELLO.
 
-    `directories`: those of other nodes, as far as they are known.
+    `directories` holds the known data directory ids of other nodes.
     """
     if len(body) < _HELLO.size or bytes(body[: len(_MAGIC)]) != _MAGIC:
         raise MalformedFrame("the connection does not begin with a HELLO of this protocol")
@@ -110,7 +111,7 @@ def check_hello(
 
 
 def differs(directory: int, known: int) -> bool:
-    """Whether both are known and not the same."""
+    """Return whether both directory ids are known (non-zero) and different."""
     return directory != known and directory != 0 and known != 0
 
 
@@ -119,12 +120,12 @@ def packed_welcome() -> bytes:
 
 
 def packed_reject(rejected: Rejected) -> bytes:
-    """The kind of refusal in one byte, then the text."""
+    """Encode a REJECT frame: one byte for the refusal code, then the message."""
     return pack_frame(REJECT, bytes([rejected.refusal]) + str(rejected).encode()[: HANDSHAKE_BYTES_MAX // 2])
 
 
 def unpack_reject(body: memoryview) -> Rejected:
-    """What `packed_reject` wrote; a kind that is not known here is OTHER."""
+    """Decode a REJECT frame. An unknown refusal code becomes OTHER."""
     kinds = {refusal.value: refusal for refusal in Refusal}
     kind = kinds.get(body[0], Refusal.OTHER) if body else Refusal.OTHER
     return Rejected(bytes(body[1:]).decode(errors="replace"), kind)

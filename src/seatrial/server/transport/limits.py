@@ -1,4 +1,4 @@
-"""How long a transport waits and how much it holds: numbers alone."""
+"""The timeouts and size limits of a transport."""
 
 from __future__ import annotations
 
@@ -9,13 +9,16 @@ from seatrial.server.raft.messages import ENTRY_BYTES_MAX
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Limits:
-    """`frame_bytes_max`: of one frame's body, either way; more is never sent, and ends the connection that brings it.
-    Twice as much as an entry may have, because old logs hold larger ones.
+    """The limits of a transport.
 
-    `connections_max`: that peers may have open to this node, handshake done or not; 0: no bound.
-    `frame_s_max`: for a frame from its first byte to its last, and a second more for each KiB of it that is there.
-    `unread_bytes_max`: of answers to a peer that takes none.
-    `queue_bytes_max`: held for one peer; above it, messages with payloads are dropped, at twice of it all are.
+    Attributes:
+        frame_bytes_max: The largest frame body. A larger frame is never sent, and receiving one closes the connection.
+            It is twice the entry limit, because old logs contain larger entries.
+        queue_bytes_max: The queue size per peer. Above it, messages with payloads are dropped. Above twice this size,
+            all messages are.
+        connections_max: The limit on incoming connections, including those still in the handshake, or 0 for none.
+        frame_s_max: The time allowed for receiving one frame, plus one second per KiB received.
+        unread_bytes_max: The limit on buffered responses to a peer that does not read them.
     """
 
     frame_bytes_max: int = 2 * ENTRY_BYTES_MAX
@@ -31,5 +34,5 @@ class Limits:
 
     @property
     def sign_of_life_us(self) -> float:
-        """How often a connection in use shows that it is: well within the time after which it is given up."""
+        """The keepalive interval of an active connection, which is well below `dead_after_s`."""
         return self.dead_after_s * 1e6 / 4

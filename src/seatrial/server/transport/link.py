@@ -1,13 +1,14 @@
-"""The outgoing side: one connection to one peer for one purpose, dialled again and again, and its bounded queue.
+"""An outgoing link: one automatically reconnected connection to one peer for one purpose, with a bounded queue.
 
-A connection carries messages one way only; the way back is the peer's own connection.  What comes back on this one
-is WELCOME, REJECT and PONG.
+Messages flow in one direction only, and the peer uses its own connection for the other. Only WELCOME, REJECT and PONG
+come back on this one.
 
-A peer that accepts bytes no more is given up after `dead_after_s`: with data under way there is a PING in it from
-time to time, and the answer, or any sign of progress, must come.  TCP alone would go on for a quarter of an hour,
-and after a healed partition would wait for its next retransmission, which may be a minute away.
-Rule: what waits for a connection that could not be made, or was lost, is dropped and counted: Raft repeats what
-matters, and what is old helps nobody.  Knows nothing of groups' states, nor of what carries the bytes (see `wire`).
+While data is flowing, the link sends periodic PINGs, and it closes the connection if there is no response or other
+progress within `dead_after_s`. TCP alone would keep trying for 15 minutes, and after a partition heals it could wait a
+minute for its next retransmission.
+
+Messages queued for a failed or lost connection are dropped and counted, because Raft retransmits and stale messages are
+useless.
 """
 
 from __future__ import annotations
@@ -41,12 +42,12 @@ from seatrial.server.transport.wire import WRITE_BUFFER_HIGH, OutgoingConnection
 
 _IDLE_LAZY_US: Final = 30_000_000
 _PING: Final = pack_frame(PING, b"")
-_UNANSWERED_REPORTED: Final = 3  # calls in a row: one may be a peer that is just starting or ending
+_UNANSWERED_REPORTED: Final = 3  # consecutive attempts; a single one may hit a peer that is starting or stopping
 _NOBODY_THERE: Final = frozenset({errno.ECONNREFUSED, errno.EHOSTUNREACH, errno.ENETUNREACH, errno.ETIMEDOUT})
 
 
 class PeerLink:
-    """Keeps one connection up; `lazy`: only while there is something to send."""
+    """A link that keeps one connection open or, with `lazy`, opens it only while there is something to send."""
 
     def __init__(
         self,
@@ -90,7 +91,7 @@ class PeerLink:
         self._task = asyncio.get_running_loop().create_task(self._keep_connected(), name=name)
 
     async def close(self) -> None:
-        """Give what is queued a moment to leave, then close."""
+        """Allow queued messages a moment to drain, then close the connection."""
         if self._task is not None:
             self._task.cancel()
             await asyncio.gather(self._task, return_exceptions=True)
@@ -107,7 +108,7 @@ class PeerLink:
     # Sending.
 
     def queue(self, group: GroupId, message: Message) -> None:
-        """For the next `flush`; or drop it and count."""
+        """Queue a message for the next `flush`, or drop and count it if the queue is full."""
         if type(message) is Heartbeat:
             if self._is_nearly_empty() or self._has_room(heavy=False):
                 self._beats += (group, message.term, message.leader_commit, message.read_round)
@@ -133,7 +134,7 @@ class PeerLink:
             self.messages_dropped += 1
             name, most = type(message).__name__, self.limits.frame_bytes_max
             error = f"a {name} of {size} bytes was not sent; at most {most} are allowed"
-            if error != self.last_error:  # Raft tries again and again
+            if error != self.last_error:  # log once, because Raft keeps retrying
                 self._report(f"to node {self.hello.to}: {error}")
             self.last_error = error
             return
@@ -141,13 +142,13 @@ class PeerLink:
         self._pending_messages += 1
 
     def _is_nearly_empty(self) -> bool:
-        """Whether there is room without counting: the connection holds no more than its high-water mark."""
+        """Return True if there is certainly room, without querying the connection's buffer size."""
         connection = self._connection
         held = self._pending_bytes + (len(self._beats) + len(self._answers)) * 8
         return held <= self._nearly_empty_bytes and (connection is None or not connection.paused)
 
     def _has_room(self, *, heavy: bool) -> bool:
-        """Whether one more fits.  Heartbeats and votes still do where appends no longer do."""
+        """Return whether another message fits, and count a drop if not. Heartbeats and votes have a higher limit."""
         held = self._held_bytes()
         if held <= self.limits.queue_bytes_max or (not heavy and held <= 2 * self.limits.queue_bytes_max):
             return True
@@ -160,7 +161,7 @@ class PeerLink:
         return self._pending_bytes + beats + (connection.waiting_bytes() if connection is not None else 0)
 
     def flush(self) -> None:
-        """One write of everything queued, heartbeats first."""
+        """Send everything queued in one write, with heartbeats first."""
         connection = self._connection
         if connection is None or connection.paused:
             return
@@ -190,14 +191,14 @@ class PeerLink:
         self._beats, self._answers = [], []
         self._wanted.clear()
 
-    # The life of connections.
+    # Connection lifecycle.
 
     def kick(self) -> None:
-        """The peer was heard from: do not wait any longer to dial it."""
+        """Skip the reconnect backoff, because the peer is known to be up."""
         self._kicked.set()
 
     def check(self) -> None:
-        """Called a few times a second: give up a connection on which nothing moves."""
+        """Close the connection if it is stalled or idle. This is called a few times per second."""
         connection, now = self._connection, self._clock.now_us()
         if connection is None:
             return
@@ -207,14 +208,14 @@ class PeerLink:
         elif connection.asked_us is not None and now - connection.asked_us > dead_after_us:
             self.give_up(connection, f"no bytes accepted for {self.limits.dead_after_s} s")
         elif connection.asked_us is None and connection.paused:
-            # Nothing is flushed while the connection is full: ask whether it still empties.
+            # Nothing is flushed while the connection is full, so send a PING to check that it is draining.
             connection.asked_us = connection.pinged_us = now
             connection.write([_PING])
         elif self._lazy and now - self._flushed_us > _IDLE_LAZY_US:
             self._wanted.clear()
             connection.close()
 
-    # As a Dialler.
+    # The Dialler interface.
 
     def made(self, connection: OutgoingConnection) -> None:
         connection.made_us = self._flushed_us = self._clock.now_us()
@@ -249,7 +250,7 @@ class PeerLink:
         self._drop_queued()
 
     def _count_unanswered(self) -> None:
-        """Somebody is there but does not understand, or is not understood: an operator has to look."""
+        """Count a failed handshake with a reachable peer, and report repeated ones as a likely misconfiguration."""
         self._unanswered += 1
         if self._unanswered == _UNANSWERED_REPORTED:
             self._report(
@@ -264,7 +265,7 @@ class PeerLink:
         while True:
             if self._lazy:
                 await self._wanted.wait()
-            self._kicked.clear()  # a call that comes while this attempt is under way is a reason for the next
+            self._kicked.clear()  # a kick during this attempt triggers the next one
             connection = await self._connect()
             if connection is not None:
                 await asyncio.wait([connection.closed])
@@ -283,14 +284,14 @@ class PeerLink:
         except AssertionError:
             raise
         except Exception as error:
-            # Event loops raise more than OSError out of a TLS handshake that breaks off; this link has to go on.
+            # An aborted TLS handshake can raise more than OSError, and the link must keep running.
             self.last_error = f"cannot connect to {self._shown()}: {error!r}"
             self._count_unanswered()
         self._drop_queued()
         return None
 
     async def _back_off(self) -> None:
-        """Wait before the next attempt: longer each time, never two nodes in step, and not if the peer calls."""
+        """Wait before reconnecting, with exponential backoff and jitter. A kick ends the wait."""
         limits = self.limits
         most = min(limits.back_off_first_s * 2**self._failures, limits.back_off_max_s)
         if self._was_rejected:

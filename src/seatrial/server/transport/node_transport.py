@@ -1,9 +1,9 @@
-"""One node's transport: a RaftClient and a RaftService of one cluster, on one wire.
+"""One node's transport, which combines a RaftClient and a RaftService on one wire.
 
-In order for each peer, except that heartbeats go before other messages of the same turn, and chunks of snapshots
-have an order of their own; Raft asks for neither.
-Rule: as in `base`: nothing blocks, nothing raises, what cannot be sent is dropped and counted.
-Knows nothing of what messages mean.
+Messages to a peer are delivered in order, except that heartbeats precede other messages from the same loop iteration
+and snapshot chunks are ordered separately. Raft does not depend on either order.
+
+Invariant: as in `base`, sending never blocks or raises, and undeliverable messages are dropped and counted.
 """
 
 from __future__ import annotations
@@ -33,12 +33,15 @@ if TYPE_CHECKING:
 class NodeTransport:
     """Implements Transport.
 
-    `listen` is "host:port" (port 0: any; see `address`) or a socket that is bound; `peers` maps ids to "host:port".
-    `directory`: the number of this node's data directory, by which its peers know it again.  `report` gets each
-    sentence that an operator should read, `on_rejected` each peer's refusal to talk to this node, `on_stranger` each
-    node of this cluster that called, is not known and was refused.
-    Raises ValueError for an address that is none, or a cluster id that is too long; `start` raises OSError where it
-    cannot listen.
+    Args:
+        listen: A bound socket or "host:port". Port 0 picks a free port (see `address`).
+        peers: Maps node ids to "host:port".
+        report: Called with messages for the operator.
+        directory: The id of this node's data directory, which peers use to recognize it.
+        on_rejected: Called when a peer rejects this node.
+        on_stranger: Called when an unknown node of this cluster connects and is rejected.
+
+    Raises ValueError for an invalid address or an overlong cluster id. `start` raises OSError if it cannot listen.
     """
 
     def __init__(
@@ -83,26 +86,26 @@ class NodeTransport:
         )
         self._pool = pool
         pool.on_check = self.service.check_connections
-        self._to_add: dict[NodeId, str] | None = dict(peers)  # None: started
+        self._to_add: dict[NodeId, str] | None = dict(peers)  # None once started
         for address in peers.values():
             parse_address(address)
 
     @property
     def address(self) -> str:
-        """Where this node listens, once started."""
+        """The listening address, available once started."""
         return self.service.address
 
     @property
     def refusals(self) -> Counter[str]:
-        """Connections ended by this side, by the kind of reason (`RaftService`)."""
+        """The number of connections closed by this side, by reason (see `RaftService`)."""
         return self.service.refusals
 
     @property
     def filters(self) -> FilterSet:
-        """For tests: message filters, none of which is attached at first."""
+        """The message filters for fault injection, initially empty."""
         if self._filters is None:
             from seatrial.server.transport.filters.filter_set import (
-                FilterSet,  # nodes that serve should not wait for it
+                FilterSet,  # imported late to keep startup fast
             )
 
             self._filters = FilterSet(self._clock.now_us, self._call_later)
@@ -127,9 +130,9 @@ class NodeTransport:
     # Peers.
 
     def add_peer(self, peer: NodeId, address: str, *, directory: int = 0) -> None:
-        """Dial it from now on, and accept its connections.  A known peer's address is replaced.
+        """Connect to a peer and accept its connections, replacing any previous address.
 
-        `directory`, where it is not 0: accept it only with that data directory.
+        If `directory` is not 0, the peer is accepted only with that data directory.
         """
         parse_address(address)
         if self._to_add is not None:
@@ -143,7 +146,7 @@ class NodeTransport:
         self.client.add_peer(peer, address)
 
     def remove_peer(self, peer: NodeId, *, for_good: bool = False) -> None:
-        """Hang up both ways and refuse it from now on; `for_good`: and tell it so whenever it calls."""
+        """Close both connections and reject the peer from now on. With `for_good`, it is informed of its removal."""
         if self._to_add is not None:
             self._to_add.pop(peer, None)
         self.client.remove_peer(peer)
@@ -165,7 +168,7 @@ class NodeTransport:
         self.client.flush()
 
     def _filtered(self, group: int, message: Message) -> None:
-        """What a filter made may be meant for another node than the message that it saw: for this one, too."""
+        """Route a filter's output, which may be addressed to any node, including this one."""
         if message.to != self._node_id:
             self.client.queue(GroupId(group), message)
         else:
@@ -180,7 +183,7 @@ class NodeTransport:
     def _filtered_in(self, group: int, message: Message) -> None:
         if message.to != self._node_id:
             self.client.queue(GroupId(group), message)
-        elif self.service.hears(message.sender):  # which it may no longer do, if the message was late
+        elif self.service.hears(message.sender):  # the sender may have been removed while the message was delayed
             self.service.deliver(GroupId(group), message)
 
     @staticmethod

@@ -1,8 +1,7 @@
-"""The outgoing connections of one node, shared by all clients that were cloned from one another.
+"""The pool of a node's outgoing connections, shared by a client and its clones.
 
-Rule: to one peer, at one address, for one purpose, there is one connection, however many clients use it; it is closed
-when the last of them lets go of it, and the pool is when the last client is.
-Knows nothing of who sends what.
+Invariant: there is one connection per peer, address and purpose, however many clients use it. It is closed when its
+last user releases it, and the pool is closed with its last client.
 """
 
 from __future__ import annotations
@@ -23,11 +22,11 @@ _Key: TypeAlias = tuple[NodeId, tuple[str, int], Purpose, bool]
 
 
 class LinkPool:
-    """Links by peer, address and purpose, each with the number of its users.
+    """Reference-counted links, keyed by peer, address and purpose.
 
-    `directory`: the number of this node's data directory, by which its peers know it again.  `report` gets each
-    sentence that an operator should read, `on_rejected` each peer's refusal to talk to this node.
-    Raises ValueError for a cluster id that is too long.
+    `directory` is the id of this node's data directory, which peers use to recognize it. `report` is called with
+    messages for the operator, and `on_rejected` when a peer rejects this node. Raises ValueError if the cluster id is
+    too long.
     """
 
     def __init__(
@@ -53,15 +52,15 @@ class LinkPool:
         self._clients = 0
         self._closing: set[asyncio.Task[None]] = set()
         self._checks: asyncio.TimerHandle | None = None
-        self.on_check: Callable[[], None] = lambda: None  # called as often as links are looked at
+        self.on_check: Callable[[], None] = lambda: None  # called at each periodic check of the links
 
     @property
     def links(self) -> int:
-        """How many are kept up."""
+        """The number of active links."""
         return len(self._links)
 
     def start(self) -> None:
-        """Look after the links from now on."""
+        """Start the periodic checks of the links."""
         if self._checks is None:
             self._checks = asyncio.get_running_loop().call_later(_CHECK_INTERVAL_S, self._check)
 
@@ -72,11 +71,11 @@ class LinkPool:
         self.on_check()
 
     def join(self) -> None:
-        """One client more."""
+        """Register a client."""
         self._clients += 1
 
     async def leave(self) -> None:
-        """One client less; the last one closes everything."""
+        """Unregister a client. The last one shuts down the pool."""
         self._clients -= 1
         if self._clients == 0 and self._checks is not None:
             self._checks.cancel()
@@ -84,7 +83,7 @@ class LinkPool:
             await asyncio.gather(*self._closing)
 
     def lease(self, peer: NodeId, where: tuple[str, int], purpose: Purpose, *, lazy: bool) -> PeerLink:
-        """The link, dialled from now on; `lazy`: only while there is something to send."""
+        """Acquire a link, creating it if necessary. A `lazy` link connects only while there is something to send."""
         key = (peer, where, purpose, lazy)
         link = self._links.get(key)
         if link is None:
@@ -116,7 +115,7 @@ class LinkPool:
         )
 
     def release(self, link: PeerLink) -> None:
-        """One user less; the last one hangs up, when what is queued has had a moment to leave."""
+        """Release a link. The last user closes it, after queued messages have had a moment to drain."""
         self._users[link] -= 1
         if self._users[link]:
             return

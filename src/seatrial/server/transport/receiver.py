@@ -1,7 +1,6 @@
-"""Bytes of a connection into frames: small ones from a shared buffer, large ones straight into their own.
+"""Split a connection's bytes into frames. Small frames share a buffer, and large ones are read into their own.
 
-Rule: no frame is handed on before it is whole, and no memory is taken for one before its length was checked.
-Knows nothing of what frames mean.
+Invariant: a frame is delivered only when complete, and no memory is allocated for it until its length is validated.
 """
 
 from __future__ import annotations
@@ -12,11 +11,11 @@ from typing import Final
 
 from seatrial.server.transport.codec import MalformedFrame
 
-_HEADER: Final = struct.Struct("<Q")  # a FRAME_HEADER as one number: its length, its kind, three zero bytes
+_HEADER: Final = struct.Struct("<Q")  # a FRAME_HEADER read as one integer: length, kind, three zero bytes
 _FIRST_BYTES: Final = 4 << 10  # enough for the heartbeats and votes of a connection that carries nothing else
 _BUFFER_BYTES: Final = 64 << 10
 _SPARE_BYTES_MAX: Final = 1 << 20  # a larger buffer is not kept
-_OWN_BUFFER_FROM: Final = 16 << 10  # a frame of this size is received into a buffer of its own
+_OWN_BUFFER_FROM: Final = 16 << 10  # frames of at least this size get their own buffer
 
 
 class OversizedFrame(MalformedFrame):
@@ -24,9 +23,10 @@ class OversizedFrame(MalformedFrame):
 
 
 class FrameReceiver(ABC):
-    """Calls `frame` for each frame; after a MalformedFrame, from here or out of `frame`, `failed`, and nothing more.
+    """A frame parser that calls `frame` for each complete frame.
 
-    Bytes come by `get_buffer` and `buffer_updated`, as asyncio.BufferedProtocol has them, or by `feed`.
+    After a MalformedFrame, raised here or by `frame`, it calls `failed` and stops. Input arrives through `feed`, or
+    through `get_buffer` and `buffer_updated` as in asyncio.BufferedProtocol.
     """
 
     def __init__(self, frame_bytes_max: int) -> None:
@@ -34,31 +34,31 @@ class FrameReceiver(ABC):
         self.bytes_received = 0
         self._view = memoryview(bytearray(_FIRST_BYTES))
         self._start = self._end = 0
-        self._own: memoryview | None = None  # of the large frame being received
-        self._spare = memoryview(b"")  # of the one before: reused, as fresh memory costs more than the copy into it
+        self._own: memoryview | None = None  # the buffer of the large frame being received
+        self._spare = memoryview(b"")  # the previous large buffer, reused because allocating costs more than copying
         self._own_kind = 0
         self._own_filled = 0
         self._ended = False
 
     @abstractmethod
     def frame(self, kind: int, body: memoryview) -> None:
-        """A whole frame; `body` is valid during the call only."""
+        """Handle a complete frame. `body` is valid only during the call."""
 
     @abstractmethod
     def failed(self, error: MalformedFrame) -> None:
-        """The connection cannot be trusted further."""
+        """Handle a protocol error, after which the connection cannot be trusted."""
 
     @property
     def half_frame_bytes(self) -> int:
-        """What is there of a frame that is not whole; 0 where there is none."""
+        """The number of bytes received of an incomplete frame, or 0."""
         return self._own_filled if self._own is not None else self._end - self._start
 
     def end(self) -> None:
-        """Look at no further frame."""
+        """Ignore all further input."""
         self._ended = True
 
     def feed(self, data: bytes) -> None:
-        """The next bytes of the connection, cut anywhere."""
+        """Process the next bytes of the connection, which may be split anywhere."""
         rest = memoryview(data)
         while rest and not self._ended:
             into = self.get_buffer(len(rest))
@@ -128,7 +128,7 @@ class FrameReceiver(ABC):
         left = self._end - self._start
         if left == 0:
             self._start = self._end = 0
-        elif len(self._view) < _BUFFER_BYTES:  # a frame was cut by the end of a read: there is more to come
+        elif len(self._view) < _BUFFER_BYTES:  # a read ended mid-frame, so more data is coming
             larger = memoryview(bytearray(_BUFFER_BYTES))
             larger[:left] = self._view[self._start : self._end]
             self._view, self._start, self._end = larger, 0, left
@@ -141,9 +141,9 @@ _SAME_SETTINGS: Final = "; give all nodes the same --transport and --raft-tls-โ€
 
 
 def spoken(first: bytes) -> str:
-    """The end of a sentence that says what these bytes are, or nothing where they are unknown; at least 8 of them.
+    """Return an error suffix that names the protocol of the first 8 or more bytes, or "" if it is not recognized.
 
-    For the operator whose nodes were started with different settings.
+    It helps an operator whose nodes were started with different settings.
     """
     if first.startswith(b"PRI * HT"):  # RFC 9113 ยง3.4
         return f": it speaks HTTP/2, as a node with --transport grpc does{_SAME_SETTINGS}"

@@ -1,8 +1,7 @@
-"""The receiving side of a node: whom it hears, and which replica a message is for.
+"""The receiving side of a node, which admits peers and dispatches their messages.
 
-Rule: nobody is heard who was not allowed, and who is forbidden is told so; a message goes to the replica that is
-registered for its group, and to the node's host where none is.
-Knows nothing of dialling, nor of what messages mean.
+Invariant: messages are accepted only from allowed peers, and other peers receive a rejection. A message goes to the
+replica registered for its group, or to the node's host if there is none.
 """
 
 from __future__ import annotations
@@ -29,7 +28,7 @@ Receive: TypeAlias = Callable[[GroupId, Message], None]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RegisteredReplica:
-    """A replica that takes its own messages."""
+    """A replica that receives its messages directly."""
 
     topic: str
     partition: int
@@ -38,12 +37,13 @@ class RegisteredReplica:
 
 
 class RaftService:
-    """Takes peers' calls (an Acceptor), and hands on their messages.
+    """An Acceptor that accepts peer connections and dispatches their messages.
 
-    `report` gets each sentence that an operator should read, `on_call` each peer whose HELLO was accepted,
-    `on_stranger` each node of this cluster that called, is not known and was refused.
-    `refusals` counts the connections that this side ended: "rejected", "oversized", "malformed", "overdue", "too many".
-    Raises ValueError for a cluster id that is too long.
+    `report` is called with messages for the operator, `on_call` when a peer's HELLO is accepted, and `on_stranger` when
+    an unknown node of this cluster is rejected. `refusals` counts the connections closed by this side, by reason:
+    "rejected", "oversized", "malformed", "overdue" or "too many".
+
+    Raises ValueError if the cluster id is too long.
     """
 
     def __init__(
@@ -63,22 +63,22 @@ class RaftService:
         self._on_call, self._on_stranger = on_call, on_stranger
         self.refusals: Counter[str] = Counter()
         self._callers: dict[NodeId, Received] = {}
-        self._directories: dict[NodeId, int] = {}  # of peers, as far as they are known
+        self._directories: dict[NodeId, int] = {}  # the known directory ids of peers
         self._removed: set[NodeId] = set()
         self._connections: dict[IncomingConnection, None] = {}
         self._listener: Listener | None = None
         self._replicas: dict[tuple[str, int], RegisteredReplica] = {}
         self._by_group: dict[GroupId, Receive] = {}
         self._host: Receive = lambda group, message: None
-        self.inbound: Receive | None = None  # in the way of each message: message filters
+        self.inbound: Receive | None = None  # intercepts every message, for message filters
 
     # Listening.
 
     async def start(self, wire: Wire, where: ListenAddress, receive: Receive) -> None:
-        """Take calls; `receive` gets the messages of groups for which no replica is registered.
+        """Start listening. `receive` gets the messages of groups without a registered replica.
 
         Raises:
-            OSError: the address is in use or not this machine's.
+            OSError: The address is in use or does not belong to this host.
         """
         assert self._listener is None, "started twice"
         self._host = receive
@@ -86,22 +86,22 @@ class RaftService:
 
     @property
     def address(self) -> str:
-        """Where this node listens, once started."""
+        """The listening address, available once started."""
         assert self._listener is not None, "not started"
         return self._listener.address
 
     @property
     def connections(self) -> tuple[IncomingConnection, ...]:
-        """Those that are open, handshake done or not."""
+        """The open connections, including those still in the handshake."""
         return tuple(self._connections)
 
     def stop(self) -> None:
-        """Take no call from now on."""
+        """Stop accepting connections."""
         if self._listener is not None:
             self._listener.stop()
 
     async def close(self) -> None:
-        """Take no call, and end all connections."""
+        """Stop accepting connections and close the open ones."""
         self.stop()
         for connection in list(self._connections):
             connection.abort()
@@ -109,8 +109,7 @@ class RaftService:
             await self._listener.stopped()
 
     def check_connections(self) -> None:
-        """To be called a few times a second: end what never said HELLO, or was rejected and does not hang up; and what
-        began a frame and does not come to its end."""
+        """Close connections that are stuck before a successful HELLO or mid-frame. Call this a few times per second."""
         now_us = self.clock.now_us()
         overdue = now_us - self.limits.dead_after_s * 1e6
         for connection in list(self._connections):
@@ -125,17 +124,17 @@ class RaftService:
                 )
                 connection.abort()
 
-    # Who may call.
+    # Admission.
 
     def allow(self, peer: NodeId, *, directory: int = 0) -> None:
-        """Hear it from now on: where `directory` is not 0, only with that data directory."""
+        """Accept a peer's connections. A non-zero `directory` must match its data directory."""
         if directory:
             self._directories[peer] = directory
             self._hang_up(peer, lambda hello: differs(hello.directory, directory))
         self._callers.setdefault(peer, Received())
 
     def refuse(self, peer: NodeId, *, for_good: bool = False) -> None:
-        """Hang up on it and do not hear it any more; `for_good`: and tell it that it was removed."""
+        """Disconnect a peer and reject it from now on. With `for_good`, it is informed of its removal."""
         if for_good:
             self._removed.add(peer)
         if self._callers.pop(peer, None) is not None:
@@ -150,7 +149,7 @@ class RaftService:
         return peer in self._callers
 
     def received_from(self) -> Mapping[NodeId, Received]:
-        """What came from each peer, on connections that are closed and on those that are open."""
+        """Return each peer's receive counters, summed over closed and open connections."""
         totals: dict[NodeId, Received] = {}
         for peer, known in self._callers.items():
             totals[peer] = total = Received()
@@ -163,7 +162,7 @@ class RaftService:
     # Replicas.
 
     def register(self, topic: str, partition: int, group: GroupId, receive: Receive) -> RegisteredReplica:
-        """From now on the group's messages go to this replica; raises ValueError where one is registered already."""
+        """Route the group's messages to `receive`. Raises ValueError if a replica is already registered."""
         if (topic, partition) in self._replicas:
             raise ValueError(f"a replica of {topic}/{partition} is registered already; unregister it first")
         if group in self._by_group:
@@ -177,7 +176,7 @@ class RaftService:
         return self._replicas.get((topic, partition))
 
     def unregister(self, topic: str, partition: int) -> None:
-        """Its messages go to the node's host again; raises LookupError where none is registered."""
+        """Route the replica's messages to the host again. Raises LookupError if it is not registered."""
         found = self._replicas.pop((topic, partition), None)
         if found is None:
             raise LookupError(f"no replica of {topic}/{partition} is registered; registered: {self._shown()}")
@@ -185,17 +184,17 @@ class RaftService:
 
     @property
     def replicas(self) -> tuple[RegisteredReplica, ...]:
-        """All that are registered, by topic and partition."""
+        """The registered replicas, sorted by topic and partition."""
         return tuple(self._replicas[key] for key in sorted(self._replicas))
 
     def _shown(self) -> str:
         return ", ".join(f"{replica.topic}/{replica.partition}" for replica in self.replicas) or "none"
 
     def deliver(self, group: GroupId, message: Message) -> None:
-        """To the replica that is registered for the group, or to the host."""
+        """Pass a message to the group's registered replica, or to the host."""
         self._by_group.get(group, self._host)(group, message)
 
-    # As an Acceptor.
+    # The Acceptor interface.
 
     def check(self, hello: memoryview) -> Hello:
         return check_hello(
@@ -213,21 +212,21 @@ class RaftService:
             self._make_room()
 
     def _make_room(self) -> None:
-        """End one connection: the oldest of those that have not said who they are, which leaves peers alone."""
+        """Close the oldest connection that has not completed its handshake, so that real peers are unaffected."""
         reached("there were too many connections from peers")
         known_to_nobody = (one for one in self._connections if one.hello is None)
-        chosen = next(known_to_nobody)  # the newest is one of them, so there is one
+        chosen = next(known_to_nobody)  # exists, because the newest connection qualifies
         self.refusals["too many"] += 1
         if self.refusals["too many"] % TOLD_ONE_IN == 1:
             self._report(
                 f"a connection from {chosen.address} is closed: there are {len(self._connections)}, and at most "
                 f"{self.limits.connections_max} are kept (--raft-max-connections)"
             )
-        del self._connections[chosen]  # and not only when its end is heard of: there may be more this very moment
+        del self._connections[chosen]  # remove it now, because more may arrive before it has closed
         chosen.abort()
 
     def accepted(self, connection: IncomingConnection, hello: Hello) -> None:
-        """A peer that calls is up; its older connection is a leftover."""
+        """Close the peer's previous connection, which is stale, and report that the peer is up."""
         for other in list(self._connections):
             if other is not connection and other.hello == hello:
                 other.abort()

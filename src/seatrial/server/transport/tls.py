@@ -1,16 +1,15 @@
-"""Certificates of a node and of those that it talks to.
+"""TLS certificates for a node and its peers.
 
-What is verified:
-    who is dialled   its certificate is signed by an authority that is trusted, is in date, and is for the host that
-                     was dialled (a name or an address in its subjectAltName); where `peer_name` is set, it is for
-                     that name instead, whatever was dialled: for nodes whose addresses are not known in advance,
-                     or lead through proxies
-    who calls        with a cluster's own authority (`ca`): its certificate is signed by it and in date; its name is
-                     not looked at, because callers have no address of their own.  Without one: nothing
+A server's certificate must be unexpired, signed by a trusted CA, and valid for the host that was connected to (a name
+or address in its subjectAltName). If `peer_name` is set, it must be valid for that name instead, which suits nodes
+whose addresses are not known in advance or that are behind proxies.
 
-With `ca`, that authority alone is trusted, in both directions; without, those that the system trusts.
-Rule: whatever is wrong with the files is found when they are loaded.  Knows nothing of node ids: any certificate of the
-cluster's authority may speak for any node, so the authority should sign for nothing else.
+With a cluster CA (`ca`), only that CA is trusted, in both directions. A client's certificate must then be unexpired and
+signed by it, but its name is not checked, because clients have no fixed address. Without a cluster CA, the system's CAs
+are trusted and clients are not verified.
+
+Problems with the files are detected at load time. Certificates are not tied to node ids, so any certificate from the
+cluster CA can act as any node, and that CA should sign nothing else.
 """
 
 from __future__ import annotations
@@ -21,15 +20,15 @@ from dataclasses import dataclass
 
 
 class BadCertificate(ValueError):
-    """A certificate, key or authority that cannot be used; the message names the setting, the file and the way out."""
+    """A certificate, key or CA file is unusable. The message names the setting, the file and the fix."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TlsFiles:
-    """Paths of PEM files: the node's certificate (with its chain), its key, and the cluster's authority or none.
+    """The paths of the PEM files: the node's certificate chain, its key and, optionally, the cluster CA.
 
-    `peer_name`: the name that the certificates of all peers are for; "" is the host that is dialled.
-    `options`: what the settings with these paths begin with, for messages.
+    `peer_name` is the name in all peers' certificates, or "" to use the host that is connected to. `options` is the
+    prefix of the corresponding command-line options, for error messages.
     """
 
     certificate: str
@@ -41,7 +40,7 @@ class TlsFiles:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Tls:
-    """What was in the files, as asyncio takes it (contexts) and as gRPC does (PEM)."""
+    """The loaded credentials, as SSL contexts for asyncio and as PEM data for gRPC."""
 
     listening: ssl.SSLContext
     dialling: ssl.SSLContext
@@ -53,7 +52,7 @@ class Tls:
 
 
 def load_tls(files: TlsFiles, read_file: Callable[[str], bytes]) -> Tls:
-    """Raises BadCertificate."""
+    """Load and validate the TLS files. Raises BadCertificate."""
     listening = listening_context(files, read_file)
     certificate, key = read_file(files.certificate), read_file(files.key)
     dialling = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # verifies certificate and host name
@@ -85,7 +84,7 @@ def load_tls(files: TlsFiles, read_file: Callable[[str], bytes]) -> Tls:
 
 
 def listening_context(files: TlsFiles, read_file: Callable[[str], bytes]) -> ssl.SSLContext:
-    """For whoever is called; with an authority, callers must present a certificate of it.  Raises BadCertificate."""
+    """Build the server context, which requires client certificates if a CA is set. Raises BadCertificate."""
     for path, setting in ((files.certificate, "cert"), (files.key, "key")):
         _read(path, f"{files.options}-{setting}", read_file)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)

@@ -1,7 +1,7 @@
-"""What carries frames: the seam below links and service, with one implementation for TCP and one for gRPC.
+"""The wire interface below links and the service, with implementations for TCP and gRPC.
 
-Rule: a wire moves bytes and knows when a connection begins and ends; what the bytes mean, when to dial, what to drop
-and when to give up is decided above it, once for all wires.
+A wire only moves bytes and reports when connections open and close. The layers above decide, in the same way for all
+wires, what the bytes mean, when to connect, what to drop and when to give up.
 """
 
 from __future__ import annotations
@@ -36,23 +36,23 @@ from seatrial.server.transport.handshake import (
 from seatrial.server.transport.limits import Limits
 from seatrial.server.transport.receiver import FrameReceiver
 
-WRITE_BUFFER_HIGH: Final = 256 << 10  # bytes in a connection; the rest waits in its link, where it can be dropped
+WRITE_BUFFER_HIGH: Final = 256 << 10  # bytes buffered in a connection; the rest waits in the link and can be dropped
 _PONG: Final = pack_frame(PONG, b"")
 ListenAddress: TypeAlias = tuple[str, int] | socket.socket
 
 
 class Dialler(Protocol):
-    """What an outgoing connection needs of its link."""
+    """The part of a link that an outgoing connection uses."""
 
     hello: Hello
     address: tuple[str, int]
     limits: Limits
 
     def made(self, connection: OutgoingConnection) -> None:
-        """It is open; says HELLO."""
+        """Handle a newly opened connection by sending HELLO."""
 
     def flush(self) -> None:
-        """It has room again."""
+        """Write queued data, now that the connection has room again."""
 
     def welcomed(self, connection: OutgoingConnection) -> None: ...
 
@@ -64,10 +64,10 @@ class Dialler(Protocol):
 
 
 class OutgoingConnection(FrameReceiver):
-    """One connection that this side dialled, from its HELLO on.
+    """An outgoing connection, from its HELLO on.
 
-    `closed` ends when nothing of it is left; `paused` while it takes no more bytes; `asked_us`: when the PING that is
-    not answered yet was sent.
+    `closed` completes when it is fully closed. `paused` is true while it accepts no more bytes. `asked_us` is the send
+    time of the outstanding PING, if any.
     """
 
     def __init__(self, link: Dialler) -> None:
@@ -81,19 +81,19 @@ class OutgoingConnection(FrameReceiver):
 
     @abstractmethod
     def write(self, buffers: Sequence[Buffer]) -> None:
-        """All of them, in order, without waiting."""
+        """Write all buffers in order without blocking."""
 
     @abstractmethod
     def waiting_bytes(self) -> int:
-        """Written and not yet on their way."""
+        """Return the number of bytes written but not yet sent."""
 
     @abstractmethod
     def close(self) -> None:
-        """When what was written has left."""
+        """Close the connection after the buffered data has been sent."""
 
     @abstractmethod
     def abort(self) -> None:
-        """Now; nothing that arrives is looked at any more."""
+        """Close the connection immediately and ignore further input."""
 
     def frame(self, kind: int, body: memoryview) -> None:
         if kind == PONG:
@@ -110,14 +110,14 @@ class OutgoingConnection(FrameReceiver):
 
 
 class Acceptor(Protocol):
-    """What an incoming connection needs of the service."""
+    """The part of the service that an incoming connection uses."""
 
     node_id: NodeId
     limits: Limits
     clock: Clock
 
     def check(self, hello: memoryview) -> Hello:
-        """Raises Rejected or MalformedFrame."""
+        """Validate a HELLO. Raises Rejected or MalformedFrame."""
 
     def opened(self, connection: IncomingConnection) -> None: ...
 
@@ -131,9 +131,9 @@ class Acceptor(Protocol):
 
 
 class IncomingConnection(FrameReceiver):
-    """One connection that a peer dialled, from its HELLO to its end: answers HELLO and PING, and hands on messages.
+    """An incoming connection, which responds to HELLO and PING and passes on messages.
 
-    Nothing is believed before the HELLO was checked; whatever breaks the protocol ends this connection alone.
+    No message is accepted before the HELLO is validated. A protocol violation closes only this connection.
     """
 
     def __init__(self, acceptor: Acceptor) -> None:
@@ -145,40 +145,40 @@ class IncomingConnection(FrameReceiver):
         self.since_us = self._now_us()
         self.received_us = 0
         self.hello: Hello | None = None
-        self._half_begins = -1  # where in all that was received the half frame begins that was there at the last look
-        self._half_us = 0  # since when
+        self._half_begins = -1  # the stream offset of the partial frame seen at the last check
+        self._half_us = 0  # when that partial frame was first seen
 
     @property
     @abstractmethod
     def address(self) -> str:
-        """Of the caller."""
+        """The remote address."""
 
     @abstractmethod
     def answer(self, frame: bytes) -> None:
-        """To the caller, unless the connection is at its end."""
+        """Send a frame back, unless the connection is closing."""
 
     @abstractmethod
     def close(self) -> None:
-        """When what was answered has left."""
+        """Close the connection after pending responses have been sent."""
 
     @abstractmethod
     def abort(self) -> None:
-        """Now; nothing that arrives is looked at any more."""
+        """Close the connection immediately and ignore further input."""
 
     def buffer_updated(self, nbytes: int) -> None:
         now = self.received_us = self._now_us()
-        # A large frame on a slow link takes its time: show the sender that it is getting through.
+        # A large frame on a slow link takes a while, so show the sender that it is making progress.
         if self.hello is not None and now - self._pong_us >= self._progress_us:
             self._pong(now)
         super().buffer_updated(nbytes)
 
     def is_overdue(self, now_us: int) -> bool:
-        """Whether a frame on its way was waited for long enough; to be asked now and then."""
+        """Return whether a partially received frame has timed out. Call this periodically."""
         half = self.half_frame_bytes
         begins = self.bytes_received - half if half else -1
         if begins != self._half_begins:
             self._half_begins, self._half_us = begins, now_us
-        # A slow link that moves at all may take its time.
+        # A slow link gets extra time as long as it makes progress.
         return half > 0 and now_us - self._half_us > (self._acceptor.limits.frame_s_max + half / 1024) * 1e6
 
     def _pong(self, now: int) -> None:
@@ -200,8 +200,8 @@ class IncomingConnection(FrameReceiver):
         try:
             hello = self._acceptor.check(body)
         except Rejected as reason:
-            # Closing with unread bytes would reset the connection and could destroy the answer on its way: the
-            # caller closes when it has read it, or the service does, a little later.
+            # Closing with unread data would reset the connection and could discard the response. The peer closes after
+            # reading it, or the service does a little later.
             self.end()
             self.answer(packed_reject(reason))
             self._acceptor.refused(self.address, reason)
@@ -217,30 +217,30 @@ class IncomingConnection(FrameReceiver):
 
 
 class Listener(Protocol):
-    """Takes calls until it is stopped."""
+    """A listener that accepts connections until it is stopped."""
 
-    address: str  # "host:port", with the port that was found where 0 was asked for
+    address: str  # "host:port", with the actual port if 0 was requested
 
     def stop(self) -> None:
-        """No call is taken from now on; connections that are open stay so."""
+        """Stop accepting connections. Open connections stay open."""
 
     async def stopped(self) -> None:
-        """Nothing is left of it; to be awaited when its connections are closed."""
+        """Wait until the listener has shut down. Await this after its connections are closed."""
 
 
 class Wire(Protocol):
     """One way to carry frames between nodes."""
 
     async def connect(self, link: Dialler) -> OutgoingConnection:
-        """Dial `link.address`; `link.made` was called when it returns.
+        """Connect to `link.address`, calling `link.made` before returning.
 
         Raises:
-            OSError: there is no connection; with an errno where nobody is there at all.
+            OSError: The connection failed. The errno is set if nothing is listening there.
         """
 
     async def listen(self, where: ListenAddress, acceptor: Acceptor) -> Listener:
-        """Take calls at host and port (0: any), or on a socket that is bound.
+        """Listen on a bound socket or on (host, port). Port 0 picks a free port.
 
         Raises:
-            OSError: the address is in use or not this machine's.
+            OSError: The address is in use or does not belong to this host.
         """

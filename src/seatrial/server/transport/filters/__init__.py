@@ -1,4 +1,4 @@
-"""Message filters: rules that say of each message whether it passes, is dropped, delayed, held, replaced or copied."""
+"""Message filters, which pass, drop, delay, hold, replace or duplicate Raft messages for fault injection."""
 
 from seatrial.server.transport.filters.actions import DROP, HOLD, PASS, Copy, Delay, Replace, Verdict
 from seatrial.server.transport.filters.filter_set import ActiveFilter, FilterSet

@@ -1,7 +1,7 @@
-"""Verdicts: what a rule says is to become of a message.
+"""Verdicts, with which a rule decides what happens to a message.
 
-Rule: plain classes with slots, because in the simulator every message may get one; the three without settings are
-single objects.  Knows nothing of rules.
+They are plain slotted objects because the simulator may need one for every message. The three without parameters are
+singletons.
 """
 
 from __future__ import annotations
@@ -20,11 +20,14 @@ COPIED: Final = 5
 
 
 class Verdict:
-    """One of PASS, DROP and HOLD below, or made by Delay, Replace or Copy.
+    """A rule's decision: PASS, DROP, HOLD, or the result of Delay, Replace or Copy.
 
-    kind: one of the six numbers.  delay_us: of DELAYED.  messages: what goes on instead (REPLACED) or besides (COPIED);
-    a message among them that the rule had held before is thereby released.  lost: messages that the rule had held and
-    that shall never arrive.
+    Attributes:
+        kind: One of the six constants above.
+        delay_us: The delay, for DELAYED.
+        messages: The messages to deliver instead (REPLACED) or in addition (COPIED). Including a message that the rule
+            was holding releases it.
+        lost: Held messages to discard.
     """
 
     __slots__ = ("delay_us", "kind", "lost", "messages")
@@ -40,19 +43,19 @@ class Verdict:
 
 PASS: Final = Verdict(PASSED)
 DROP: Final = Verdict(DROPPED)
-HOLD: Final = Verdict(HELD)  # until the rule names it in a later verdict, or somebody releases the filter
+HOLD: Final = Verdict(HELD)  # until a later verdict includes the message or the filter is released
 
 
 def Delay(delay_us: int) -> Verdict:  # noqa: N802 - reads as the verdict that it is
-    """Let it go on so many microseconds later."""
+    """Deliver the message after `delay_us` microseconds."""
     return Verdict(DELAYED, delay_us)
 
 
 def Replace(messages: Sequence[Message], lost: Sequence[Message] = ()) -> Verdict:  # noqa: N802
-    """Let these go on in its place, in this order; the message itself only if it is among them."""
+    """Deliver `messages` in order instead. The original is delivered only if it is among them."""
     return Verdict(REPLACED, 0, messages, lost)
 
 
 def Copy(messages: Sequence[Message]) -> Verdict:  # noqa: N802
-    """Let it go on, and these behind it."""
+    """Deliver the message, followed by `messages`."""
     return Verdict(COPIED, 0, messages)

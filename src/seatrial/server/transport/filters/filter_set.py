@@ -1,9 +1,8 @@
-"""The filters that are attached to a network: every message goes through them, one after the other.
+"""The chain of filters attached to a network, which every message passes through in order.
 
-What a filter lets go later goes on with the filter behind it, as it then is.
-
-Rule: no clock and no loop of its own: the time and timers come from the host, and where messages go on to is said
-with each; counters are the evidence that a filter did anything.  Knows nothing of networks.
+A message that a filter releases later continues with the filters that follow it at that time. The host supplies the
+clock and timers, and each message comes with its delivery callback. The counters are the evidence that a filter had an
+effect.
 """
 
 from __future__ import annotations
@@ -22,7 +21,7 @@ COUNTERS: Final = ("seen", "passed", "dropped", "delayed", "held", "released", "
 
 
 class _Held:
-    """A message that waits, and where it is to go."""
+    """A message in transit through the filters, with its delivery callback."""
 
     __slots__ = ("deliver", "group", "message", "watchers")
 
@@ -34,9 +33,9 @@ class _Held:
 
 
 class ActiveFilter:
-    """A filter that is attached, until `remove`.
+    """An attached filter, which stays active until `remove` is called.
 
-    counters: how many messages it saw, and what became of them ("lost": held ones that its rule gave up).
+    `counters` holds the number of messages seen and the count of each outcome. "lost" counts discarded held messages.
     """
 
     __slots__ = ("_held", "_rules", "_set", "counters", "filter", "number")
@@ -51,21 +50,21 @@ class ActiveFilter:
 
     @property
     def bit(self) -> bool:
-        """Whether anything did not simply pass."""
+        """Whether the filter has affected any message."""
         counters = self.counters
         return counters["seen"] > counters["passed"] or counters["released"] > 0
 
     @property
     def held(self) -> tuple[Message, ...]:
-        """What waits, oldest first."""
+        """The held messages, oldest first."""
         return tuple(waiting.message for waiting in self._held)
 
     def rules(self) -> Mapping[str, Rule]:
-        """The rules that were made so far, by name."""
+        """Return the rules created so far, by name."""
         return self._rules
 
     def release(self) -> int:
-        """Let everything that is held go on now, oldest first; how many there were."""
+        """Release all held messages, oldest first, and return their number."""
         waiting, self._held = self._held, []
         for rule in self._rules.values():
             emptied = getattr(rule, "emptied", None)
@@ -77,7 +76,7 @@ class ActiveFilter:
         return len(waiting)
 
     def remove(self, *, release: bool = True) -> None:
-        """Take it away; what it holds goes on, or is lost.  What it delayed is still on its way."""
+        """Detach the filter, and release or discard its held messages. Delayed messages are still delivered."""
         self._set.detach(self)
         if release:
             self.release()
@@ -96,7 +95,7 @@ class ActiveFilter:
         self._held.append(held)
 
     def take_held(self, message: Message) -> _Held | None:
-        """The oldest that holds this very message."""
+        """Remove and return the oldest held item for this message object, if any."""
         for at, held in enumerate(self._held):
             if held.message is message:
                 return self._held.pop(at)
@@ -104,10 +103,10 @@ class ActiveFilter:
 
 
 class FilterSet:
-    """All filters of one network, or of one node's transport.
+    """All filters of one network or of one node's transport.
 
-    now_us: the time.  schedule(delay_us, callback): has the callback run so much later.
-    `sending` and `receiving` are false where no filter is on that side: ask before calling `send` or `receive`.
+    `now_us` returns the time, and `schedule(delay_us, callback)` sets a timer. `sending` and `receiving` are false if
+    that side has no filters, so check them before calling `send` or `receive`.
     """
 
     __slots__ = ("_chains", "_now_us", "_number", "_schedule", "receiving", "sending")
@@ -120,7 +119,7 @@ class FilterSet:
         self.sending = self.receiving = False
 
     def attach(self, described: Filter) -> ActiveFilter:
-        """Put it behind those that are there."""
+        """Append a filter to its side's chain."""
         self._number += 1
         active = ActiveFilter(self, self._number, described)
         self._set_chain(described.side, (*self._chains[described.side], active))
@@ -131,24 +130,24 @@ class FilterSet:
         self._set_chain(side, tuple(other for other in self._chains[side] if other is not active))
 
     def clear(self) -> None:
-        """Remove all, releasing what they hold."""
+        """Remove all filters and release their held messages."""
         for active in self.active():
             active.remove()
 
     def active(self) -> tuple[ActiveFilter, ...]:
-        """In the order in which they were attached."""
+        """Return the active filters in the order of attachment."""
         return tuple(sorted((a for chain in self._chains.values() for a in chain), key=lambda active: active.number))
 
     def send(self, group: int, message: Message, deliver: Deliver) -> None:
-        """Have the filters of the sending side judge it; `deliver` gets what goes on, now or later, with its group."""
+        """Run a message through the send filters. `deliver` is called, now or later, for each surviving message."""
         self._run("send", 0, _Held(group, message, deliver, ()))
 
     def receive(self, group: int, message: Message, deliver: Deliver) -> None:
-        """As `send`, on the receiving side."""
+        """Like `send`, for the receive filters."""
         self._run("receive", 0, _Held(group, message, deliver, ()))
 
     def resume(self, behind: ActiveFilter, held: _Held) -> None:
-        """Let a message go on behind a filter that let it go."""
+        """Continue a message with the filters after `behind`."""
         self._run(behind.filter.side, behind.number, held)
 
     def _set_chain(self, side: str, chain: tuple[ActiveFilter, ...]) -> None:
@@ -197,7 +196,7 @@ class FilterSet:
             self._go_on(active, verdict, under_way)
 
     def _go_on(self, active: ActiveFilter, verdict: Verdict, under_way: _Held) -> None:
-        """Each message of the verdict: a held one is released to where it was going, another one goes with this one."""
+        """Deliver a verdict's messages. Held ones keep their own callback, and new ones use the current message's."""
         for message in verdict.messages:
             held = active.take_held(message)
             if held is not None:

@@ -1,7 +1,7 @@
-"""The rules that have a name and one number, so that a case, a plan or a request can ask for them as data.
+"""The registry of named rules with one numeric parameter, so that cases, plans and requests can refer to them.
 
-Rule: a rule that is `fair` does nothing that a network with an honest peer could not do, so Raft must live through it;
-the others are for directed tests.  Everything random comes from the stream that the maker is given.
+A `fair` rule does only what a faulty network between honest peers could do, so Raft must tolerate it. The others are
+for targeted tests. All randomness comes from the RNG stream passed to the factory.
 """
 
 from __future__ import annotations
@@ -54,10 +54,13 @@ from seatrial.server.transport.filters.snapshots import (
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NamedRule:
-    """A rule by name; calling it with the number and a stream makes one.
+    """A named rule factory, called with the parameter and an RNG stream.
 
-    value: what the number means, "" where it is not used; `least` to `most`: what is worth trying (both included).
-    types: the messages that it is for; () all.  shared: one rule for all links, because it compares what it sees.
+    Attributes:
+        value: The meaning of the parameter, or "" if it is unused.
+        least, most: The inclusive range of useful parameter values.
+        types: The message types that it applies to, or () for all.
+        shared: Whether one rule serves all links, because it compares the messages that it sees.
     """
 
     meaning: str
@@ -74,7 +77,7 @@ class NamedRule:
         return self.make(value, rng)
 
     def draw(self, rng: Rng) -> float:
-        """A number worth trying."""
+        """Return a random parameter value from the useful range."""
         return rng.integer(int(self.least), int(self.most)) if self.whole else rng.uniform(self.least, self.most)
 
 
@@ -94,7 +97,7 @@ KINDS: Final[Mapping[str, tuple[type[Message], ...]]] = {
 
 
 def _for_each_kind() -> dict[str, NamedRule]:
-    """drop-appends, delay-votes, …: what can be done to messages of any kind, for each kind."""
+    """Build the generic rules for each message kind, such as drop-appends and delay-votes."""
     rules: dict[str, NamedRule] = {}
     for kind, types in KINDS.items():
         rules[f"drop-{kind}"] = NamedRule(
@@ -243,9 +246,9 @@ def named(
     side: Side = "send",
     types: tuple[type[Message], ...] = (),
 ) -> Filter:
-    """The filter of this name, ready to attach: a rule, with a stream of its own, for each group and link.
+    """Build the named filter, with one rule and RNG stream for each group and link unless the rule is shared.
 
-    types: fewer than it is for.  Raises ValueError that says which names there are.
+    `types` narrows the message types. Raises ValueError, listing the valid names, if `name` is unknown.
     """
     kind = RULES.get(name)
     if kind is None:

@@ -1,7 +1,8 @@
-"""Rules that know Raft's messages and change what is in them.
+"""Rules that rewrite the contents of Raft messages.
 
-Rule: what they make up could have been sent by an honest node or is a weaker statement than what was sent (a lower
-commit index, no read round): Raft must stay safe.  A message is never changed in place: its sender may still hold it.
+Invariant: a rewritten message is one that an honest node could have sent, or a weaker version of the original (a lower
+commit index, no read round), so Raft must remain safe. Messages are never modified in place, because the sender may
+still reference them.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ from seatrial.server.transport.filters.actions import DROP, PASS, Replace, Verdi
 
 
 class EraseCommit:
-    """Sets the leader's commit index to 0 in AppendEntries and Heartbeats: the follower learns of nothing new."""
+    """Sets the commit index in AppendEntries and Heartbeats to 0, so that the follower learns of no new commits."""
 
     def __call__(self, message: Message, now_us: int) -> Verdict:
         if isinstance(message, Heartbeat) and message.leader_commit:
@@ -32,7 +33,7 @@ class EraseCommit:
 
 
 class ReadRounds:
-    """Records the read rounds on Heartbeats (`rounds`), and strips them off where `strip` is set: no answer comes."""
+    """Records the read rounds of Heartbeats in `rounds`. With `strip`, removes them so that no response is sent."""
 
     def __init__(self, *, strip: bool) -> None:
         self._strip = strip
@@ -48,7 +49,7 @@ class ReadRounds:
 
 
 class DivertTimeoutNow:
-    """Sends each TimeoutNow to another node than was meant: one that nobody handed over to stands for election."""
+    """Redirects each TimeoutNow to another node, so that a node other than the transfer target campaigns."""
 
     def __init__(self, to: NodeId) -> None:
         self._to = to
@@ -60,7 +61,7 @@ class DivertTimeoutNow:
 
 
 class DropVotes:
-    """Drops votes and pre-votes that are asked for with a last log index in this range, both ends included."""
+    """Drops vote and pre-vote requests whose last log index is in the inclusive range."""
 
     def __init__(self, first: int, last: int) -> None:
         self._first, self._last = first, last

@@ -1,10 +1,9 @@
-"""Rules for messages of any kind: drop, delay, hold, repeat, reorder, watch.
+"""Generic rules that drop, delay, hold, duplicate, reorder or observe messages.
 
-A rule is anything that takes a message and the time and returns a verdict; which messages it sees (their types,
-links, side, group) is said where it is attached (`scope`).  After TiKV's `test_raftstore` filters, by what they do.
+A rule is any callable that takes a message and the time and returns a verdict. The filter that attaches it selects the
+messages by type, link, side and group (see `scope`). The behaviours follow TiKV's `test_raftstore` filters.
 
-Rule: a rule draws only from the stream it was given, and keeps no message without saying HOLD.
-Knows nothing of Raft's state.
+Invariant: a rule uses only the RNG stream that it was given, and withholds a message only by returning HOLD.
 """
 
 from __future__ import annotations
@@ -21,26 +20,26 @@ Watcher = Callable[[Message], None]
 
 
 class Rule(Protocol):
-    """Says what is to become of a message.  It is called before the message goes on.
+    """A callable that decides what happens to a message before it is delivered.
 
-    It may also have `after(message)`, called when a message that it saw was handed on, and `emptied()`, called when
-    what it holds was released by somebody else.
+    A rule may also define `after(message)`, which is called after a message that it saw is delivered, and `emptied()`,
+    which is called when its held messages are released externally.
     """
 
     def __call__(self, message: Message, now_us: int) -> Verdict: ...
 
 
 class PassAll:
-    """Lets everything through: the untouched twin of any other rule."""
+    """Passes every message. It serves as the control for any other rule."""
 
     def __call__(self, message: Message, now_us: int) -> Verdict:
         return PASS
 
 
 class Drop:
-    """Drops, after letting `allow` messages through, `count` of them (None: all that come), while `enabled`.
+    """While `enabled`, passes `allow` messages and then drops `count` of them, or all if `count` is None.
 
-    kept: what was dropped, in order, where `keep` is set.  dropped: called with each.
+    With `keep`, dropped messages are collected in `kept`. `dropped` is called with each one.
     """
 
     def __init__(
@@ -79,7 +78,7 @@ class DropRandomly:
 
 
 class DropIf:
-    """Drops the messages of which the predicate holds."""
+    """Drops the messages that satisfy the predicate."""
 
     def __init__(self, predicate: Callable[[Message], bool]) -> None:
         self._predicate = predicate
@@ -89,7 +88,7 @@ class DropIf:
 
 
 class DropTo:
-    """Drops what is meant for these nodes."""
+    """Drops the messages addressed to the given nodes."""
 
     def __init__(self, nodes: Collection[NodeId]) -> None:
         self._nodes = frozenset(nodes)
@@ -99,7 +98,7 @@ class DropTo:
 
 
 class DelayEach:
-    """Every message is late by the same time, and so in order."""
+    """Delays every message by the same time, which preserves their order."""
 
     def __init__(self, delay_us: int) -> None:
         self._verdict = Delay(delay_us)
@@ -109,7 +108,7 @@ class DelayEach:
 
 
 class ReorderEach:
-    """Every message is late by a random time of its own, up to the most, and so out of order."""
+    """Delays each message by a random time up to `delay_us_max`, which reorders them."""
 
     def __init__(self, delay_us_max: int, rng: Rng) -> None:
         self._most, self._rng = delay_us_max, rng
@@ -119,9 +118,9 @@ class ReorderEach:
 
 
 class HoldAll:
-    """Holds everything until `until` holds of the message that comes (which goes behind what was held), or for ever.
+    """Holds all messages until one satisfies `until`, then delivers the held ones followed by that message.
 
-    Forever means until the filter is released or removed: a clog, then a burst.
+    Without `until`, messages are held until the filter is released or removed, and then arrive in a burst.
     """
 
     def __init__(self, until: Callable[[Message], bool] | None = None) -> None:
@@ -142,9 +141,10 @@ class HoldAll:
 
 
 class Leading:
-    """Holds the messages of `first` until one of `then` comes, and lets the first held one go before that one.
+    """Holds messages matching `first` until one matching `then` arrives.
 
-    The other held ones go behind it.  From then on everything passes.
+    It then delivers the first held message, the new message and the remaining held messages, in that order. All later
+    messages pass.
     """
 
     def __init__(self, first: Callable[[Message], bool], then: Callable[[Message], bool]) -> None:
@@ -169,9 +169,9 @@ class Leading:
 
 
 class RandomLatency:
-    """Keeps messages back at random; whenever one comes, every one that waits is rolled for anew.
+    """Holds messages at random, and decides again for every held message whenever a new one arrives.
 
-    Each waits on with `probability`; what goes, goes in shuffled order; one in ten of those kept back is lost.
+    Each message keeps waiting with `probability`. Released messages are shuffled, and one in ten held messages is lost.
     """
 
     LOST = 0.1
@@ -205,7 +205,7 @@ class RandomLatency:
 
 
 class Duplicate:
-    """Lets a message arrive twice with this probability."""
+    """Duplicates each message with the given probability."""
 
     def __init__(self, probability: float, rng: Rng) -> None:
         self._probability, self._rng = probability, rng
@@ -215,9 +215,9 @@ class Duplicate:
 
 
 class ReplayOld:
-    """With this probability a message is followed by an old one of the same rule's messages, drawn from the last few.
+    """With the given probability, follows a message with a random one from a sample of earlier messages.
 
-    A network may deliver anything again at any time; Raft must not mind.
+    A network may redeliver any message at any time, and Raft must tolerate that.
     """
 
     REMEMBERED = 64
@@ -238,7 +238,7 @@ class ReplayOld:
 
 
 class Capture:
-    """Keeps the first `count` messages in `captured` (None: all of them), and lets everything through: a tee."""
+    """Passes every message and records the first `count` of them (all if None) in `captured`."""
 
     def __init__(self, count: int | None = None, watcher: Watcher | None = None) -> None:
         self._count, self._watcher = count, watcher
@@ -253,7 +253,7 @@ class Capture:
 
 
 class Notify:
-    """Calls the watcher after each message was handed on."""
+    """Calls the watcher after each message is delivered."""
 
     def __init__(self, watcher: Watcher) -> None:
         self._watcher = watcher

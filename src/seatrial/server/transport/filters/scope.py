@@ -1,10 +1,10 @@
-"""Which messages a rule sees, and how many rules there are: a filter, as one line of a test.
+"""Filters, which select the messages that a rule sees, and one-line helpers for building them.
 
     on(Leading(is_append, is_heartbeat), to=2)          one rule for all messages to node 2
     drop(AppendEntries, from_=1, to=2, allow=3)         the first three pass
     each_link(lambda name: Duplicate(0.1, rng.child(name)))   one rule, with its own stream, for every group and link
 
-Rule: a filter is a description; whoever attaches it makes the rules.
+A filter is only a description. Its rules are created after it is attached.
 """
 
 from __future__ import annotations
@@ -24,11 +24,14 @@ Nodes: TypeAlias = int | Collection[int] | None
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Filter:
-    """A rule, or a maker of rules, and the messages that it sees.
+    """A rule factory and the selection of messages that its rules see.
 
-    make: gives a rule for a name, which is "all", "node 1" or "group 0 link 1-2", by `per`; each name is made once.
-    types: of messages; () means all.  senders, receivers, links (directed), group: None means any.
-    side: where the sender hands the message to the network, or where the receiver takes it.
+    Attributes:
+        make: Creates the rule for a name, once per name.
+        per: The granularity of rules, which gives names like "all", "node 1" or "group 0 link 1-2".
+        types: The message types, or () for all.
+        senders, receivers, links, group: Further restrictions, each None for any. Links are directed.
+        side: Whether the filter applies when the message is sent or when it is received.
     """
 
     make: Callable[[str], Rule]
@@ -41,7 +44,7 @@ class Filter:
     group: GroupId | None = None
 
     def of_group(self, group: GroupId) -> Filter:
-        """The same for this group alone."""
+        """Return a copy restricted to one group."""
         return replace(self, group=group)
 
     def sees(self, group: int, message: Message) -> bool:
@@ -70,7 +73,7 @@ def on(
     side: Side = "send",
     group: GroupId | None = None,
 ) -> Filter:
-    """This one rule on the messages of these types (none named: of all), from and to these nodes."""
+    """Apply one rule to the messages of the given types (all if none are given) between the given nodes."""
     return Filter(
         make=lambda name: rule,
         types=types,
@@ -91,7 +94,7 @@ def drop(
     side: Side = "send",
     group: GroupId | None = None,
 ) -> Filter:
-    """Drop them, after letting `allow` through, `count` of them (None: all)."""
+    """Pass `allow` matching messages, then drop `count` of them, or all if `count` is None."""
     return on(Drop(allow=allow, count=count), *types, from_=from_, to=to, side=side, group=group)
 
 
@@ -103,7 +106,7 @@ def delay(
     side: Side = "send",
     group: GroupId | None = None,
 ) -> Filter:
-    """Let them arrive so much later."""
+    """Delay matching messages by `delay_us`."""
     return on(DelayEach(delay_us), *types, from_=from_, to=to, side=side, group=group)
 
 
@@ -115,30 +118,30 @@ def hold(
     side: Side = "send",
     group: GroupId | None = None,
 ) -> Filter:
-    """Hold them until one comes of which `until` holds (None: until released)."""
+    """Hold matching messages until one satisfies `until` or, if that is None, until they are released."""
     return on(HoldAll(until), *types, from_=from_, to=to, side=side, group=group)
 
 
 def each_node(make: Callable[[str], Rule], *types: type[Message], side: Side = "send") -> Filter:
-    """A rule of its own for every node: for its sender, or on the side "receive" for its receiver."""
+    """Create a separate rule for each sender or, on the "receive" side, for each receiver."""
     return Filter(make=make, per="node", types=types, side=side)
 
 
 def each_link(
     make: Callable[[str], Rule], *types: type[Message], links: Links | None = None, side: Side = "send"
 ) -> Filter:
-    """A rule of its own for every group and directed link."""
+    """Create a separate rule for each group and directed link."""
     return Filter(make=make, per="link", types=types, side=side, links=None if links is None else frozenset(links))
 
 
 def partition(group1: Collection[int], group2: Collection[int]) -> Filter:
-    """Nothing passes between the two groups of nodes."""
+    """Drop all messages between two sets of nodes."""
     both = [(a, b) for a in group1 for b in group2]
     return on(Drop(), links=[*both, *((b, a) for a, b in both)])
 
 
 def isolate(node: int, nodes: Collection[int]) -> Filter:
-    """Nothing passes between the node and the others."""
+    """Drop all messages between `node` and the other nodes."""
     return partition([node], [other for other in nodes if other != node])
 
 
@@ -149,5 +152,5 @@ def _nodes(nodes: Nodes) -> frozenset[int] | None:
 
 
 def of_types(*types: type[Message]) -> Callable[[Message], bool]:
-    """The predicate "is one of these"."""
+    """Return a predicate that matches messages of the given types."""
     return lambda message: isinstance(message, types)

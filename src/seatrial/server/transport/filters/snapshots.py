@@ -1,9 +1,9 @@
-"""Rules for snapshots, which travel in chunks: held, gathered, repeated, replaced by older ones.
+"""Rules that hold, collect, repeat or substitute snapshot chunks.
 
-Two chunks are the same when sender, receiver, what the snapshot includes and the offset are: a leader repeats a chunk
-that is not answered.
+A leader resends unacknowledged chunks, so two chunks count as identical if their sender, receiver, snapshot index and
+term, and offset match.
 
-Rule: every chunk that goes on was sent by a leader at some time; only `DropSnapshotsReportSuccess` lies.
+Invariant: every delivered chunk was really sent by a leader. Only `DropSnapshotsReportSuccess` forges messages.
 """
 
 from __future__ import annotations
@@ -22,9 +22,9 @@ def _identity(chunk: InstallSnapshot) -> _Same:
 
 
 class DropSnapshotsReportSuccess:
-    """Drops chunks, and answers in the receiver's name that the whole snapshot is installed.
+    """Drops chunks and forges the receiver's response that the whole snapshot is installed.
 
-    A lie: the leader believes that the follower holds what it does not.  Raft does not promise to live through it.
+    The leader then assumes that the follower has data that it lacks. Raft is not required to tolerate this.
     """
 
     def __call__(self, message: Message, now_us: int) -> Verdict:
@@ -37,7 +37,7 @@ class DropSnapshotsReportSuccess:
 
 
 class CollectSnapshots:
-    """Holds chunks until `count` different ones wait (repeated ones are swallowed), and lets all go at once."""
+    """Holds chunks until `count` distinct ones are waiting, then delivers them together. Duplicates are dropped."""
 
     def __init__(self, count: int = 2) -> None:
         self._count = count
@@ -61,10 +61,10 @@ class CollectSnapshots:
 
 
 class LeadingSnapshot:
-    """Holds the first chunk of all, and swallows its repetitions, until a different one comes.
+    """Holds the very first chunk, dropping its duplicates, until a different chunk arrives.
 
-    together: then both go, the older first; else the newer goes alone, and the older one behind the next message that
-    passes: stale by then.  After that everything passes.
+    With `together`, both are then delivered, the older one first. Otherwise the newer one is delivered alone, and the
+    stale one follows the next message. All later messages pass.
     """
 
     def __init__(self, *, together: bool) -> None:
@@ -97,7 +97,7 @@ class LeadingSnapshot:
 
 
 class HoldSnapshotsUntilAppend:
-    """Holds chunks until an AppendEntries comes, which goes first."""
+    """Holds chunks until an AppendEntries arrives, and delivers them after it."""
 
     def __init__(self) -> None:
         self._held: dict[_Same, InstallSnapshot] = {}
@@ -120,7 +120,7 @@ class HoldSnapshotsUntilAppend:
 
 
 class StaleSnapshot:
-    """Lets the first snapshot's chunks arrive in the place of every later snapshot's."""
+    """Replaces the chunks of every later snapshot with those of the first one."""
 
     def __init__(self) -> None:
         self._first: dict[int, InstallSnapshot] = {}  # by offset
