@@ -1,8 +1,8 @@
-"""`seatrial members`: asks a node's HTTP API about members, or to change them, and tells it for people or programs.
+"""The `seatrial members` command, which lists and changes members through a node's HTTP API.
 
-Rule: exit status 0 done (with --wait: carried out), 2 refused or not reachable, 64 usage; with --json one object on
-stdout and nothing else there; a refusal is told with what to do, as the node said it.
-Knows nothing of how changes are carried out.
+The exit status is 0 on success (with --wait, once the change is complete), 2 if the request is rejected or the node is
+unreachable, and 64 for a usage error. With --json, stdout holds exactly one JSON object. A rejection is printed with
+the node's own message and remedy.
 """
 
 from __future__ import annotations
@@ -34,16 +34,16 @@ USAGES: Final = {
 
 
 class Usage(Exception):
-    """The command line asks for something that cannot be."""
+    """The command line is invalid."""
 
 
 class Failed(Exception):
-    """The node refused it, or none answered."""
+    """The node rejected the request or did not respond."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MembersOptions:
-    """`http`: base URL of any member.  `wait_s`: how long to wait until a change is carried out; 0: not at all."""
+    """The command's options. `http` is any member's base URL. `wait_s` is how long to wait for completion, or 0."""
 
     http: str = "http://127.0.0.1:9644"
     token: str = ""
@@ -57,7 +57,7 @@ class MembersOptions:
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """One request, and when its answer to `watch` says that it was carried out."""
+    """One HTTP request, and how to detect completion: poll `watch` until `done` accepts the response."""
 
     method: str
     path: str
@@ -67,7 +67,7 @@ class Plan:
 
 
 def members_command(action: str, arguments: Sequence[str], options: MembersOptions) -> int:
-    """Run one action; the exit status."""
+    """Run one action and return the exit status."""
     try:
         plan = plan_of(action, arguments, options)
         answer = asyncio.run(carry_out(plan, options))
@@ -83,11 +83,11 @@ def members_command(action: str, arguments: Sequence[str], options: MembersOptio
     return 0
 
 
-# ---- what to ask ---------------------------------------------------------------------------------------------------
+# ---- planning ------------------------------------------------------------------------------------------------------
 
 
 def plan_of(action: str, arguments: Sequence[str], options: MembersOptions) -> Plan:
-    """Raises Usage."""
+    """Build the request for an action. Raises Usage."""
     if action not in USAGES:
         raise Usage(f"there is no `members {action}`; there are: {', '.join(USAGES)}")
     wanted = {"list": (0,), "add": (2,), "promote": (1,), "remove": (1,), "replace": (2, 3), "move": (1,)}[action]
@@ -142,14 +142,14 @@ def _state(answer: dict[str, Any], node: int) -> str | None:
     return next((str(member["state"]) for member in answer["members"] if member["node_id"] == node), None)
 
 
-# ---- asking --------------------------------------------------------------------------------------------------------
+# ---- requests ------------------------------------------------------------------------------------------------------
 
 
 async def carry_out(plan: Plan, options: MembersOptions) -> dict[str, Any]:
-    """The node's answer; with `wait_s`, the one that says that it was carried out.  Raises Failed."""
+    """Send the request and return the response, polling for completion if `wait_s` is set. Raises Failed."""
     headers = {"Authorization": f"Bearer {options.token}"} if options.token else {}
     base = options.http.rstrip("/")
-    trusted = ssl.create_default_context()  # as nodes do, which `SSL_CERT_FILE` changes
+    trusted = ssl.create_default_context()  # the same trust store as nodes use, which `SSL_CERT_FILE` overrides
     try:
         async with httpx.AsyncClient(
             base_url=base, headers=headers, timeout=ANSWER_S, verify=trusted, trust_env=False
@@ -180,11 +180,11 @@ async def _ask(client: httpx.AsyncClient, method: str, path: str, body: dict[str
     return answer
 
 
-# ---- telling -------------------------------------------------------------------------------------------------------
+# ---- output --------------------------------------------------------------------------------------------------------
 
 
 def told(answer: dict[str, Any]) -> str:
-    """For people: a table of the members, or a partition's places; then what is under way."""
+    """Format a response as a member table or a partition's placement, followed by any changes in progress."""
     lines = [_table(answer["members"])] if "members" in answer else _partition(answer)
     if answer.get("message"):
         lines.append(answer["message"])

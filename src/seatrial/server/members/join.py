@@ -1,8 +1,7 @@
-"""How a new node becomes a member: it asks one, again and again, until it finds itself among the members.
+"""Join a cluster by sending join requests until this node appears in the configuration.
 
-Rule: asking is harmless to repeat, and every refusal that will not pass is fatal, with what to do.  Until it is a
-member the node serves nothing and votes for nobody.
-Knows nothing of how members are changed.
+The request is idempotent. A permanent rejection is fatal and explains the remedy. Until it is a member, the node serves
+no requests and casts no votes.
 """
 
 from __future__ import annotations
@@ -20,7 +19,7 @@ from seatrial.server.raft.ids import NodeId
 
 ASK_AGAIN_S: Final = 1.0
 ANSWER_S: Final = 5.0
-# What a member's refusal means for the process (`process.EXIT_STATUS`); others may pass.
+# The exit status for each permanent rejection (`process.EXIT_STATUS`). Other rejections are retried.
 FATAL: Final[Mapping[str, int]] = {
     "CLUSTER_ID_MISMATCH": 11,
     "DIRECTORY_DIFFERS": 16,
@@ -39,10 +38,10 @@ async def join(
     changed: Callable[[], asyncio.Future[None]],
     add_peer: Callable[[NodeId, str], None],
 ) -> None:
-    """Ends when this node is a member; `changed` gives what ends when that may have changed.
+    """Return once this node is a member. `changed` returns a future for the next possible change of membership.
 
     Raises:
-        StartError: it cannot become one as it is.
+        StartError: The node cannot join with its current identity or settings.
     """
     request = {
         "node_id": config.node_id,
@@ -69,7 +68,7 @@ async def join(
 
 
 async def _ask(url: str, request: Mapping[str, Any], token: str, add_peer: Callable[[NodeId, str], None]) -> str:
-    """Why it is not done yet; empty where a member agreed."""
+    """Send one join request. Return "" if it was accepted, or the reason for a retriable failure."""
     try:
         status, answer = await ask_json("POST", f"{url}/api/v1/members", request, token=token, timeout_s=ANSWER_S)
     except NoAnswer as error:

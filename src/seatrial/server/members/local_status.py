@@ -1,9 +1,10 @@
-"""Whether this node is a member of its cluster, and who else is: whom it dials, whom it hears, and when it must go.
+"""Track this node's own membership and keep the transport's peers in line with the metadata.
 
-Rule: who was removed takes part in nothing from the moment it hears of it; a node whose directory was lost never takes
-part in place.  The other members' addresses are kept by a snapshot of the metadata, so that a node that knows them from
-nobody's command line finds them again after a start.
-Knows nothing of how members are changed.
+Member addresses are persisted in a metadata snapshot, so that a restarted node can find members that are not on its
+command line.
+
+Invariant: a removed node stops participating as soon as it learns of its removal. A node that lost its data directory
+never rejoins under the same id.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ REMEMBER_AGAIN_S: Final = 0.5
 
 
 class Standing:
-    """One node's membership, as it knows it itself."""
+    """This node's view of its own membership."""
 
     def __init__(
         self,
@@ -40,7 +41,7 @@ class Standing:
         on_fatal: Callable[[StartError], None],
         on_removed: Callable[[str], None],
     ) -> None:
-        self.removed: str | None = None  # why this node is no member any more
+        self.removed: str | None = None  # the reason, once this node has been removed
         self._config = config
         self._directory = directory
         self._transport = transport
@@ -51,11 +52,11 @@ class Standing:
         self._remembered: set[object] = set()
 
     def is_member(self) -> bool:
-        """As far as it knows: some leader has told it that it takes part."""
+        """Return whether this node is in the metadata group's configuration as it knows it."""
         return takes_part(self._broker.metadata_replica.node.configuration, self._config.node_id)
 
     def why_outside(self) -> str | None:
-        """Why it serves nobody; None for a member."""
+        """Return the reason why this node serves no requests, or None if it is a member."""
         if self.removed is not None:
             return f"this node is no member any more: {self.removed}"
         if self.is_member():
@@ -66,12 +67,12 @@ class Standing:
         return "this node has not joined yet"
 
     def add_peer(self, peer: NodeId, address: str, directory: int = 0) -> None:
-        """Who is named in --peers is dialled there: the address may lead through something that is this node's own."""
+        """Add a peer, preferring its address in --peers, which may go through a proxy specific to this node."""
         if self.removed is None:
             self._transport.add_peer(peer, self._config.peers.get(peer, address), directory=directory)
 
     def nodes_changed(self) -> None:
-        """Dial new members, hang up on removed ones; to be called when the metadata has changed."""
+        """Connect to new members and disconnect removed ones. Call this after the metadata changes."""
         metadata, me, peers = self._broker.metadata, self._config.node_id, self._config.peers
         if self.removed is not None:
             return
@@ -83,11 +84,11 @@ class Standing:
             if node_id != me:
                 address = node.raft_address if node.joined else peers.get(node_id, node.raft_address)
                 if not address:
-                    continue  # of a founder that never came up, and is being removed: nobody here ever knew it
+                    continue  # an initial member that never started and is being removed has no known address
                 self._transport.add_peer(node_id, address, directory=node.directory)
         for node_id in sorted(metadata.removed):
             self._transport.remove_peer(node_id, for_good=True)
-        # What --peers does not say has to be known at the next start before anybody is heard.
+        # Members missing from --peers must be known at the next startup, before any message arrives.
         named = [node for node in metadata.nodes.values() if node.joined or self._directory.joined]
         known: set[object] = {(node.node_id, node.raft_address) for node in named}
         known.update(metadata.removed)
@@ -104,7 +105,7 @@ class Standing:
             self._loop.call_later(REMEMBER_AGAIN_S, self._remember)
 
     def rejected(self, peer: NodeId, rejected: Rejected) -> None:
-        """A peer will not talk to this node."""
+        """Handle a peer's rejection of this node."""
         if rejected.refusal == Refusal.REMOVED:
             self.leave(str(rejected))
         elif rejected.refusal == Refusal.DIRECTORY:
@@ -118,7 +119,7 @@ class Standing:
             self._on_fatal(StartError(16, text))
 
     def leave(self, reason: str) -> None:
-        """No member any more."""
+        """Handle this node's removal from the cluster."""
         if self.removed is not None:
             return
         self.removed = reason

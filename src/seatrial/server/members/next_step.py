@@ -1,11 +1,10 @@
-"""From the members that a Raft group has to those that it shall have: the next step, as pure functions.
+"""Pure functions that compute the next step from a Raft group's configuration towards its target.
 
-    missing nodes          are added as learners, all at once
-    learners               are waited for until they have caught up
-    then, in one change:   they become voters, and who is not wanted goes
+1. Add all missing nodes as learners.
+2. Wait until they have caught up.
+3. In one change, promote them and remove the nodes that are not in the target.
 
-so that a group never counts on a node that has nothing yet, and never has fewer good copies than before on the way.
-Rule: nothing here waits, proposes or remembers.  Knows nothing of what groups are for.
+A group therefore never relies on an empty node, and never has fewer good replicas than it started with.
 """
 
 from __future__ import annotations
@@ -20,21 +19,21 @@ from seatrial.server.state.cluster_model import Node, NodeState, Partition
 
 
 class Target(NamedTuple):
-    """Who shall take part."""
+    """The desired members of a group."""
 
     voters: frozenset[NodeId]
     learners: frozenset[NodeId]
 
 
 class Step(NamedTuple):
-    """What to do next: a change to propose, or what has to happen first; neither when the target is reached."""
+    """A change to propose, or a condition to wait for. Both are empty once the target is reached."""
 
     change: ConfigurationChange | None = None
     waiting_for: str = ""
 
 
 def next_step(configuration: Configuration, target: Target, caught_up: Collection[NodeId]) -> Step:
-    """`caught_up`: the learners that the leader could promote now."""
+    """Return the next step. `caught_up` holds the learners that the leader could promote now."""
     if configuration.voters_outgoing:
         return Step(waiting_for="the earlier change to be completed (joint consensus)")
     present = {*configuration.voters, *configuration.learners}
@@ -62,12 +61,13 @@ def cluster_target(
     *,
     kept: Collection[NodeId] = (),
 ) -> Target:
-    """Of a group in which every node takes part.
+    """Return the target of a group that includes every node.
 
-    Nodes that are members of the group and have not registered yet stay: a cluster registers node by node.
-    `kept`: leaving nodes that are still to hear what is decided.  They lose their vote with all others that leave, in
-    the change that gives it to who takes their place: with one voter more in between, of which the leaving one may be
-    dead, the group would bear the loss of nobody.
+    Members that have not registered yet are kept, because nodes register one by one.
+
+    `kept` holds the leaving nodes that must still receive decisions. They lose their vote in the same change that
+    promotes their replacements. An intermediate configuration with an extra voter, where the leaving one may be dead,
+    could not tolerate any further failure.
     """
     voters, learners = {*configuration.voters} - {*removed}, {*configuration.learners} - {*removed}
     for node in nodes:
@@ -87,5 +87,5 @@ def cluster_target(
 
 
 def takes_part(configuration: Configuration, node: NodeId) -> bool:
-    """In any role, the outgoing ones included."""
+    """Return whether the node is a member in any role, including as an outgoing voter."""
     return node in members(configuration)

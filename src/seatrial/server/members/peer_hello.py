@@ -1,16 +1,17 @@
-"""What members say to each other apart from Raft: that they are here, and who a stranger is.
+"""Peer messages outside Raft: periodic greetings, and the introduction of unknown nodes.
 
-Two followers of the same leaders have nothing to say to each other, and would not know whether the other one is up:
-so each greets all its peers now and then.  With its greeting it says which shards of consumer groups it leads, for
-those that have no replica of them and are asked where a group is; likewise of partitions (`leaders_elsewhere`); and
-that its disk is nearly full, where it is.
+Two followers exchange no Raft messages and would not know whether the other is up, so each node periodically greets all
+its peers. A greeting also lists the consumer group shards and partitions (`remote_leaders`) that the sender leads, for
+nodes without a replica, and reports a nearly full disk.
 
-A node that was away while others joined knows them only when it has caught up with the metadata, and it may be one of
-them that leads the metadata now: it would refuse the only node that could tell it.  So it asks its other peers, who
-answer from their metadata, and from then on it hears the stranger too.
-Rule: only a peer's word introduces anybody; who was removed is introduced by nobody.  Best effort: the stranger calls
-again, and is asked about again.
-Knows nothing of Raft groups: what is said travels as forwarded commands of a group that is none.
+A node that was down while others joined learns of them only from the metadata. If one of them now leads the metadata
+group, the node would reject the only peer that can update it. It therefore asks its other peers, which respond from
+their metadata, and then accepts the new node. This is best effort: the unknown node reconnects, which repeats the
+query.
+
+Invariant: only an existing peer can introduce a node, and removed nodes are never introduced.
+
+The messages are sent as forwarded proposals under a reserved group id.
 """
 
 from __future__ import annotations
@@ -26,12 +27,12 @@ from seatrial.server.raft.messages import ForwardProposal, Message
 from seatrial.server.state.metadata import MetadataMachine
 from seatrial.server.transport.base import Transport
 
-INTRODUCTIONS: Final = GroupId(3)  # not a Raft group: ids below the first partition's are the cluster's own
+INTRODUCTIONS: Final = GroupId(3)  # not a Raft group; ids below the first partition's are reserved
 ASK_AGAIN_US: Final = 500_000
 
 
 class Introductions:
-    """Both sides of it, for one node."""
+    """The sending and receiving sides of greetings and introductions for one node."""
 
     def __init__(
         self,
@@ -49,10 +50,16 @@ class Introductions:
         replicas_max: dict[int, int] | None = None,
         knowing: Mapping[str, set[NodeId]] | None = None,
     ) -> None:
-        """`led`: (shard, term) of what this node leads and others cannot know; `leads`: told so of another node.
-        `disk`: what is to be said of this node's disk, "" where there is nothing; `greeted`: told so of another.
-        `replicas_max`: how many partitions nodes can hold; this node's number is told, and others' are put in.
-        `knowing`: what nodes of older releases do not know, and the others that say that they do, who are put in."""
+        """Connect the greetings to the rest of the node.
+
+        Args:
+            led: Returns the (shard, term) pairs that this node leads and other nodes cannot know about.
+            leads: Called when another node reports leading a shard.
+            disk: Returns this node's disk state, or "" if there is nothing to report.
+            greeted: Called with another node's disk state.
+            replicas_max: Each node's partition capacity. This node's is sent, and the others are filled in.
+            knowing: Maps each feature that older releases lack to the peers that support it, which are filled in.
+        """
         self._node_id = node_id
         self._transport = transport
         self._metadata = metadata
@@ -68,7 +75,7 @@ class Introductions:
         self._asked_us: dict[NodeId, int] = {}
 
     def greet(self) -> None:
-        """Whoever hears it takes this node for alive; there is no answer."""
+        """Send every peer a greeting, which shows that this node is alive. There is no response."""
         led, disk = self._led(), self._disk()
         said: dict[str, object] = dict.fromkeys(self._knowing, 1)
         if led:
@@ -83,7 +90,7 @@ class Introductions:
             self._say(peer, said)
 
     def stranger(self, node: NodeId) -> None:
-        """A node that this one does not know was refused."""
+        """Ask the peers about an unknown node whose connection was rejected."""
         now_us = self._now_us()
         if now_us - self._asked_us.get(node, -ASK_AGAIN_US) < ASK_AGAIN_US:
             return
@@ -92,7 +99,7 @@ class Introductions:
             self._say(peer, {"who": node})
 
     def receive(self, message: Message) -> None:
-        """A question or an answer of a peer; anything else is ignored."""
+        """Handle a peer's greeting, query or introduction. Anything else is ignored."""
         try:
             said = json.loads(message.data) if isinstance(message, ForwardProposal) else None
             if not isinstance(said, dict):

@@ -1,15 +1,15 @@
-"""Carries out what the metadata says about members: each group by the node that leads it.
+"""Reconcile Raft configurations with the metadata. Each group is reconciled by the node that leads it.
 
-    the metadata says who shall hold a group  ──▶ the group's leader changes its configuration, step by step
-    the group is there, and every member knows ─▶ its leader reports it (SettleReplicas)
-    a joining node votes everywhere           ──▶ the metadata's leader reports it (NodePromoted)
-    a leaving node is nowhere any more        ──▶ the metadata's leader reports it (ForgetNode)
+    the metadata sets a group's target         ──▶ the group's leader changes its configuration step by step
+    all members have the target configuration  ──▶ the group's leader reports SettleReplicas
+    a joining node is a voter everywhere       ──▶ the metadata leader reports NodePromoted
+    a leaving node has left every group        ──▶ the metadata leader reports ForgetNode
 
-Rule: a step is proposed only by a leader that has applied an entry of its own term, and reported only when it is
-committed and every member has it on disk: a member that still had the old configuration could be elected by nodes
-that have deleted their replicas since.  Whatever is lost on the way is done again: the difference between what is
-and what shall be is all the state there is.
-Knows nothing of HTTP, and of how replicas are opened and deleted.
+The only state is the difference between the actual and the desired configuration, so any lost step is repeated.
+
+Invariant: a step is proposed only by a leader that has applied an entry of its own term, and is reported only once it
+is committed and durable on every member. Otherwise a member with the old configuration could be elected by nodes that
+have since deleted their replicas.
 """
 
 from __future__ import annotations
@@ -38,13 +38,13 @@ from seatrial.server.state.metadata import (
 )
 from seatrial.server.sweep import Sweep
 
-PACE_S: Final = 0.05  # between two looks while something is under way
-IDLE_S: Final = 1.0  # and while nothing is
+PACE_S: Final = 0.05  # poll interval while a change is in progress
+IDLE_S: Final = 1.0  # poll interval otherwise
 REPORT_TIMEOUT_S: Final = 2.0
 
 
 class Cluster(Protocol):
-    """What this needs of the broker."""
+    """The part of the broker that this module uses."""
 
     metadata: MetadataMachine
     metadata_replica: Replica
@@ -53,7 +53,7 @@ class Cluster(Protocol):
     def hosted(self) -> Sequence[HostedReplica]: ...
 
     def moving(self) -> Sequence[HostedReplica]:
-        """Those whose members change."""
+        """Return the local replicas whose membership is changing."""
 
     def new_request_id(self) -> bytes: ...
 
@@ -61,7 +61,7 @@ class Cluster(Protocol):
 
 
 class Membership:
-    """One node's part in it."""
+    """The membership reconciler of one node."""
 
     def __init__(self, cluster: Cluster, loop: asyncio.AbstractEventLoop, logger: Logger) -> None:
         self._cluster = cluster
@@ -71,14 +71,14 @@ class Membership:
         self._reports: dict[Hashable, asyncio.Task[None]] = {}
         self._looked_everywhere_s = loop.time() - IDLE_S
         self._sweep = Sweep(cluster.hosted)
-        self.waiting_for: dict[str, str] = {}  # group name -> what its change of members waits for, where led here
+        self.waiting_for: dict[str, str] = {}  # for groups led here: name -> what its change is waiting for
 
     def wake(self) -> None:
-        """Something changed: members, targets, roles or configurations."""
+        """Trigger a check after a change of members, targets, roles or configurations."""
         self._changed.set()
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Reconcile until cancelled."""
         while True:
             self._changed.clear()
             pace = PACE_S if self._look() else IDLE_S
@@ -86,16 +86,16 @@ class Membership:
                 await asyncio.wait_for(self._changed.wait(), pace)
             except TimeoutError:
                 continue
-            await asyncio.sleep(PACE_S / 10)  # what changes at once is looked at once
+            await asyncio.sleep(PACE_S / 10)  # coalesce changes that arrive together
 
     def close(self) -> None:
         for report in self._reports.values():
             report.cancel()
 
-    # ---- looking ---------------------------------------------------------------------------------------------------
+    # ---- checking --------------------------------------------------------------------------------------------------
 
     def _look(self) -> bool:
-        """Take every step that can be taken now; True while there is something to follow closely."""
+        """Take every step that is possible now, and return whether any change is still in progress."""
         busy = self._look_at_cluster_groups()
         looked_at = dict.fromkeys(self._cluster.moving())
         if self._loop.time() - self._looked_everywhere_s >= IDLE_S:
@@ -120,7 +120,7 @@ class Membership:
             if not is_established(replica):
                 self.waiting_for.pop(replica.name, None)
                 continue
-            # A leaving node hears by the metadata what becomes of its replicas: that, it leaves last.
+            # A leaving node learns the fate of its replicas from the metadata, so it leaves that group last.
             leaving = [n.node_id for n in metadata.nodes.values() if n.state == NodeState.LEAVING]
             kept = [n for n in leaving if replica is cluster.metadata_replica and self._holds(n)]
             target = cluster_target(
@@ -133,7 +133,7 @@ class Membership:
         return busy
 
     def _holds(self, node: NodeId) -> str | None:
-        """What a leaving node still takes part in, apart from the metadata; None: nothing."""
+        """Return the name of a group, other than the metadata group, that the node still belongs to, or None."""
         if takes_part(self._cluster.key_value_replica.node.committed_configuration, node):
             return "kv"
         for name in sorted(self._cluster.metadata.topics):
@@ -143,7 +143,7 @@ class Membership:
         return None
 
     def _report_members(self) -> None:
-        """On the metadata's leader: who has become a voter, and who is gone."""
+        """On the metadata leader, report the nodes that have been promoted or have left all groups."""
         cluster = self._cluster
         configurations = [
             replica.node.committed_configuration for replica in (cluster.metadata_replica, cluster.key_value_replica)
@@ -159,16 +159,16 @@ class Membership:
                     self._report(("forgotten", node_id), ForgetNode(node_id))
 
     def what_keeps(self, node: NodeId) -> str | None:
-        """What a leaving node still takes part in."""
+        """Return the name of a group that a leaving node still belongs to, or None."""
         held = self._holds(node)
         if held is None and takes_part(self._cluster.metadata_replica.node.committed_configuration, node):
             return "metadata"
         return held
 
-    # ---- doing -----------------------------------------------------------------------------------------------------
+    # ---- acting ----------------------------------------------------------------------------------------------------
 
     def _advance(self, replica: Replica, target: Target) -> bool:
-        """Take the next step towards the target; True once it is reached and every member knows it."""
+        """Take the next step towards the target. Return True once it is reached and durable on every member."""
         node = replica.node
         caught_up = [follower.node_id for follower in node.followers() if follower.caught_up]
         step = next_step(node.configuration, target, caught_up)
@@ -192,7 +192,7 @@ class Membership:
         return True
 
     def _report(self, key: Hashable, command: SettleReplicas | NodePromoted | ForgetNode) -> None:
-        """Tell the metadata, once at a time."""
+        """Propose a report to the metadata group, unless one with the same key is in flight."""
         if key not in self._reports:
             task = self._loop.create_task(self._propose(command))
             self._reports[key] = task
@@ -213,12 +213,12 @@ class Membership:
 
 
 def is_established(replica: Replica) -> bool:
-    """It leads, and has applied an entry of its own term: its view is not older than its lead."""
+    """Return whether the replica is leader and has applied an entry of its own term, so that its state is current."""
     return not replica.closed and replica.node.is_leader and replica.applied_term == replica.node.term
 
 
 def is_known_to_all(replica: Replica) -> bool:
-    """On the leader: the configuration is committed, and every member has it on disk."""
+    """On the leader, return whether the configuration is committed and durable on every member."""
     node = replica.node
     index = node.configuration_index
     if index > node.commit_index or index > node.durable_index:
