@@ -1,9 +1,10 @@
-"""The coordinator of one shard of the consumer groups, for as long as this node leads the shard's Raft group.
+"""The coordinator of one consumer group shard, which exists while this node leads the shard's Raft group.
 
-Rule: a decision is appended to the Raft log in the order in which it was made, and whoever waits for it is answered
-after its commit; nothing that is answered rests on memory alone but that a member is alive.  When the lead is lost,
-everything that waits is told NOT_COORDINATOR, and the next coordinator begins from what is applied.
-All time is the event loop's; wall-clock times are only written down.  Knows nothing of requests and of placement.
+Invariant: decisions are appended to the Raft log in the order made, and responses are sent only after the commit.
+Member liveness is the only state in a response that is not replicated.
+
+When leadership is lost, all waiting requests get NOT_COORDINATOR, and the next coordinator starts from the applied
+state. Timeouts use the event loop's clock, and wall-clock times are only recorded.
 """
 
 from __future__ import annotations
@@ -65,7 +66,7 @@ LOST: Final = ErrorCode.NOT_COORDINATOR
 
 
 class GroupLog(Protocol):
-    """What a coordinator needs of its Raft group (`server.replica.Replica` is one)."""
+    """The part of its Raft group that a coordinator uses. `Replica` implements it."""
 
     def propose(self, data: bytes) -> asyncio.Future[Any]: ...
 
@@ -73,7 +74,7 @@ class GroupLog(Protocol):
 
 
 class Coordinator:
-    """A `kafka.group_backend.GroupCoordinator`."""
+    """Implements `GroupCoordinator`."""
 
     def __init__(
         self,
@@ -88,7 +89,11 @@ class Coordinator:
         consumer_limits: Callable[[str], ConsumerLimits],
         may_have_consumers: Callable[[], bool],
     ) -> None:
-        """`consumer_limits`: by group; `may_have_consumers`: all nodes know groups of the consumer protocol."""
+        """Restore the groups that have members.
+
+        `consumer_limits` returns a group's limits. `may_have_consumers` returns whether all nodes support the consumer
+        protocol.
+        """
         self._log = log
         self._machine = machine
         self._limits = limits
@@ -98,11 +103,11 @@ class Coordinator:
         self._topics = topics
         self._consumer_limits = consumer_limits
         self._may_have_consumers = may_have_consumers
-        self._groups: dict[str, ClassicGroup | MixedGroup] = {}  # those of which there is more than their record
+        self._groups: dict[str, ClassicGroup | MixedGroup] = {}  # groups with in-memory state beyond their record
         self._decisions = Decisions(log.propose, loop, self._committed)
-        self._waiting: dict[asyncio.Future[Any], Any] = {}  # and what to tell them when the lead is lost
+        self._waiting: dict[asyncio.Future[Any], Any] = {}  # maps to the result to use if leadership is lost
         self._deadlines: list[tuple[int, str]] = []
-        self._armed: dict[str, int] = {}  # group -> its place in _deadlines
+        self._armed: dict[str, int] = {}  # group -> its deadline in _deadlines
         self._timer: asyncio.TimerHandle | None = None
         self.is_closed = False
         for group_id, stored in machine.groups.items():
@@ -110,7 +115,7 @@ class Coordinator:
                 self._follow(self._restored(group_id))
 
     def close(self) -> None:
-        """The lead is lost."""
+        """Stop coordinating, because leadership was lost."""
         self.is_closed = True
         self._decisions.close()
         if self._timer is not None:
@@ -158,7 +163,7 @@ class Coordinator:
             return ErrorCode.UNKNOWN_MEMBER_ID
         error = group.heartbeat(identity, generation, self._now_ms())
         if isinstance(group, MixedGroup):
-            self._follow(group)  # it may have noticed another topic
+            self._follow(group)  # the heartbeat may have detected a topic change
         return error
 
     def leave(self, group_id: str, identities: Sequence[Identity]) -> asyncio.Future[LeaveResult]:
@@ -267,13 +272,13 @@ class Coordinator:
         return self._append(ForgetOffsets(group_id, tuple((topic, number, NEVER) for topic, number in partitions)))
 
     def stored(self) -> Mapping[str, StoredGroup]:
-        """What is replicated, by group; to read only."""
+        """Return the replicated state by group id. Callers must not modify it."""
         return self._machine.groups
 
     def expire(self, group_id: str, offsets: Sequence[tuple[str, int, int]]) -> asyncio.Future[ErrorCode]:
-        """Forget offsets (topic, partition, when they were committed), and the group if it has nothing else.
+        """Remove the given (topic, partition, commit time) offsets, and the group if nothing else remains.
 
-        Not while somebody is joining of whom its record does not tell yet.
+        This is rejected while a member that is not yet in the group's record is joining.
         """
         stored = self._machine.groups.get(group_id)
         is_empty = stored is None or not stored.has_members
@@ -282,7 +287,7 @@ class Coordinator:
         reached("offsets that nobody needs any more were forgotten")
         return self._append(ForgetOffsets(group_id, tuple(offsets), and_group=is_empty))
 
-    # ---- looking, and deleting -------------------------------------------------------------------------------------
+    # ---- reading and deleting --------------------------------------------------------------------------------------
 
     async def read(self, group_id: str) -> GroupView | ErrorCode:
         try:
@@ -347,7 +352,7 @@ class Coordinator:
         error = group.die()
         if error:
             return self._told(error)
-        self._groups[group_id] = group  # dead until that is committed
+        self._groups[group_id] = group  # kept as dead until the deletion is committed
         written = self._decisions.write(group_id, encode_command(DeleteGroup(group_id)))
         answer = self._promise(LOST)
         written.add_done_callback(lambda done: _tell(Answer(answer, ErrorCode.NONE)))
@@ -359,14 +364,14 @@ class Coordinator:
         return int(self._loop.time() * 1000)
 
     def _group(self, group_id: str) -> ClassicGroup | MixedGroup | None:
-        """None where there is none."""
+        """Return the group, restoring it from its record if necessary, or None if it does not exist."""
         group = self._groups.get(group_id)
         if group is None and group_id in self._machine.groups:
             group = self._restored(group_id)
         return group
 
     def _restored(self, group_id: str) -> ClassicGroup | MixedGroup:
-        """As its record has it."""
+        """Rebuild a group from its replicated record."""
         stored, now_ms = self._machine.groups[group_id], self._now_ms()
         if stored.consumers is None:
             return ClassicGroup.restored(group_id, stored.record, self._limits, self._new_id, now_ms)
@@ -374,13 +379,13 @@ class Coordinator:
         return MixedGroup.restored(group_id, stored.consumers, self._limits, limits, self._topics, self._new_id, now_ms)
 
     def _new_classic(self, group_id: str, epoch: int = 0) -> ClassicGroup:
-        """`epoch`: that the group has come to, so that none is given twice."""
+        """Create a classic group that continues from `epoch`, so that no generation number is reused."""
         group = ClassicGroup(group_id, self._limits, self._new_id)
         group.generation = epoch
         return group
 
     def _consumers(self, group_id: str, *, may_begin: bool) -> MixedGroup | ErrorCode:
-        """A group of the consumer protocol; any other becomes one when its first such member comes."""
+        """Return the group as a consumer protocol group, converting it when its first such member joins."""
         group = self._group(group_id)
         if isinstance(group, MixedGroup):
             return group
@@ -402,7 +407,7 @@ class Coordinator:
         return mixed
 
     def _follow(self, group: ClassicGroup | MixedGroup) -> None:
-        """Do what the group has decided."""
+        """Carry out the group's pending effects: responses and records to replicate."""
         for effect in group.take_effects():
             if isinstance(effect, Answer):
                 self._answer(group.group_id, effect)
@@ -423,7 +428,7 @@ class Coordinator:
         self._watch(group)
 
     def _watch(self, group: ClassicGroup | MixedGroup) -> None:
-        """Keep the group as long as there is more to it than its record, and know when it wants to be looked at."""
+        """Keep the group in memory while it has state beyond its record, and schedule its next deadline."""
         is_over = group.is_forgettable or group.is_dead
         if is_over and self._decisions.under_way(group.group_id) is None:
             self._groups.pop(group.group_id, None)
@@ -462,13 +467,13 @@ class Coordinator:
     # ---- writing ---------------------------------------------------------------------------------------------------
 
     def _committed(self, group_id: str) -> None:
-        """None of its records is on its way any more."""
+        """Reconsider a group once all its records are committed."""
         group = self._groups.get(group_id)
         if group is not None:
             self._watch(group)
 
     def _append(self, command: Command) -> asyncio.Future[ErrorCode]:
-        """Replicate what needs no place among the decisions about its group, or refuse it at once."""
+        """Replicate a command that need not be ordered with its group's decisions, or reject it immediately."""
         answer = self._promise(LOST)
         if answer.done():
             return answer
@@ -482,10 +487,10 @@ class Coordinator:
             proposed.add_done_callback(partial(_tell_outcome, answer))
         return answer
 
-    # ---- answering -------------------------------------------------------------------------------------------------
+    # ---- responding ------------------------------------------------------------------------------------------------
 
     def _promise(self, lost: Any) -> asyncio.Future[Any]:
-        """A future that is told `lost` when the lead is; at once, where it is lost already."""
+        """Return a future that resolves to `lost` if leadership is or has been lost."""
         future: asyncio.Future[Any] = self._loop.create_future()
         if self.is_closed:
             future.set_result(lost)
@@ -500,7 +505,7 @@ class Coordinator:
         return future
 
     def _answer(self, group_id: str, answer: Answer) -> None:
-        """Now, or when what the group has decided before is committed."""
+        """Send a response once the group's earlier decisions are committed."""
         written = self._decisions.under_way(group_id)
         if written is None:
             _tell(answer)
@@ -509,7 +514,7 @@ class Coordinator:
 
 
 def _tell(answer: Answer) -> None:
-    """Unless the client has gone, or was told something else meanwhile."""
+    """Deliver a response, unless the request was cancelled or already has one."""
     future = answer.ticket
     assert isinstance(future, asyncio.Future)
     if not future.done():
@@ -523,5 +528,5 @@ def _tell_outcome(answer: asyncio.Future[ErrorCode], proposed: asyncio.Future[An
         return
     if error is not None:
         answer.set_result(LOST)
-    else:  # the transaction of what came too late has ended
+    else:  # a False result means that the transaction had already ended
         answer.set_result(ErrorCode.NONE if proposed.result() else ErrorCode.INVALID_TXN_STATE)

@@ -1,8 +1,7 @@
-"""Which committed offsets nobody needs any more, as a pure function (KIP-211).
+"""Pure functions that find expired committed offsets (KIP-211).
 
-Rule: a group with members keeps those of all topics that there still are; others count from when the last member
-left, or from their commit, whichever is later.
-Knows nothing of how they are forgotten.
+A group with members keeps its offsets for all existing topics. In an empty group, retention starts when the last member
+left or when the offset was committed, whichever is later.
 """
 
 from __future__ import annotations
@@ -15,9 +14,9 @@ from seatrial.server.state.groups import NEVER, StoredGroup
 def expired(
     group: StoredGroup, wall_ms: int, retention_ms: int, topic_ids: Collection[bytes]
 ) -> Iterator[tuple[str, int, int]]:
-    """(topic, partition, when it was committed) of the offsets that are to be forgotten.
+    """Yield (topic, partition, commit time) for each expired offset.
 
-    `topic_ids`: of all topics that there are.
+    `topic_ids` holds the ids of all existing topics.
     """
     is_empty = not group.has_members
     for (topic, partition), offset in sorted(group.offsets.items()):
@@ -29,5 +28,5 @@ def expired(
 
 
 def is_spent(group: StoredGroup) -> bool:
-    """It has no members, and no offsets to keep for the next ones."""
+    """Return whether the group has neither members nor offsets."""
     return not group.offsets and not group.pending and not group.has_members

@@ -1,7 +1,6 @@
-"""The records of a shard's groups on their way into its Raft log.
+"""The queue of a shard's decisions that are not yet committed to its Raft log.
 
-Rule: they are appended in the order in which they were decided: one that Raft is too full for holds up those behind it.
-Knows nothing of what is in them, and of who waits.
+Invariant: records are appended in the order decided. If Raft has no room for one, the later ones wait behind it.
 """
 
 from __future__ import annotations
@@ -15,13 +14,14 @@ from typing import Any, Final
 from seatrial.marks import reached
 from seatrial.server.raft.errors import NotLeader, ProposalDropped
 
-RETRY_S: Final = 0.02  # a record that Raft is too full to take is offered again after this
+RETRY_S: Final = 0.02  # retry interval when Raft drops a proposal
 
 
 class Decisions:
-    """propose: into the Raft log, raising as `RaftNode.propose` does.
+    """The uncommitted decisions of one shard.
 
-    on_committed: told the group whose last record has been committed, so that nothing of it is on its way.
+    `propose` appends to the Raft log and raises like `RaftNode.propose`. `on_committed` is called with a group's id
+    once all of its records are committed.
     """
 
     def __init__(
@@ -33,20 +33,20 @@ class Decisions:
         self._propose = propose
         self._loop = loop
         self._on_committed = on_committed
-        self._last: dict[str, asyncio.Future[bool]] = {}  # of each group that has any
-        self._refused: deque[tuple[bytes, asyncio.Future[bool]]] = deque()  # those that Raft was too full for
+        self._last: dict[str, asyncio.Future[bool]] = {}  # each group's last uncommitted record
+        self._refused: deque[tuple[bytes, asyncio.Future[bool]]] = deque()  # records that Raft had no room for
         self._is_closed = False
 
     def close(self) -> None:
-        """The lead is lost: what is on its way has no end any more."""
+        """Stop after leadership is lost. Pending futures never complete."""
         self._is_closed = True
 
     def under_way(self, group_id: str) -> asyncio.Future[bool] | None:
-        """What ends when the group's last record is committed; None where all of them are."""
+        """Return a future for the commit of the group's last record, or None if all are committed."""
         return self._last.get(group_id)
 
     def write(self, group_id: str, command: bytes) -> asyncio.Future[bool]:
-        """Replicate a decision about a group; the future ends when it is committed, or never if the lead is lost."""
+        """Replicate a decision. The future completes on commit, or never if leadership is lost."""
         written: asyncio.Future[bool] = self._loop.create_future()
         self._last[group_id] = written
         written.add_done_callback(lambda done: self._written(group_id, done))
@@ -64,12 +64,12 @@ class Decisions:
             self._refused.appendleft((command, written))
             self._loop.call_later(RETRY_S, self._offer_again)
         except NotLeader:
-            return  # whoever made this coordinator is about to close it
+            return  # the owner is about to close this coordinator
         else:
             proposed.add_done_callback(partial(self._proposed, written))
 
     def _offer_again(self) -> None:
-        """In their order: a later record must not be overtaken by an earlier one."""
+        """Retry the dropped records in order, so that an earlier record never follows a later one."""
         while self._refused and not self._is_closed:
             command, written = self._refused.popleft()
             before = len(self._refused)

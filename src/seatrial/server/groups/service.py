@@ -1,9 +1,8 @@
-"""Where the consumer groups of the cluster are, and the end of offsets that nobody needs any more.
+"""Locate consumer group coordinators, and expire committed offsets.
 
-Rule: a group belongs to the shard that its id hashes to, and to whoever leads that shard.  Of shards without a replica
-here this node believes what their leaders said last, and guesses before that; whoever is wrongly named says so
-(NOT_COORDINATOR), and the client asks again.
-Knows nothing of what groups do.
+A group belongs to the shard that its id hashes to, and is coordinated by that shard's leader. For shards without a
+local replica, this node uses the leader's latest announcement, or guesses until there is one. A wrongly named node
+responds with NOT_COORDINATOR, and the client retries.
 """
 
 from __future__ import annotations
@@ -21,14 +20,14 @@ from seatrial.server.replication.replica import Replica
 from seatrial.server.state.metadata import MetadataMachine
 
 if TYPE_CHECKING:
-    from seatrial.server.kafka.groups.backend import GroupCoordinator  # imported when somebody asks for a group
+    from seatrial.server.kafka.groups.backend import GroupCoordinator  # imported on first use of a group
 
 METADATA_TIMEOUT_S: Final = 2.0
 EXPIRY_CHECK_S: Final = 600.0  # as Kafka's offsets.retention.check.interval.ms
 
 
 class Cluster(Protocol):
-    """What this needs of the broker."""
+    """The part of the broker that this module uses."""
 
     metadata: MetadataMachine
     metadata_replica: Replica
@@ -40,13 +39,13 @@ class Cluster(Protocol):
 
 
 class Shards(Protocol):
-    """What this needs of `server.hosting`."""
+    """The part of the partition manager that this module uses."""
 
     shards: dict[tuple[str, int], HostedShard]
 
 
 class Groups:
-    """A `kafka.group_backend.GroupBackend`."""
+    """Implements `GroupBackend`."""
 
     def __init__(
         self,
@@ -62,7 +61,7 @@ class Groups:
         self._settings = settings
         self._loop = loop
         self._wall_ms = wall_ms
-        self._heard: dict[int, tuple[int, NodeId]] = {}  # shard -> term and leader, of shards without a replica here
+        self._heard: dict[int, tuple[int, NodeId]] = {}  # shard -> (term, leader), for shards without a local replica
 
     @property
     def are_created(self) -> bool:
@@ -89,7 +88,7 @@ class Groups:
         return next((node for node in hosts if node in alive), -1)
 
     def led_unknown_to_others(self) -> list[tuple[int, int]]:
-        """(number, term) of each shard that this node leads and some other node has no replica of."""
+        """Return (shard, term) for each shard led by this node that some other node has no replica of."""
         nodes = self._cluster.metadata.nodes
         return [
             (shard.partition, shard.leader_epoch)
@@ -98,7 +97,7 @@ class Groups:
         ]
 
     def heard_of_leader(self, node: NodeId, number: int, term: int) -> None:
-        """Another node says that it leads a shard."""
+        """Record another node's announcement that it leads a shard."""
         if term >= self._heard.get(number, (0, None))[0]:
             self._heard[number] = (term, node)
 
@@ -124,18 +123,18 @@ class Groups:
     # ---- expiry ----------------------------------------------------------------------------------------------------
 
     async def run(self) -> None:
-        """Let offsets expire; until cancelled."""
+        """Expire offsets periodically until cancelled."""
         while True:
             await asyncio.sleep(min(EXPIRY_CHECK_S, max(self._settings.offsets_retention_ms / 2000, 1.0)))
             await self.expire_offsets()
 
     async def expire_offsets(self) -> None:
-        """Forget what has expired in the shards that this node leads."""
+        """Remove the expired offsets in the shards that this node leads."""
         led = [shard for shard in self._shards() if shard.is_leader]
-        # A topic that is not known here must be one that was deleted, not one that is new.
+        # The metadata must be current, so that an unknown topic is a deleted one and not a new one.
         if not led or not await self.metadata_is_current():
             return
-        from seatrial.server.groups.expiry import expired, is_spent  # a node without groups need not know
+        from seatrial.server.groups.expiry import expired, is_spent  # not needed on a node without groups
 
         topic_ids = {topic.topic_id for topic in self._cluster.metadata.topics.values()}
         for shard in led:

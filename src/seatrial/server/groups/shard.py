@@ -1,8 +1,7 @@
-"""One shard of the consumer groups, or of transactions, on this node: its replica, and its coordinator while it leads.
+"""A local replica of a consumer group or transaction shard, with its coordinator while it is leader.
 
-Rule: a coordinator begins only when this node has applied an entry of its own term, so that it knows everything that
-was ever acknowledged, and ends with that term.
-Knows nothing of what is coordinated.
+Invariant: a coordinator starts only after this node has applied an entry of its own term, and so has every acknowledged
+write. It stops when that term ends.
 """
 
 from __future__ import annotations
@@ -21,7 +20,7 @@ from seatrial.server.state.metadata import Topic
 
 
 class HostedShard(HostedReplica):
-    """A partition of an internal topic that has a replica here."""
+    """A local replica of a partition of an internal topic."""
 
     def __init__(
         self,
@@ -34,25 +33,25 @@ class HostedShard(HostedReplica):
     ) -> None:
         super().__init__(topic, placement, replica, alive=alive)
         self._make_coordinator = make_coordinator
-        self._coordinator: Any = None  # of the topic's kind; it can be closed
-        self._term = Term(0)  # in which the coordinator began
+        self._coordinator: Any = None  # a group or transaction coordinator
+        self._term = Term(0)  # the term in which the coordinator started
         self._is_closed = False
         self._look()
 
     def close(self) -> None:
-        """The replica is given up, or the node stops."""
+        """Stop the coordinator, because the replica is being removed or the node is stopping."""
         self._is_closed = True
         self._end()
 
     @property
     def coordinator(self) -> Any:
-        """Or the ErrorCode to tell a client that asks for it."""
+        """The coordinator, or the ErrorCode to return to a client if there is none."""
         if self._coordinator is not None:
             return self._coordinator
         return ErrorCode.COORDINATOR_LOAD_IN_PROGRESS if self.is_leader else ErrorCode.NOT_COORDINATOR
 
     def _look(self, _: asyncio.Future[None] | None = None) -> None:
-        """Begin or end a coordinator, now and whenever something has changed."""
+        """Start or stop the coordinator as needed, and repeat this on the replica's next change."""
         if self._is_closed:
             return
         if self.replica.closed:
