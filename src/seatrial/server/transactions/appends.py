@@ -1,9 +1,10 @@
-"""What a partition's leader does about transactions: their batches, and the markers that end them.
+"""The partition leader's handling of transactional batches and transaction markers.
 
-Rule: the first batch of a transaction is taken only when the coordinator knows of this partition, for it tells nobody
-else how the transaction ended.  What comes while that is asked waits behind it, so a producer's batches keep their
-order.  Nothing here has to survive: the log says which transactions are open (`machines.transactions_here`).
-Knows nothing of requests.
+Invariant: the first batch of a transaction is accepted only after the coordinator has registered this partition,
+because only registered partitions receive a marker. Later batches queue behind that check, so a producer's batches stay
+in order.
+
+No state here has to survive a failover, because the log records the open transactions (`state.partition_transactions`).
 """
 
 from __future__ import annotations
@@ -31,14 +32,14 @@ if TYPE_CHECKING:
     from seatrial.server.partitions.partition import HostedPartition
 
 Append = asyncio.Future[AppendOutcome]
-# The client sends the batch again after these, and may have more luck.
+# Coordinator errors after which the client should retry the batch.
 TRY_AGAIN = frozenset(
     {ErrorCode.CONCURRENT_TRANSACTIONS, ErrorCode.COORDINATOR_NOT_AVAILABLE, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS}
 )
 
 
 class _Entered(NamedTuple):
-    """A transaction that the coordinator let this partition into."""
+    """A transaction for which the coordinator has registered this partition."""
 
     epoch: int
     number: int
@@ -50,9 +51,9 @@ class _Waiting(NamedTuple):
 
 
 class TransactionalAppends:
-    """Of one partition.
+    """The transactional appends of one partition.
 
-    join: asks the coordinator of a transactional id (`TransactionBackend.join`).
+    `join` calls the coordinator of a transactional id (`TransactionBackend.join`).
     """
 
     def __init__(
@@ -61,13 +62,13 @@ class TransactionalAppends:
         self._hosted = hosted
         self._join = join
         self._wall_ms = wall_ms
-        self._entered: dict[int, _Entered] = {}  # by producer, until it ends, and in this term alone
+        self._entered: dict[int, _Entered] = {}  # by producer; valid until the transaction or the term ends
         self._term = Term(0)
-        self._waiting: dict[int, list[_Waiting]] = {}  # by producer, while the coordinator is asked
+        self._waiting: dict[int, list[_Waiting]] = {}  # by producer, while the coordinator call is in flight
         self._tasks: set[asyncio.Task[None]] = set()
 
     def append(self, batch: TransactionalBatch, *, may_wait: bool) -> Append:
-        """As `PartitionBackend.append`."""
+        """See `PartitionBackend.append`."""
         hosted = self._hosted
         if not hosted.is_leader:
             raise backend.NotLeader(hosted.leader_id)
@@ -81,11 +82,12 @@ class TransactionalAppends:
             self._tasks.add(task)
             task.add_done_callback(self._tasks.discard)
         outcome: Append = hosted.replica.host.loop.create_future()
-        waiting.append(_Waiting(replace(batch, records=bytes(batch.records)), outcome))  # its frame may be used again
+        # copy: the buffer may be reused.
+        waiting.append(_Waiting(replace(batch, records=bytes(batch.records)), outcome))
         return outcome
 
     def _number(self, batch: TransactionalBatch) -> int:
-        """Of the transaction that the producer has open here, if the coordinator is known to know; else 0."""
+        """Return the number of the producer's open transaction if the coordinator has confirmed it, otherwise 0."""
         known, producer_id = self._hosted.machine.transactions, batch.producer_id
         if batch.producer_epoch < known.fenced_epoch(producer_id):
             raise TransactionRefused(ErrorCode.INVALID_PRODUCER_EPOCH, "a later epoch of this producer has begun")
@@ -93,14 +95,14 @@ class TransactionalAppends:
             self._term = self._hosted.replica.node.term
             self._entered.clear()
         entered = self._entered.get(producer_id)
-        # The coordinator's answer may have come late, when the transaction had ended.
+        # The coordinator's response may have arrived after the transaction ended.
         if entered and entered.epoch == batch.producer_epoch and not known.has_ended(producer_id, entered.number):
             return entered.number
         opened = known.open_of(producer_id) if self._hosted.is_established else None
         return opened.number if opened is not None and opened.epoch == batch.producer_epoch else 0
 
     async def _enter(self, batch: TransactionalBatch) -> None:
-        """Ask the coordinator, and then append what has come meanwhile, or refuse it."""
+        """Register with the coordinator, then append or reject the batches that have queued up."""
         hosted, producer_id = self._hosted, batch.producer_id
         term = self._term
         participant = Participant(hosted.topic_id, hosted.partition)
@@ -121,7 +123,8 @@ class TransactionalAppends:
         for one in waiting:
             if one.outcome.done():
                 continue  # withdrawn
-            if one.batch.producer_epoch != batch.producer_epoch:  # the answer, yes or no, is not about this one
+            # The coordinator's response does not apply to this epoch.
+            if one.batch.producer_epoch != batch.producer_epoch:
                 error = backend.ProposalDropped("a batch of another epoch came before this one")
             if error is None:
                 try:
@@ -147,7 +150,7 @@ class TransactionalAppends:
         return hosted.append(command, may_wait=may_wait)
 
     async def end(self, ending: Ending) -> ErrorCode:
-        """Have the transaction end here; NONE when that is committed, or was."""
+        """Write the transaction's marker. Return NONE once it is committed, or if it already was."""
         hosted, producer = self._hosted, ending.producer
         entered = self._entered.get(producer.producer_id)
         if entered is not None and entered.number <= ending.number:
@@ -181,11 +184,11 @@ class TransactionalAppends:
 
 
 def _refusal(error: ErrorCode, batch: TransactionalBatch) -> backend.BackendError:
-    """What the coordinator said, to a producer that wants to write."""
+    """Convert a coordinator error into the error for a Produce response."""
     if error in TRY_AGAIN:
         return backend.ProposalDropped(f"the transaction's coordinator says {error.name}")
     if error == ErrorCode.PRODUCER_FENCED:
-        error = ErrorCode.INVALID_PRODUCER_EPOCH  # as Kafka tells it in a Produce response
+        error = ErrorCode.INVALID_PRODUCER_EPOCH  # as Kafka reports it in a Produce response
     elif error == ErrorCode.INVALID_TXN_STATE and batch.knows_abortable:
         error = ErrorCode.TRANSACTION_ABORTABLE
     return TransactionRefused(error, "the partition is not part of an open transaction of this producer")

@@ -1,10 +1,11 @@
-"""The coordinator of one shard of transactions, for as long as this node leads the shard's Raft group.
+"""The coordinator of one transaction shard, which exists while this node leads the shard's Raft group.
 
-Rule: a decision is appended to the Raft log in the order in which it was made, and is answered, and told to those who
-took part, after its commit.  When the lead is lost, everything that waits is told NOT_COORDINATOR; the next coordinator
-goes on with the ends that are under way, and gives open transactions their whole time again.
-An answer that appends nothing is a linearizable read: a coordinator may be deposed without knowing it.
-Knows nothing of requests, and of how those who took part are reached.
+Invariant: decisions are appended to the Raft log in the order made, and reach clients and participants only after they
+are committed. A response that appends nothing uses a linearizable read, because the coordinator may have been deposed
+without knowing it.
+
+When leadership is lost, all waiting requests get NOT_COORDINATOR. The next coordinator finishes the commits and aborts
+in progress, and restarts the full timeout of each open transaction.
 """
 
 from __future__ import annotations
@@ -31,16 +32,17 @@ from seatrial.server.state.transactions import (
     encode_command,
 )
 
-SETTLED_WAIT_S: Final = 0.5  # for an end that is under way, before a client is told to come again: kafkajs does not
-CONFIRM_S: Final = 2.0  # for a majority to confirm that this node still leads
-RETRY_S: Final = 0.02  # first pause before somebody is told again how a transaction ended ...
-RETRY_S_MAX: Final = 0.5  # ... and the longest
+# Wait for a commit or abort in progress before asking the client to retry, which kafkajs does not do.
+SETTLED_WAIT_S: Final = 0.5
+CONFIRM_S: Final = 2.0  # timeout for a majority to confirm that this node still leads
+RETRY_S: Final = 0.02  # initial backoff for resending a marker
+RETRY_S_MAX: Final = 0.5  # maximum backoff
 EXPIRY_CHECK_S: Final = 3600.0
 EXPIRY_MS: Final = 7 * 24 * 3600 * 1000  # as Kafka's transactional.id.expiration.ms
 
 
 class Ending(NamedTuple):
-    """How a transaction ended, as those who took part are told."""
+    """The outcome of a transaction, as sent to its participants."""
 
     producer: Pair
     number: int
@@ -49,7 +51,7 @@ class Ending(NamedTuple):
 
 
 class TransactionLog(Protocol):
-    """What a coordinator needs of its Raft group (`server.replica.Replica` is one)."""
+    """The part of its Raft group that a coordinator uses. `Replica` implements it."""
 
     def propose(self, data: bytes) -> asyncio.Future[Any]: ...
 
@@ -57,9 +59,10 @@ class TransactionLog(Protocol):
 
 
 class Coordinator:
-    """A `kafka.transaction_backend.TransactionCoordinator`.
+    """Implements `TransactionCoordinator`.
 
-    new_producer_id: None where the cluster does not say; tell: whether this participant has surely heard the end.
+    `new_producer_id` allocates an id, or returns None on failure. `tell` sends the outcome to a participant and returns
+    whether it was acknowledged.
     """
 
     def __init__(
@@ -80,19 +83,19 @@ class Coordinator:
         self._wall_ms = wall_ms
         self._new_producer_id = new_producer_id
         self._tell = tell
-        self._decided: dict[str, Transaction] = {}  # on their way into the log
+        self._decided: dict[str, Transaction] = {}  # decisions that are not yet committed
         self._decisions = Decisions(log.propose, loop, self._committed)
-        self._settled: dict[str, asyncio.Future[None]] = {}  # of ids with an end under way
-        self._timers: dict[str, asyncio.TimerHandle] = {}  # of open transactions
+        self._settled: dict[str, asyncio.Future[None]] = {}  # for ids with a commit or abort in progress
+        self._timers: dict[str, asyncio.TimerHandle] = {}  # timeouts of open transactions
         self._tasks: set[asyncio.Task[None]] = set()
         self._closing: asyncio.Future[None] = loop.create_future()
-        self._spare_id = -1  # a producer id that nobody has
+        self._spare_id = -1  # an allocated but unused producer id
         self._expiry = loop.call_later(EXPIRY_CHECK_S, self.expire)
         for transactional_id, known in machine.transactions.items():
             self._follow(transactional_id, known)
 
     def close(self) -> None:
-        """The lead is lost."""
+        """Stop coordinating, because leadership was lost."""
         self._decisions.close()
         self._closing.set_result(None)
         self._expiry.cancel()
@@ -101,7 +104,7 @@ class Coordinator:
         for task in self._tasks:
             task.cancel()
 
-    # ---- what producers ask ----------------------------------------------------------------------------------------
+    # ---- producer requests -----------------------------------------------------------------------------------------
 
     async def begin_producer(self, transactional_id: str, own: Pair | None, timeout_ms: int) -> Renewed:
         await self._when_settled(transactional_id)
@@ -117,7 +120,7 @@ class Coordinator:
         known = await self._when_settled(transactional_id)
         decision = rules.join(known, producer, wanted, may_add=may_add)
         error = await self._carry_out(transactional_id, decision)
-        # Whatever was decided meanwhile is not what this producer has joined.
+        # A decision made in the meantime may have ended the transaction that this producer joined.
         joined, now = decision.changed or known, self._known(transactional_id)
         if error or joined is None or now is None or now.number != joined.number or now.state != TransactionState.OPEN:
             return Joined(error or ErrorCode.CONCURRENT_TRANSACTIONS)
@@ -135,7 +138,7 @@ class Coordinator:
         return self._machine.transactions if await self._still_leads() else ErrorCode.NOT_COORDINATOR
 
     def expire(self) -> None:
-        """Forget the ids that were not used for long, now and every so often."""
+        """Remove the transactional ids that have been idle for too long, and schedule the next check."""
         self._expiry.cancel()
         self._expiry = self._loop.call_later(EXPIRY_CHECK_S, self.expire)
         before_ms = self._wall_ms() - EXPIRY_MS
@@ -151,14 +154,14 @@ class Coordinator:
         return self._decided.get(transactional_id) or self._machine.transactions.get(transactional_id)
 
     async def _when_settled(self, transactional_id: str) -> Transaction | None:
-        """The transaction, after a moment where an end is under way."""
+        """Return the transaction, after waiting briefly for a commit or abort in progress."""
         settled = self._settled.get(transactional_id)
         if settled is not None:
             await asyncio.wait((settled, self._closing), timeout=SETTLED_WAIT_S, return_when=asyncio.FIRST_COMPLETED)
         return self._known(transactional_id)
 
     async def _has_spare_id(self, transactional_id: str) -> bool:
-        """Whether there is a producer id for what is about to be decided, if it may need one."""
+        """Allocate a producer id if the next decision may need one. Return False if that fails."""
         if self._spare_id < 0 and rules.needs_new_id(self._known(transactional_id)):
             new_id = await self._new_producer_id()
             if new_id is None:
@@ -172,7 +175,7 @@ class Coordinator:
         return Renewed(error) if error or changed is None else Renewed(ErrorCode.NONE, changed.producer)
 
     async def _carry_out(self, transactional_id: str, decision: rules.Decision) -> ErrorCode:
-        """The decision's error, once all that it rests on is committed."""
+        """Replicate a decision and return its error code once everything that it depends on is committed."""
         if self._closing.done():
             return ErrorCode.NOT_COORDINATOR
         if decision.changed is not None:
@@ -188,7 +191,7 @@ class Coordinator:
         return decision.error
 
     async def _still_leads(self) -> bool:
-        """Whether no successor had decided anything when this was called."""
+        """Return whether a linearizable read confirms that no successor had made a decision at the time of the call."""
         reading = self._log.read_barrier()
         await asyncio.wait((reading, self._closing), timeout=CONFIRM_S, return_when=asyncio.FIRST_COMPLETED)
         if not reading.done():
@@ -212,13 +215,13 @@ class Coordinator:
             self._follow(transactional_id, changed)
 
     def _committed(self, transactional_id: str) -> None:
-        """None of its decisions is on its way any more."""
+        """Drop the cached decision once all decisions for the id are committed."""
         self._decided.pop(transactional_id, None)
 
-    # ---- what follows ----------------------------------------------------------------------------------------------
+    # ---- timeouts and completion -----------------------------------------------------------------------------------
 
     def _follow(self, transactional_id: str, known: Transaction) -> None:
-        """Do what the transaction now needs: time, or an end that all hear of."""
+        """Start the timeout of an open transaction, or the delivery of markers for a decided one."""
         if known.state == TransactionState.OPEN:
             if transactional_id not in self._timers:
                 seconds = known.timeout_ms / 1000
@@ -241,7 +244,7 @@ class Coordinator:
             self._decide(transactional_id, rules.aborted(known, before=known.producer))
 
     async def _finish(self, transactional_id: str, known: Transaction) -> None:
-        """Tell all that took part how it ended, for as long as it takes."""
+        """Send the outcome to all participants, retrying indefinitely, and then mark the transaction complete."""
         assert known.markers is not None
         ending = Ending(known.markers, known.number, known.state == TransactionState.COMMITTING, self._epoch)
         await asyncio.gather(*(self._tell_surely(participant, ending) for participant in known.participants))

@@ -1,9 +1,7 @@
-"""Where the transactions of the cluster are, and what coordinators and those who take part say to each other.
+"""Locate transaction coordinators, and carry the RPCs between coordinators and participants.
 
-A partition's leader asks the coordinator before it takes the first batch of a transaction; the coordinator tells all
-that took part how it ended.  Either may be on any node (`peer_calls`).
-Rule: each of these may be asked again, and changes nothing then.
-Knows nothing of what coordinators decide.
+A partition's leader calls the coordinator before accepting the first batch of a transaction, and the coordinator sends
+the outcome to all participants. Either may be on any node (`net.peer_rpc`). Both calls are idempotent.
 """
 
 from __future__ import annotations
@@ -29,8 +27,8 @@ if TYPE_CHECKING:
     from seatrial.server.net.peer_rpc import PeerCalls
     from seatrial.server.partitions.partition import HostedPartition
 
-ASK_S: Final = 1.0  # for one answer
-JOIN_S: Final = 2.0  # for a coordinator that can say yes or no
+ASK_S: Final = 1.0  # timeout of one call
+JOIN_S: Final = 2.0  # total time to reach a coordinator that can decide
 RETRY_S: Final = 0.02
 NOT_THERE: Final = (
     ErrorCode.NOT_COORDINATOR,
@@ -66,7 +64,7 @@ _answers = msgspec.msgpack.Decoder(_Answer)
 
 
 class Cluster(Protocol):
-    """What this needs of the broker."""
+    """The part of the broker that this module uses."""
 
     metadata: MetadataMachine
     groups: Groups
@@ -82,7 +80,7 @@ class Cluster(Protocol):
 
 
 class Transactions:
-    """A `kafka.transaction_backend.TransactionBackend`."""
+    """Implements `TransactionBackend`."""
 
     def __init__(self, cluster: Cluster, calls: PeerCalls, loop: asyncio.AbstractEventLoop) -> None:
         self._cluster = cluster
@@ -110,7 +108,7 @@ class Transactions:
         shards = sorted(self._cluster.shards.items())
         return [shard.coordinator for (topic, _), shard in shards if topic == TRANSACTIONS_TOPIC and shard.is_leader]
 
-    # ---- asking ----------------------------------------------------------------------------------------------------
+    # ---- client side -----------------------------------------------------------------------------------------------
 
     async def join(self, transactional_id: str, producer: Pair, participant: Participant, *, may_add: bool) -> Joined:
         question = _Join(transactional_id, producer, participant, may_add)
@@ -124,15 +122,15 @@ class Transactions:
         return Joined(ErrorCode.COORDINATOR_NOT_AVAILABLE)
 
     async def tell(self, participant: Participant, ending: Ending) -> bool:
-        """Whether it has surely heard how a transaction ended, or is not there any more."""
+        """Send a transaction's outcome. Return True if the participant acknowledged it or no longer exists."""
         place = self._place_of(participant)
-        if place is None:  # a topic that is not known here may only be new
+        if place is None:  # an unknown topic may just be newer than the local metadata
             return await self._cluster.groups.metadata_is_current() and self._place_of(participant) is None
         answer = await self._ask_leader(place, _End(participant, *ending))
         return answer is not None and answer.error == ErrorCode.NONE
 
     def _place_of(self, participant: Participant) -> tuple[str, int] | None:
-        """Topic and partition; None: there is no such topic."""
+        """Return the participant's (topic, partition), or None if the topic does not exist."""
         if participant.topic_id:
             topic = self._cluster.metadata.topic_by_id(participant.topic_id)
             return None if topic is None else (topic.name, participant.partition)
@@ -140,9 +138,9 @@ class Transactions:
         return None if groups is None else (GROUPS_TOPIC, shard_of(participant.group, len(groups.partitions)))
 
     async def _ask_leader(self, place: tuple[str, int], question: _Question) -> _Answer | None:
-        """Whoever leads a partition: the node that is thought to, and then all that may.
+        """Call a partition's leader, trying the presumed leader first and then every live host.
 
-        A node may not know: one whose own replica is damaged hears of no leader.
+        The presumed leader may be wrong or unknown, for example if the local replica is damaged.
         """
         believed, hosts = self._cluster.leadership(*place).leader_id, self._cluster.metadata.topics[place[0]]
         alive = [node for node in self._cluster.alive_nodes() if node in hosts.partitions[place[1]].hosts]
@@ -153,10 +151,10 @@ class Transactions:
                 return answer
         return None
 
-    # ---- answering -------------------------------------------------------------------------------------------------
+    # ---- server side -----------------------------------------------------------------------------------------------
 
     async def serve(self, question: bytes) -> bytes:
-        """The answer to another node's question."""
+        """Handle an RPC from another node and return the encoded response."""
         asked = _questions.decode(question)
         if isinstance(asked, _Join):
             answer = await self._serve_join(asked)
