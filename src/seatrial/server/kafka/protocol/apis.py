@@ -1,8 +1,7 @@
-"""The requests of Kafka's protocol: which are served, in which versions.
+"""The table of supported Kafka APIs and versions.
 
-Rule: this table is all that ApiVersions tells clients and all that the dispatcher lets through, so the two cannot
-differ.  The ranges are those of Kafka 4.x, without what this broker lacks.
-Knows nothing of how a request is served.
+ApiVersions advertises this table and the dispatcher enforces it, so the two cannot differ. The ranges are those of
+Kafka 4.x, minus what this broker does not implement.
 """
 
 from __future__ import annotations
@@ -14,7 +13,7 @@ from typing import Final
 
 
 class ApiKey(IntEnum):
-    """Kafka's numbers of the requests that clients send; those without a row in `APIS` are not served yet."""
+    """Kafka's API keys for client requests. A key without a row in `APIS` is not supported."""
 
     PRODUCE = 0
     FETCH = 1
@@ -68,9 +67,11 @@ class ApiKey(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Api:
-    """One request.  `message` is the stem of its names in Kafka's definitions; from `flexible_from` on its headers
-    have tagged fields (KIP-482).  `min_served` is above `min_advertised` where clients must see a version that they
-    must not use."""
+    """One supported API.
+
+    `message` is the prefix of its names in Kafka's definitions. From version `flexible_from` on, its headers have
+    tagged fields (KIP-482). `min_served` exceeds `min_advertised` if clients must see a version that they may not use.
+    """
 
     key: ApiKey
     message: str
@@ -88,7 +89,7 @@ def _table(*rows: Api) -> Mapping[int, Api]:
 
 
 APIS: Final = _table(
-    # librdkafka before 2.11.1 compresses only where Produce version 0 is advertised (KAFKA-18659).
+    # librdkafka before 2.11.1 compresses only if Produce version 0 is advertised (KAFKA-18659).
     Api(ApiKey.PRODUCE, "Produce", 0, 3, 13, 9),
     Api(ApiKey.FETCH, "Fetch", 4, 4, 18, 12),
     Api(ApiKey.LIST_OFFSETS, "ListOffsets", 1, 1, 11, 6),
@@ -109,7 +110,7 @@ APIS: Final = _table(
     Api(ApiKey.DELETE_RECORDS, "DeleteRecords", 0, 0, 2, 2),
     Api(ApiKey.INIT_PRODUCER_ID, "InitProducerId", 0, 0, 5, 2),
     Api(ApiKey.OFFSET_FOR_LEADER_EPOCH, "OffsetForLeaderEpoch", 2, 2, 4, 4),
-    Api(ApiKey.ADD_PARTITIONS_TO_TXN, "AddPartitionsToTxn", 0, 0, 3, 3),  # later ones are for brokers
+    Api(ApiKey.ADD_PARTITIONS_TO_TXN, "AddPartitionsToTxn", 0, 0, 3, 3),  # later versions are broker-only
     Api(ApiKey.ADD_OFFSETS_TO_TXN, "AddOffsetsToTxn", 0, 0, 4, 3),
     Api(ApiKey.END_TXN, "EndTxn", 0, 0, 5, 3),
     Api(ApiKey.TXN_OFFSET_COMMIT, "TxnOffsetCommit", 0, 0, 5, 3),

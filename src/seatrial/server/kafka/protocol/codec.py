@@ -1,9 +1,10 @@
-"""Messages of Kafka's protocol to bytes and back, compiled from Kafka's own definitions at first use.
+"""Encoders and decoders for Kafka messages, compiled from Kafka's definitions on first use.
 
-Rule: unknown tagged fields are skipped and bytes after the message are ignored (clients in the field send both);
-anything else that does not fit raises MalformedMessage.  One class a structure holds the fields of all versions:
-a field that a version lacks has its default after decoding, and is not written when encoding.
-Produce and Fetch, the hot path, have codecs of their own.  Knows nothing of handlers.
+Unknown tagged fields and trailing bytes are ignored, because real clients send both. Any other mismatch raises
+MalformedMessage. Each structure has one class with the fields of all versions. A field that a version lacks gets its
+default when decoding and is omitted when encoding.
+
+Produce and Fetch are on the hot path and have hand-written codecs.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ _NAMES: Final = {
 
 
 class Structure:
-    """Base of the generated classes: equality and text by field."""
+    """Base class of the generated classes, with field-wise equality and repr."""
 
     __slots__: tuple[str, ...] = ()
 
@@ -44,7 +45,7 @@ class Structure:
 
 
 class Encoded:
-    """An array of structures that are bytes already, in the version that is to be written."""
+    """An array of structures that is already encoded in the target version."""
 
     __slots__ = ("_count", "data")
 
@@ -57,9 +58,9 @@ class Encoded:
 
 
 class MessageCodec:
-    """One message in all its versions.
+    """The codec for all versions of one message.
 
-    `new(**fields)` makes a message, `structure("Name")(**fields)` one of the structures in it.
+    `new(**fields)` creates a message, and `structure("Name")(**fields)` creates one of its nested structures.
     """
 
     def __init__(self, name: str) -> None:
@@ -73,24 +74,24 @@ class MessageCodec:
         self._versions: dict[int, dict[str, Any]] = {}  # the generated functions by name
 
     def structure(self, name: str) -> Callable[..., Any]:
-        """The class of a structure, by the name that Kafka's definition gives it."""
+        """Return the class of a structure, given its name in Kafka's definition."""
         return self._structures[name]
 
     def is_flexible(self, version: int) -> bool:
         return self.schema.flexible.covers(version)
 
     def encode(self, message: Any, version: int) -> bytearray:
-        """The body of a message that `new` made."""
+        """Encode the body of a message created by `new`."""
         out: bytearray = self._compiled(version)[f"encode_{self.schema.name}"](message, bytearray())
         return out
 
     def encode_structure(self, value: Any, version: int) -> bytearray:
-        """An instance of one of the message's structures, alone; for `Encoded`."""
+        """Encode a single nested structure, for use in `Encoded`."""
         out: bytearray = self._compiled(version)[f"encode_{type(value).__name__}"](value, bytearray())
         return out
 
     def decode(self, data: Readable, position: int, version: int) -> tuple[Any, int]:
-        """(message, position after it) of a body that begins at `position`.  Raises MalformedMessage."""
+        """Decode the body at `position` and return (message, next position). Raises MalformedMessage."""
         decoder = self._compiled(version)[f"decode_{self.schema.name}"]
         try:
             message, end = decoder(data, position)
@@ -99,7 +100,7 @@ class MessageCodec:
         return message, end
 
     def prepare(self, version: int) -> None:
-        """Compile now what writes and reads this version, which is otherwise done when the first one comes."""
+        """Compile the codec for a version now instead of on first use."""
         self._compiled(version)
 
     def _compiled(self, version: int) -> dict[str, Any]:
@@ -114,5 +115,5 @@ class MessageCodec:
 
 @cache
 def message(name: str) -> MessageCodec:
-    """The codec of e.g. "MetadataResponse".  Raises UnknownMessage where there is no such definition."""
+    """Return the codec for a message such as "MetadataResponse". Raises UnknownMessage if it is not defined."""
     return MessageCodec(name)

@@ -1,9 +1,8 @@
-"""Python source of an encoder and a decoder for one version of one message.
+"""Generate Python source for the encoder and decoder of one version of one message.
 
-Rule: what the version leaves no choice about is decided here and not when a message passes: a version's fields are
-straight-line code, and neighbouring fixed-width fields share one call of `struct` (measured: 2 to 7 times faster than
-walking the definition).  The generated functions are `encode_X(m, out)` and `decode_X(d, p) -> (value, position)` for
-each structure X.  Knows nothing of what fields mean.
+Everything that the version determines is resolved at generation time. The result is straight-line code in which
+adjacent fixed-width fields share one `struct` call, which was measured at 2 to 7 times faster than interpreting the
+definition. Each structure X gets `encode_X(m, out)` and `decode_X(d, p) -> (value, position)`.
 """
 
 from __future__ import annotations
@@ -27,7 +26,7 @@ Line = tuple[int, str]  # indentation, text
 
 
 def structures(schema: MessageSchema) -> dict[str, tuple[Field, ...]]:
-    """Every structure of a message by name, those inside before those around them; the message itself is the last."""
+    """Return all structures of a message by name, inner ones first and the message itself last."""
     found: dict[str, tuple[Field, ...]] = {}
 
     def visit(fields: Sequence[Field]) -> None:
@@ -42,7 +41,7 @@ def structures(schema: MessageSchema) -> dict[str, tuple[Field, ...]]:
 
 
 def source(schema: MessageSchema, version: int) -> str:
-    """A module's text that defines `encode_<structure>` and `decode_<structure>` for every structure."""
+    """Return module source that defines `encode_<structure>` and `decode_<structure>` for every structure."""
     flexible = schema.flexible.covers(version)
     lines: list[Line] = []
     for name, fields in structures(schema).items():
@@ -53,7 +52,7 @@ def source(schema: MessageSchema, version: int) -> str:
 
 
 class _Generator:
-    """What both directions share: which fields are tagged, and which neighbours have a fixed width."""
+    """The logic shared by both generators: finding tagged fields and runs of fixed-width fields."""
 
     def __init__(self, version: int, flexible: bool) -> None:
         self.version = version
@@ -69,7 +68,7 @@ class _Generator:
         return sorted((field for field in fields if self.is_tagged(field)), key=lambda field: field.tag)
 
     def runs(self, fields: Sequence[Field]) -> Iterator[list[Field]]:
-        """The untagged fields in order, each run of fixed-width ones together and every other one alone."""
+        """Yield the untagged fields in order, grouping adjacent fixed-width ones."""
         run: list[Field] = []
         for field in fields:
             if self.is_tagged(field):
@@ -98,7 +97,7 @@ class _Encoder(_Generator):
         yield 1, "return out"
 
     def tagged_section(self, fields: Sequence[Field]) -> Iterator[Line]:
-        """The tagged fields that do not have their default value."""
+        """Generate code that writes the tagged fields with non-default values."""
         if not fields:
             yield 1, "out += b'\\0'"
             return
@@ -276,7 +275,7 @@ def _local(field: Field) -> str:
 
 
 def class_source(name: str, fields: Sequence[Field]) -> str:
-    """The text of a class that holds any version's fields of one structure, each with its default."""
+    """Return the source of a class that has a structure's fields from all versions, each with its default."""
     unique = {field.name: field for field in fields}
     slots = ", ".join(repr(field) for field in unique)
     parameters = "".join(f", {field.name}={field.default!r}" for field in unique.values())

@@ -1,8 +1,6 @@
-"""Kafka's error codes by Kafka's own names.
+"""Kafka's error codes.
 
-Rule: numbers and names are those of `org.apache.kafka.common.protocol.Errors` (4.x); a code that is not listed there
-is never sent.
-Knows nothing of when each is used: the handlers do.
+The numbers and names match `org.apache.kafka.common.protocol.Errors` (4.x), and no other code is ever sent.
 """
 
 from __future__ import annotations
@@ -135,5 +133,5 @@ class ErrorCode(IntEnum):
     INVALID_REGULAR_EXPRESSION = 128
 
 
-# What the partition log refused at apply, in Kafka's words: the two enumerations share their names.
+# Maps the partition log's rejections to Kafka errors. The two enums use the same names.
 APPEND_ERRORS: Final[Mapping[AppendError, ErrorCode]] = {error: ErrorCode[error.name] for error in AppendError}

@@ -1,8 +1,7 @@
-"""Fetch requests and responses by hand, because they are the hot path (versions 4 to 17).
+"""A hand-written codec for Fetch requests and responses (versions 4 to 18), which are on the hot path.
 
-Rule: records are never copied or joined: a response is a list of its parts, of which some may be in files.  Checked
-against Kafka's definition by a test that encodes and decodes every version with the generated codec.
-Knows nothing of what is read.
+Records are never copied or concatenated. A response is a list of parts, some of which may be file regions. A test
+checks every version against the generated codec.
 """
 
 from __future__ import annotations
@@ -38,7 +37,7 @@ _SESSION: Final = struct.Struct(">ii")  # session id, session epoch
 
 
 class PartitionFetch(NamedTuple):
-    """What to read of one partition; `leader_epoch` -1: the client knows none."""
+    """The fetch parameters for one partition. `leader_epoch` is -1 if the client does not know it."""
 
     partition: int
     leader_epoch: int
@@ -47,7 +46,7 @@ class PartitionFetch(NamedTuple):
 
 
 class TopicFetch(NamedTuple):
-    """By name before version 13, by id from then on; the other one is empty."""
+    """A topic to fetch, identified by name before version 13 and by id from then on. The other field is empty."""
 
     name: str
     topic_id: bytes
@@ -59,13 +58,13 @@ class FetchRequest(NamedTuple):
     min_bytes: int
     max_bytes: int
     read_committed: bool
-    session_epoch: int  # above 0 in a session, which must have been given out
+    session_epoch: int  # positive within a fetch session, which the broker must have created
     topics: Sequence[TopicFetch]
     rack: str
 
 
 class PartitionData(NamedTuple):
-    """The answer for one partition; `records` are whole batches, `size` their bytes."""
+    """The response for one partition. `records` holds whole batches, and `size` is their total length."""
 
     partition: int
     error: ErrorCode
@@ -80,7 +79,7 @@ class PartitionData(NamedTuple):
 
 
 def decode_request(data: memoryview, position: int, version: int) -> FetchRequest:
-    """The request body that begins at `position`.  Raises MalformedMessage."""
+    """Decode the request body at `position`. Raises MalformedMessage."""
     try:
         return _Reader(data, position, version).request()
     except struct.error as error:
@@ -88,7 +87,7 @@ def decode_request(data: memoryview, position: int, version: int) -> FetchReques
 
 
 def _partition_struct(version: int) -> struct.Struct:
-    """Index, leader epoch (9+), offset, last fetched epoch (12+), log start offset (5+), max bytes."""
+    """Build the layout: index, leader epoch (9+), offset, last fetched epoch (12+), log start (5+), max bytes."""
     epoch, last_epoch = ("i" if version >= 9 else ""), ("i" if version >= 12 else "")
     return struct.Struct(f">i{epoch}q{last_epoch}{'q' if version >= 5 else ''}i")
 
@@ -97,7 +96,7 @@ _PARTITIONS: Final = {version: _partition_struct(version) for version in range(4
 
 
 class _Reader:
-    """Walks one request."""
+    """A parser for one request."""
 
     __slots__ = ("data", "flexible", "position", "version")
 
@@ -151,7 +150,7 @@ class _Reader:
         return "", topic_id
 
     def skip_forgotten(self) -> None:
-        """Partitions to drop from a fetch session; there are no sessions here (KIP-227)."""
+        """Skip the partitions to drop from a fetch session, because sessions (KIP-227) are not supported."""
         for _ in range(self.count()):
             self.topic_key()
             count = self.count()
@@ -189,7 +188,7 @@ def encode_response(
     error: ErrorCode = ErrorCode.NONE,
     endpoints: Sequence[Endpoint] = (),
 ) -> list[Sendable]:
-    """The response body as buffers.  `error` is the top-level one; the session id is always 0."""
+    """Encode the response body as buffers. `error` is the top-level error, and the session id is always 0."""
     flexible = version >= FLEXIBLE_FROM
     out = bytearray(4)  # throttle time
     if version >= 7:
@@ -219,12 +218,12 @@ def encode_response(
 
 
 def _encode_head(out: bytearray, answer: PartitionData, version: int, read_committed: bool) -> None:
-    """All of a partition's answer that comes before its records' bytes."""
+    """Encode the part of a partition's response that precedes its records."""
     out += struct.pack(">ihqq", answer.partition, answer.error, answer.high_watermark, answer.last_stable_offset)
     if version >= 5:
         out += struct.pack(">q", answer.log_start_offset)
     if version >= FLEXIBLE_FROM:
-        out += uvarint(len(answer.aborted) + 1) if read_committed else b"\x00"  # null where they are not asked for
+        out += uvarint(len(answer.aborted) + 1) if read_committed else b"\x00"  # null unless read_committed
     else:
         out += _INT.pack(len(answer.aborted) if read_committed else -1)
     for aborted in answer.aborted:
@@ -237,7 +236,7 @@ def _encode_head(out: bytearray, answer: PartitionData, version: int, read_commi
 
 
 def _encode_leader(out: bytearray, leader: LeaderHint | None) -> None:
-    """The partition's tagged fields: CurrentLeader (tag 1) where there is one to tell."""
+    """Encode the partition's tagged fields: CurrentLeader (tag 1), if there is a hint."""
     if leader is None:
         out += b"\0"
     else:

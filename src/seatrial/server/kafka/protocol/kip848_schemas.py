@@ -1,4 +1,4 @@
-"""The messages of the consumer protocol (KIP-848), which kafka-python does not ship: as `schemas` reads definitions."""
+"""Definitions of the consumer protocol messages (KIP-848), which kafka-python lacks, in the format of `schemas`."""
 
 from __future__ import annotations
 

@@ -1,26 +1,26 @@
-"""The primitives of Kafka's wire format that every codec here shares: variable-length numbers, strings, tagged fields.
+"""The primitives of Kafka's wire format that all codecs share: varints, strings and tagged fields.
 
-Rule: a position never runs past the end of the data; what does raises MalformedMessage and nothing else.
-Source: the Kafka protocol guide ("Protocol Primitive Types") and KIP-482 for compact types and tagged fields.
-Knows nothing of messages.
+Invariant: reading past the end of the data raises MalformedMessage and never any other exception.
+
+Source: the Kafka protocol guide ("Protocol Primitive Types"), and KIP-482 for compact types and tagged fields.
 """
 
 from __future__ import annotations
 
 from typing import Final, TypeAlias
 
-# One request that names more than this would keep all others, and the heartbeats of the node, waiting for too long.
+# A request with more elements than this would block other requests and the node's heartbeats for too long.
 ELEMENTS_MAX: Final = 10_000
 
 Readable: TypeAlias = bytes | bytearray | memoryview
 
 
 class MalformedMessage(ValueError):
-    """The bytes are not a message of the API and version that they claim to be."""
+    """The bytes are not a valid message of the declared API and version."""
 
 
 def encode_uvarint(value: int) -> bytes:
-    """An unsigned LEB128 number."""
+    """Encode an unsigned LEB128 number."""
     parts = bytearray()
     while value > 0x7F:
         parts.append(value & 0x7F | 0x80)
@@ -33,12 +33,12 @@ UVARINTS: Final = tuple(encode_uvarint(value) for value in range(256))  # most l
 
 
 def uvarint(value: int) -> bytes:
-    """As `encode_uvarint`, from a table where the value is small."""
+    """Like `encode_uvarint`, with a lookup table for small values."""
     return UVARINTS[value] if value < 256 else encode_uvarint(value)
 
 
 def read_uvarint(data: Readable, position: int) -> tuple[int, int]:
-    """(value, position after it).  At most 5 bytes: values are below 2³²."""
+    """Read an unsigned varint below 2³² (at most 5 bytes) and return (value, next position)."""
     value = shift = 0
     while True:
         if position >= len(data):
@@ -56,7 +56,7 @@ def read_uvarint(data: Readable, position: int) -> tuple[int, int]:
 
 
 def read_varlong(data: Readable, position: int) -> tuple[int, int]:
-    """(value, position after it) of a zigzag-encoded signed number of at most 10 bytes, as in records."""
+    """Read a zigzag-encoded signed varint of at most 10 bytes and return (value, next position)."""
     value = shift = 0
     while True:
         if position >= len(data) or shift > 63:
@@ -70,7 +70,7 @@ def read_varlong(data: Readable, position: int) -> tuple[int, int]:
 
 
 def taken(data: Readable, position: int, length: int) -> int:
-    """The position after `length` bytes."""
+    """Return the position after `length` bytes, checking that they are within the data."""
     end = position + length
     if length < 0 or end > len(data):
         raise MalformedMessage(f"{length} bytes at {position} run past the end at {len(data)}")
@@ -78,8 +78,10 @@ def taken(data: Readable, position: int, length: int) -> int:
 
 
 def counted(data: Readable, position: int, count: int) -> int:
-    """`count`, if that many elements of at least a byte each can follow, so that a lie costs no memory, and are not
-    too many to be served (ELEMENTS_MAX)."""
+    """Validate and return an array length.
+
+    It must not exceed the remaining bytes, so that a false length allocates no memory, nor ELEMENTS_MAX.
+    """
     if count < 0 or count > len(data) - position:
         raise MalformedMessage(f"{count} elements at {position} cannot fit before the end at {len(data)}")
     if count > ELEMENTS_MAX:
@@ -88,7 +90,7 @@ def counted(data: Readable, position: int, count: int) -> int:
 
 
 def skip_tagged_fields(data: Readable, position: int) -> int:
-    """The position after a tagged-field section whose fields nobody wants (KIP-482: unknown ones are skipped)."""
+    """Skip a tagged-field section and return the next position (KIP-482: unknown fields are ignored)."""
     if position < len(data) and data[position] == 0:
         return position + 1
     count, position = read_uvarint(data, position)
@@ -100,7 +102,7 @@ def skip_tagged_fields(data: Readable, position: int) -> int:
 
 
 def read_string(data: Readable, position: int, length: int) -> tuple[str, int]:
-    """(text, position after it) of `length` bytes of UTF-8."""
+    """Read `length` bytes of UTF-8 and return (text, next position)."""
     end = taken(data, position, length)
     try:
         return str(data[position:end], "utf-8"), end

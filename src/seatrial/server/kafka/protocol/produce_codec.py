@@ -1,7 +1,6 @@
-"""Produce requests and responses by hand, because they are the hot path (versions 3 to 13).
+"""A hand-written codec for Produce requests and responses (versions 3 to 13), which are on the hot path.
 
-Rule: records are views of the frame; nothing here copies them.  Checked against Kafka's definition by a test that
-encodes and decodes every version with the generated codec.  Knows nothing of what is done with records.
+Records are views of the request frame and are never copied. A test checks every version against the generated codec.
 """
 
 from __future__ import annotations
@@ -24,7 +23,7 @@ from seatrial.server.kafka.protocol.primitives import (
 
 FLEXIBLE_FROM: Final = 9
 LEADER_HINTS_FROM: Final = 10  # CurrentLeader and NodeEndpoints (KIP-951)
-TOPIC_IDS_FROM: Final = 13  # topics by id alone (KIP-516)
+TOPIC_IDS_FROM: Final = 13  # topics are identified only by id (KIP-516)
 NO_TOPIC_ID: Final = bytes(16)
 NO_OFFSET: Final = -1
 
@@ -37,14 +36,14 @@ _LEADER: Final = struct.Struct(">BBBiiB")  # one tag, number 0, size 9, leader i
 
 
 class PartitionRecords(NamedTuple):
-    """What to append to one partition; `records` is a view of the frame, None where the request has null."""
+    """The records for one partition, as a view of the frame, or None if the request has null."""
 
     partition: int
     records: memoryview | None
 
 
 class TopicRecords(NamedTuple):
-    """By name before version 13, by id from then on; the other one is empty."""
+    """A topic's records. It is identified by name before version 13 and by id from then on; the other is empty."""
 
     name: str
     partitions: Sequence[PartitionRecords]
@@ -59,7 +58,7 @@ class ProduceRequest(NamedTuple):
 
 
 class LeaderHint(NamedTuple):
-    """The leader that the client should turn to."""
+    """The leader that the client should retry at."""
 
     leader_id: int
     leader_epoch: int
@@ -79,8 +78,8 @@ class PartitionResult(NamedTuple):
     log_start_offset: int = NO_OFFSET
     message: str | None = None
     leader: LeaderHint | None = None
-    append_time: int = -1  # ms, where the topic's records have that
-    record: int | None = None  # of the batch, whose fault alone the error is
+    append_time: int = -1  # in ms; set if the topic uses LogAppendTime
+    record: int | None = None  # the index in the batch of the record that caused the error
 
 
 class TopicResult(NamedTuple):
@@ -90,7 +89,7 @@ class TopicResult(NamedTuple):
 
 
 def decode_request(data: memoryview, position: int, version: int) -> ProduceRequest:
-    """The request body that begins at `position`.  Raises MalformedMessage."""
+    """Decode the request body at `position`. Raises MalformedMessage."""
     try:
         return _decode(data, position, flexible=version >= FLEXIBLE_FROM, by_id=version >= TOPIC_IDS_FROM)
     except struct.error as error:
@@ -135,7 +134,7 @@ def _decode(data: memoryview, position: int, *, flexible: bool, by_id: bool) -> 
 
 
 def _length(data: memoryview, position: int, flexible: bool, fixed: struct.Struct) -> tuple[int, int]:
-    """(length, position after it); -1 for null."""
+    """Read a length, which is -1 for null, and return (length, next position)."""
     if flexible:
         value, position = read_uvarint(data, position)
         return value - 1, position
@@ -144,7 +143,7 @@ def _length(data: memoryview, position: int, flexible: bool, fixed: struct.Struc
 
 
 def encode_response(results: Sequence[TopicResult], endpoints: Sequence[Endpoint], version: int) -> bytearray:
-    """The response body.  `endpoints` of the leaders hinted at are sent where the version has a place for them."""
+    """Encode the response body. The `endpoints` of hinted leaders are included if the version supports them."""
     flexible = version >= FLEXIBLE_FROM
     out = bytearray(uvarint(len(results) + 1) if flexible else _INT.pack(len(results)))
     for topic in results:
@@ -187,7 +186,7 @@ def _encode_result(out: bytearray, result: PartitionResult, version: int) -> Non
 
 
 def encode_endpoints(endpoints: Sequence[Endpoint]) -> bytes:
-    """The response's tagged-field section with NodeEndpoints (tag 0)."""
+    """Encode the response's tagged-field section with NodeEndpoints (tag 0)."""
     body = bytearray(uvarint(len(endpoints) + 1))
     for endpoint in endpoints:
         host = endpoint.host.encode()

@@ -1,10 +1,11 @@
-"""The records inside a batch: that they are what its header says, and their times.
+"""Validate the records inside a batch against its header, and read their timestamps.
 
-A batch that cannot be read stops every consumer for good, so it is looked at before it is stored.  Clients are seen to
-be wrong about the latest time (sarama before 1.45.1 sends -1), by which records are found and deleted: it is computed.
-Rule: of a compressed batch no more than LOOKED_AT bytes are unpacked, and no more than COUNTED records are looked at,
-so that nobody else waits long; a batch with more is taken by its header.
-Knows nothing of requests and of offsets already given.
+An unreadable batch would block every consumer permanently, so batches are parsed before they are stored. The maximum
+timestamp, which drives lookups and retention, is recomputed because clients get it wrong (sarama before 1.45.1 sends
+-1).
+
+To bound latency, at most LOOKED_AT bytes are decompressed and COUNTED records are parsed. For a larger batch, the
+header is trusted.
 """
 
 from __future__ import annotations
@@ -34,18 +35,18 @@ COUNTED: Final = 50_000
 CODECS: Final = ("", "gzip", "snappy", "lz4", "zstd")
 LZ4: Final = 3
 LZ4_FLAGS_AT: Final = HEADER.size + 4
-LZ4_ALONE: Final = 0x20  # each block can be read without the one before
-XERIAL: Final = b"\x82SNAPPY\0"  # Java's snappy puts blocks behind 16 bytes of its own
+LZ4_ALONE: Final = 0x20  # the flag for independent blocks
+XERIAL: Final = b"\x82SNAPPY\0"  # Java's snappy adds a 16-byte header before its blocks
 
-_ATTRIBUTES: Final = struct.Struct(">h")  # behind the checksum
+_ATTRIBUTES: Final = struct.Struct(">h")  # follows the checksum
 
-_scratch = bytearray()  # what is unpacked is looked at and forgotten
+_scratch = bytearray()  # a reusable buffer for decompression
 
 
 def as_stored(batch: memoryview, rule: TimeRule, now_ms: int) -> tuple[Readable, int]:
-    """A checked batch with the times that its topic's rule gives it, and the latest.  Raises InvalidRecords."""
+    """Apply the topic's timestamp rule and return (batch, maximum timestamp). Raises InvalidRecords."""
     (attributes,) = _ATTRIBUTES.unpack_from(batch, CRC_START)
-    if attributes & LOG_APPEND_TIME:  # which only the broker can know: they have their producer's times
+    if attributes & LOG_APPEND_TIME:  # only the broker may set this, so treat the times as the producer's
         attributes &= ~LOG_APPEND_TIME
         batch = memoryview(_changed(batch, attributes, HEADER.unpack_from(batch)[8]))
     if attributes & COMPRESSION_MASK == LZ4:
@@ -70,12 +71,12 @@ def as_stored(batch: memoryview, rule: TimeRule, now_ms: int) -> tuple[Readable,
 
 
 def _first(wrong: Iterable[bool]) -> int | None:
-    """The number of the first record with which something is wrong."""
+    """Return the index of the first invalid record, or None."""
     return next((number for number, is_wrong in enumerate(wrong) if is_wrong), None)
 
 
 def _changed(batch: memoryview, attributes: int, latest: int) -> bytearray:
-    """The batch with other attributes and another latest time, and the checksum of that."""
+    """Return a copy of the batch with new attributes, maximum timestamp and checksum."""
     changed = bytearray(batch)
     _ATTRIBUTES.pack_into(changed, CRC_START, attributes)
     struct.pack_into(">q", changed, MAX_TIMESTAMP_AT, latest)
@@ -84,7 +85,7 @@ def _changed(batch: memoryview, attributes: int, latest: int) -> bytearray:
 
 
 def with_latest_time(batch: memoryview) -> tuple[Readable, int]:
-    """A checked batch, its header's latest time put right where it is wrong, and that time.  Raises InvalidRecords."""
+    """Correct the header's maximum timestamp if needed, and return (batch, timestamp). Raises InvalidRecords."""
     fields = HEADER.unpack_from(batch)
     attributes, base_time, told, count = fields[5], fields[7], fields[8], fields[12]
     contents = unpacked(batch, attributes)
@@ -100,7 +101,7 @@ def with_latest_time(batch: memoryview) -> tuple[Readable, int]:
 
 
 def refuse_missing_keys(batch: memoryview) -> None:
-    """Of a topic that is compacted, where a record stands for its key.  Raises InvalidRecords."""
+    """Raise InvalidRecords if a record has no key, which a compacted topic requires."""
     fields = HEADER.unpack_from(batch)
     attributes, count = fields[5], fields[12]
     contents = unpacked(batch, attributes)
@@ -109,8 +110,8 @@ def refuse_missing_keys(batch: memoryview) -> None:
     position = 0
     for number in range(count):
         length, position = read_varlong(contents, position)
-        _, at = read_varlong(contents, position + 1)  # the time, after the record's attributes
-        _, at = read_varlong(contents, at)  # its place in the batch
+        _, at = read_varlong(contents, position + 1)  # the timestamp delta, after the attributes
+        _, at = read_varlong(contents, at)  # the offset delta
         if read_varlong(contents, at)[0] < 0:
             text = f"the topic is compacted, and record {number} of the batch has no key"
             raise InvalidRecords(ErrorCode.INVALID_RECORD, text, number)
@@ -118,9 +119,9 @@ def refuse_missing_keys(batch: memoryview) -> None:
 
 
 def record_times(batch: memoryview) -> list[int] | None:
-    """Timestamp (ms) of each record of a batch, in order; None where it is larger than what is looked at.
+    """Return the timestamp (ms) of each record in order, or None if the batch is too large to parse.
 
-    Raises MalformedMessage where the records are not what the header says.
+    Raises MalformedMessage if the records do not match the header.
     """
     header = HEADER.unpack_from(batch)
     attributes, base_timestamp, max_timestamp, count = header[5], header[7], header[8], header[12]
@@ -146,9 +147,9 @@ def record_times(batch: memoryview) -> list[int] | None:
 
 
 def unpacked(batch: memoryview, attributes: int, scratch: bytearray = _scratch) -> bytes | None:
-    """The records as they are without compression; None where they are too many to look at.
+    """Return the decompressed records, or None if they are too large. Raises InvalidRecords.
 
-    scratch: for what is unpacked; one of its own for each thread.  Raises InvalidRecords.
+    `scratch` is the decompression buffer, and each thread needs its own.
     """
     codec = attributes & COMPRESSION_MASK
     packed = bytes(batch[HEADER.size :])
@@ -156,7 +157,7 @@ def unpacked(batch: memoryview, attributes: int, scratch: bytearray = _scratch) 
         return packed
     if codec >= len(CODECS):
         raise InvalidRecords(ErrorCode.UNSUPPORTED_COMPRESSION_TYPE, f"there is no compression type {codec}")
-    import cramjam  # when the first client compresses: a node should listen soon
+    import cramjam  # imported on first use to keep startup fast
 
     if not scratch:
         scratch.extend(bytes(LOOKED_AT))
@@ -173,7 +174,7 @@ def unpacked(batch: memoryview, attributes: int, scratch: bytearray = _scratch) 
 
 
 def _unpack_snappy(snappy: object, packed: bytes, scratch: bytearray) -> int | None:
-    """Into the scratch; its size, or None where that does not hold it."""
+    """Decompress into `scratch` and return the size, or None if it does not fit."""
     blocks, size = [packed], 0
     if packed.startswith(XERIAL):
         blocks, at = [], 2 * len(XERIAL)
@@ -189,9 +190,9 @@ def _unpack_snappy(snappy: object, packed: bytes, scratch: bytearray) -> int | N
 
 
 def _latest_delta(data: bytes, count: int) -> int:
-    """The greatest time of so many records, against the batch's first, which must fill `data`.  Raises IndexError.
+    """Return the greatest timestamp delta of `count` records, which must fill `data` exactly. Raises IndexError.
 
-    Two numbers of each record are read, in line: this is done for every record that is ever written.
+    The varint decoding is inlined because this runs for every record written.
     """
     position, end = 0, len(data)
     latest, earliest = -1, 1 << 70  # zigzag: even numbers are positive, odd ones negative
@@ -227,7 +228,7 @@ def _latest_delta(data: bytes, count: int) -> int:
 
 
 def _rest(data: bytes, position: int, value: int, shift: int) -> tuple[int, int]:
-    """(number, position after it) of one that has more than two bytes."""
+    """Finish reading a varint longer than two bytes and return (value, next position)."""
     while shift < 70:
         byte = data[position]
         position += 1

@@ -1,9 +1,9 @@
-"""Record batches: what a broker must read of them, and the 16 bytes that it writes.
+"""Record batch headers: the fields that a broker validates, and the 16 bytes that it rewrites.
 
-Rule: a batch is opaque.  It is checked when it comes in (sizes, magic, CRC32C, attributes; `record_contents`), and goes
-out with only its base offset and leader epoch changed, both outside the CRC.
+A batch is otherwise opaque. It is validated on arrival (sizes, magic, CRC32C, attributes; see also `record_contents`),
+and is sent out with only its base offset and leader epoch changed, neither of which the CRC covers.
+
 Format: Kafka protocol guide, "Record Batch", magic 2.
-Knows nothing of requests and of offsets already given.
 """
 
 from __future__ import annotations
@@ -20,14 +20,14 @@ from seatrial.server.kafka.protocol.primitives import Readable
 # base offset, batch length, leader epoch, magic, crc, attributes, last offset delta, base timestamp, max timestamp,
 # producer id, producer epoch, base sequence, record count
 HEADER: Final = struct.Struct(">qiibIhiqqqhii")
-HEAD: Final = struct.Struct(">qii")  # what is written when a batch goes out
+HEAD: Final = struct.Struct(">qii")  # the fields rewritten when a batch is sent
 LENGTH_END: Final = 12  # `batch length` counts the bytes from here on
 CRC_AT: Final = 17
 CRC_START: Final = 21  # the CRC covers the bytes from here on
 MAX_TIMESTAMP_AT: Final = 35
 MAGIC_AT: Final = 16
 MAGIC: Final = 2
-_COVERED: Final = struct.Struct(">hiqqqhii")  # of the header, from the attributes on
+_COVERED: Final = struct.Struct(">hiqqqhii")  # the part of the header that the CRC covers
 # attributes, time and offset delta; length and version of the key, 0 abort or 1 commit; length and version of the
 # value, the coordinator's epoch; no headers.  Lengths are varints of one byte
 _MARKER: Final = struct.Struct(">bbbbhhbhib")
@@ -39,8 +39,7 @@ CONTROL: Final = 0x20
 
 
 class InvalidRecords(Exception):
-    """Records that cannot be appended: the answer's error code and message, and the number of the record if it is one's
-    fault alone."""
+    """The records cannot be appended. This carries the error code, the message and any offending record's index."""
 
     def __init__(self, error: ErrorCode, message: str, record: int | None = None) -> None:
         super().__init__(message)
@@ -50,9 +49,9 @@ class InvalidRecords(Exception):
 
 
 class BatchInfo(NamedTuple):
-    """What the broker wants to know of one batch.  Times in milliseconds since 1970; ids -1 where not idempotent."""
+    """The header fields of one batch. Times are Unix milliseconds, and producer fields are -1 if not idempotent."""
 
-    size: int  # in bytes, with its head
+    size: int  # in bytes, including the header
     record_count: int
     attributes: int
     base_timestamp: int
@@ -63,9 +62,9 @@ class BatchInfo(NamedTuple):
 
 
 def check_batch(records: Readable, max_message_bytes: int) -> BatchInfo:
-    """Check the one batch that a Produce request carries for a partition.  Raises InvalidRecords.
+    """Validate the batch that a Produce request carries for a partition. Raises InvalidRecords.
 
-    As Kafka since Produce version 3, exactly one batch of magic 2.
+    As in Kafka since Produce version 3, there must be exactly one batch, with magic 2.
     """
     if len(records) == 0:
         raise InvalidRecords(ErrorCode.INVALID_RECORD, "the request holds no record batch for this partition")
@@ -81,7 +80,7 @@ def check_batch(records: Readable, max_message_bytes: int) -> BatchInfo:
 
 
 def batches(records: Readable) -> Iterator[tuple[BatchInfo, memoryview]]:
-    """Each batch of a records field, as in a Fetch response, checked.  Raises InvalidRecords."""
+    """Validate and yield each batch of a records field, as in a Fetch response. Raises InvalidRecords."""
     rest = memoryview(records)
     while rest:
         info = _check(rest, len(rest))
@@ -90,7 +89,7 @@ def batches(records: Readable) -> Iterator[tuple[BatchInfo, memoryview]]:
 
 
 def _check(records: Readable, max_message_bytes: int) -> BatchInfo:
-    """The first batch of `records`: sizes, magic, CRC and counts agree."""
+    """Validate the sizes, magic, CRC and counts of the first batch in `records`."""
     length = len(records)
     if length > MAGIC_AT and records[MAGIC_AT] != MAGIC:
         raise InvalidRecords(
@@ -111,7 +110,7 @@ def _check(records: Readable, max_message_bytes: int) -> BatchInfo:
             f"a record batch of {size} bytes; this topic takes at most {max_message_bytes} (max.message.bytes, and in "
             "any case less than 64 MiB)",
         )
-    # google-crc32c takes bytes alone; the copy costs less than a slower CRC would.
+    # google-crc32c accepts only bytes, and the copy is cheaper than a slower CRC would be.
     if google_crc32c.value(bytes(records[CRC_START:size])) != crc:
         raise InvalidRecords(ErrorCode.CORRUPT_MESSAGE, "the record batch does not match its CRC32C")
     if count < 1 or last_delta != count - 1:
@@ -126,7 +125,7 @@ def _check(records: Readable, max_message_bytes: int) -> BatchInfo:
 
 
 def marker(*, producer_id: int, producer_epoch: int, commits: bool, coordinator_epoch: int, timestamp: int) -> bytes:
-    """The control batch that ends a producer's transaction in one partition: a batch of one record."""
+    """Build the single-record control batch that ends a producer's transaction in one partition."""
     record = _MARKER.pack(0, 0, 0, 8, 0, int(commits), 12, 0, coordinator_epoch, 0)
     covered = (
         _COVERED.pack(TRANSACTIONAL | CONTROL, 0, timestamp, timestamp, producer_id, producer_epoch, -1, 1)
@@ -138,6 +137,6 @@ def marker(*, producer_id: int, producer_epoch: int, commits: bool, coordinator_
 
 
 def patched_batch(batch: memoryview, *, base_offset: int, leader_epoch: int) -> tuple[bytes, memoryview]:
-    """A stored batch as it goes out: 16 new bytes, then the rest without a copy."""
+    """Return a stored batch for sending: 16 rewritten bytes and a zero-copy view of the rest."""
     (batch_length,) = struct.unpack_from(">i", batch, 8)
     return HEAD.pack(base_offset, batch_length, leader_epoch), batch[HEAD.size :]

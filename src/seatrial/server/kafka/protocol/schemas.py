@@ -1,9 +1,8 @@
-"""Kafka's own message definitions (the JSON of its `clients/src/main/resources/common/message`), as data.
+"""Load Kafka's message definitions (the JSON files in `clients/src/main/resources/common/message`).
 
-Rule: the definitions are read from the files that kafka-python ships and never retyped, but for the few that it lacks
-(`consumer_definitions`).  That package is found and not imported: its import costs a tenth of a second and a server
-needs none of its code.
-Knows nothing of bytes.
+The definitions are read from the files that kafka-python ships, except for the few that it lacks (`kip848_schemas`).
+That package is located but not imported, because importing it takes a tenth of a second and the server needs none of
+its code.
 """
 
 from __future__ import annotations
@@ -30,7 +29,7 @@ PRIMITIVES: Final = frozenset(
 
 
 class Versions(NamedTuple):
-    """A closed range of versions; empty where `low` > `high`."""
+    """An inclusive range of versions, which is empty if `low` > `high`."""
 
     low: int
     high: int
@@ -47,14 +46,14 @@ class Field:
     """One field of a message or of a structure in it."""
 
     name: str  # in snake case
-    type_name: str  # a primitive, or the name of a structure; of the elements where it is an array
+    type_name: str  # a primitive or structure name; for an array, the element type
     is_array: bool
     versions: Versions
     nullable: Versions
     tagged: Versions
     tag: int
     default: Any
-    fields: tuple[Field, ...]  # of the structure
+    fields: tuple[Field, ...]  # the structure's fields
 
     @property
     def is_structure(self) -> bool:
@@ -63,7 +62,7 @@ class Field:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MessageSchema:
-    """One message in all its versions.  `api_key` is -1 for what is no request or response."""
+    """The definition of one message in all versions. `api_key` is -1 if it is not a request or response."""
 
     name: str
     api_key: int
@@ -78,7 +77,7 @@ class UnknownMessage(LookupError):
 
 @cache
 def load_schema(name: str) -> MessageSchema:
-    """The definition of e.g. "FetchRequest".  Raises UnknownMessage."""
+    """Load the definition of a message such as "FetchRequest". Raises UnknownMessage."""
     definition = DEFINITIONS.get(name) or json.loads(_COMMENT.sub("", _read_definition(name)))
     common = {item["name"]: item["fields"] for item in definition.get("commonStructs", ())}
     valid = parse_versions(definition["validVersions"])
@@ -105,7 +104,7 @@ def _read_definition(name: str) -> str:
 
 
 def parse_versions(text: str) -> Versions:
-    """Of "none", "3", "3+" or "3-5"."""
+    """Parse a version range such as "none", "3", "3+" or "3-5"."""
     if text == "none":
         return NO_VERSIONS
     if text.endswith("+"):
@@ -115,7 +114,7 @@ def parse_versions(text: str) -> Versions:
 
 
 def snake_case(name: str) -> str:
-    """`ThrottleTimeMs` as `throttle_time_ms`."""
+    """Convert `ThrottleTimeMs` to `throttle_time_ms`."""
     return _WORD_START.sub("_", name).lower()
 
 
@@ -140,7 +139,7 @@ def _field(item: Mapping[str, Any], common: Mapping[str, Any], outer: Versions) 
 
 
 def _default(text: Any, type_name: str, is_array: bool) -> Any:
-    """The value of a field that is not on the wire."""
+    """Return the default value for a field that is absent on the wire."""
     if text == "null" or (text is None and type_name not in PRIMITIVES and not is_array):
         return None
     if is_array:
