@@ -1,7 +1,8 @@
-"""Who shall read which partition: the assignors that a coordinator has for groups of the consumer protocol (KIP-848).
+"""The server-side partition assignors for consumer protocol groups (KIP-848).
 
-Rule: pure functions of who subscribes to what and, for `uniform`, of the target before.  Every partition of a topic
-goes to one member among those that subscribe to it.
+They are pure functions of the subscriptions and, for `uniform`, of the previous target assignment.
+
+Invariant: every partition of a subscribed topic is assigned to exactly one of its subscribers.
 """
 
 from __future__ import annotations
@@ -15,11 +16,11 @@ import msgspec
 
 from seatrial.server.state.consumer_groups import OwnedPartition
 
-PASSES_MAX: Final = 10  # over subscriptions that differ; each evens out more, and the second is mostly the last
+PASSES_MAX: Final = 10  # balancing passes over differing subscriptions; two are usually enough
 
 
 class Subscriber(msgspec.Struct, frozen=True):
-    """One member.  `topics`: ids, sorted; `had`: its target before; `rank`: what `range` orders members by."""
+    """One member, with its sorted topic ids, its previous target (`had`), and its sort key for `range` (`rank`)."""
 
     member_id: str
     topics: tuple[bytes, ...]
@@ -27,13 +28,13 @@ class Subscriber(msgspec.Struct, frozen=True):
     rank: str = ""
 
 
-Topics: TypeAlias = Mapping[bytes, int]  # topic id -> how many partitions it has
+Topics: TypeAlias = Mapping[bytes, int]  # topic id -> partition count
 Target: TypeAlias = dict[str, set[OwnedPartition]]
 Assignor: TypeAlias = Callable[[Sequence[Subscriber], Topics], Target]
 
 
 def _subscribers(members: Sequence[Subscriber], topics: Topics) -> dict[bytes, list[int]]:
-    """The places in `members` of those that subscribe to each topic that there is."""
+    """Map each existing topic to the positions of its subscribers in `members`."""
     found: defaultdict[bytes, list[int]] = defaultdict(list)
     for place, member in enumerate(members):
         for topic_id in member.topics:
@@ -43,7 +44,7 @@ def _subscribers(members: Sequence[Subscriber], topics: Topics) -> dict[bytes, l
 
 
 def by_range(members: Sequence[Subscriber], topics: Topics) -> Target:
-    """Of each topic a run of neighbours for each member, so that equal numbers of two topics meet at one member."""
+    """Assign each member a contiguous range of each topic, so that equal partition numbers are co-located."""
     ranked = sorted(members, key=lambda member: (member.rank, member.member_id))
     target: Target = {member.member_id: set() for member in members}
     for topic_id, places in _subscribers(ranked, topics).items():
@@ -57,9 +58,9 @@ def by_range(members: Sequence[Subscriber], topics: Topics) -> Target:
 
 
 def uniform(members: Sequence[Subscriber], topics: Topics) -> Target:
-    """Equal numbers for everybody, and as few partitions as possible that move.
+    """Balance the partition counts while moving as few partitions as possible.
 
-    Topics with the same subscribers are shared out together.
+    Topics with the same subscribers are distributed together.
     """
     pools: defaultdict[tuple[int, ...], list[bytes]] = defaultdict(list)
     for topic_id, subscribers in sorted(_subscribers(members, topics).items()):
@@ -87,7 +88,7 @@ _Held: TypeAlias = dict[int, list[OwnedPartition]]
 
 
 def _kept(members: Sequence[Subscriber], places: Sequence[int], topic_ids: Sequence[bytes], topics: Topics) -> _Held:
-    """What each had of these topics, where it is still there."""
+    """Return each member's previous partitions of these topics that still exist."""
     wanted = set(topic_ids)
     return {
         place: sorted(one for one in members[place].had if one[0] in wanted and one[1] < topics[one[0]])
@@ -96,7 +97,7 @@ def _kept(members: Sequence[Subscriber], places: Sequence[int], topic_ids: Seque
 
 
 def _give_out(places: Sequence[int], held: _Held, topic_ids: Sequence[bytes], topics: Topics, loads: list[int]) -> None:
-    """What nobody has goes to whoever has least."""
+    """Assign each unowned partition to the least loaded member."""
     taken = {one for place in places for one in held[place]}
     least = [(loads[place], place) for place in places]
     heapify(least)
@@ -110,7 +111,7 @@ def _give_out(places: Sequence[int], held: _Held, topic_ids: Sequence[bytes], to
 
 
 def _even_out(places: Sequence[int], held: _Held, loads: list[int]) -> bool:
-    """Move partitions from who has most to who has least, while that brings them nearer; whether any was."""
+    """Move partitions from the most to the least loaded member until balanced. Return whether any moved."""
     least = [(loads[place], place) for place in places]
     most = [(-loads[place], place) for place in places if held[place]]
     heapify(least)
@@ -118,7 +119,7 @@ def _even_out(places: Sequence[int], held: _Held, loads: list[int]) -> bool:
     moved = False
     while most:
         (load, giver), (lower, taker) = most[0], least[0]
-        if -load != loads[giver]:  # it has given since
+        if -load != loads[giver]:  # a stale heap entry
             heapreplace(most, (-loads[giver], giver))
             continue
         if lower != loads[taker]:

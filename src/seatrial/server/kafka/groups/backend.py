@@ -1,8 +1,7 @@
-"""What the handlers of group requests want of a broker; `server/groups` implements it.
+"""The interface that the group request handlers need from a broker. `server.groups` implements it.
 
-Rule: as in `backend`: nothing blocks, and whatever has to wait is a future or a coroutine.  What goes wrong is one of
-Kafka's errors here already, because only the coordinator knows which one makes a client do the right thing next.
-Knows nothing of requests' versions and of Raft.
+As in `kafka.backend`, nothing blocks, and any waiting is done through a future or coroutine. Failures are returned as
+Kafka error codes, because only the coordinator knows which code makes a client react correctly.
 """
 
 from __future__ import annotations
@@ -28,12 +27,12 @@ from seatrial.server.kafka.protocol.errors import ErrorCode
 from seatrial.server.state.consumer_groups import ConsumerRecord, ConsumersHead, OwnedPartition
 from seatrial.server.state.groups import NEVER, OffsetRecord, TopicPartition
 
-CLASSIC: Final = "classic"  # what a group's members speak, by the names that ListGroups has for it
+CLASSIC: Final = "classic"  # the group types, as named by ListGroups
 CONSUMER: Final = "consumer"
 
 
 class MemberView(NamedTuple):
-    """A member as it is shown."""
+    """A read-only view of a classic member."""
 
     member_id: str
     instance_id: str | None
@@ -44,20 +43,20 @@ class MemberView(NamedTuple):
 
 
 class ConsumersView(msgspec.Struct, frozen=True, kw_only=True):
-    """What a group of the consumer protocol has beside; not to be changed, nor kept."""
+    """The additional state of a consumer protocol group. Callers must not modify or retain it."""
 
     head: ConsumersHead
     members: Mapping[str, ConsumerRecord]
     targets: Mapping[str, Collection[OwnedPartition]]
     assignor: str
-    topics: Collection[str]  # that are subscribed to
+    topics: Collection[str]  # the subscribed topics
 
 
 class GroupView(msgspec.Struct, frozen=True, kw_only=True):
-    """A group as it is shown; `offsets` is not to be changed, nor kept.
+    """A read-only view of a group. Callers must not modify or retain `offsets`.
 
-    `members`: of the classic protocol; `consumers`: of a group of the consumer protocol, which has them there.
-    `unstable`: the partitions whose offset depends on a transaction that is open.
+    A classic group has `members`, and a consumer protocol group has `consumers` instead. `unstable` holds the
+    partitions whose offset depends on an open transaction.
     """
 
     group_id: str
@@ -78,7 +77,7 @@ class ListedGroup(NamedTuple):
 
 
 class NewOffset(NamedTuple):
-    """How far a partition has been read; `topic_id` of the topic that has the name now."""
+    """An offset to commit. `topic_id` is the id of the topic that currently has this name."""
 
     topic: str
     partition: int
@@ -89,7 +88,7 @@ class NewOffset(NamedTuple):
 
 
 class GroupCoordinator(Protocol):
-    """The groups of one shard, on the node that leads it.  Answers NOT_COORDINATOR once it does not any more."""
+    """The coordinator of one shard's groups. It returns NOT_COORDINATOR once its node is no longer the leader."""
 
     def join(self, group_id: str, request: JoinRequest) -> asyncio.Future[JoinResult]: ...
 
@@ -100,10 +99,10 @@ class GroupCoordinator(Protocol):
     def leave(self, group_id: str, identities: Sequence[Identity]) -> asyncio.Future[LeaveResult]: ...
 
     def beat(self, group_id: str, beat: Beat) -> asyncio.Future[BeatResult]:
-        """A heartbeat of the consumer protocol."""
+        """Handle a consumer protocol heartbeat."""
 
     def leave_consumers(self, group_id: str, identity: Identity, epoch: int) -> asyncio.Future[BeatResult]:
-        """The last one; `epoch`: LEAVING, or AWAY."""
+        """Handle a member's final heartbeat. `epoch` is LEAVING or AWAY."""
 
     def commit(
         self,
@@ -115,10 +114,10 @@ class GroupCoordinator(Protocol):
         *,
         knows_epochs: bool = True,
     ) -> asyncio.Future[ErrorCode]:
-        """NONE when all of them are committed for good; anything else: none of them, or it is not known.
+        """Commit offsets atomically. NONE means durably committed, and any other code means failed or unknown.
 
-        `generation`: or the epoch of a member of the consumer protocol, if the request `knows_epochs`.
-        `retention_ms`: how long they are to be kept, where the client says so itself.
+        If the request `knows_epochs`, `generation` may be the epoch of a consumer protocol member. `retention_ms` is
+        the retention that the client requested, if any.
         """
 
     def commit_in_transaction(
@@ -131,9 +130,9 @@ class GroupCoordinator(Protocol):
         producer_id: int,
         number: int,
     ) -> asyncio.Future[ErrorCode]:
-        """As `commit`, once the producer's transaction of this number is committed.
+        """Like `commit`, but the offsets take effect when the producer's transaction `number` commits.
 
-        Who names neither a member nor a generation is not asked for them.
+        Membership is not checked if the request has neither a member id nor a generation.
         """
 
     def end_transaction(
@@ -141,10 +140,10 @@ class GroupCoordinator(Protocol):
     ) -> asyncio.Future[ErrorCode]: ...
 
     async def read(self, group_id: str) -> GroupView | ErrorCode:
-        """The group, with every commit that was ever acknowledged; GROUP_ID_NOT_FOUND where there is none."""
+        """Return the group, including every acknowledged commit, or GROUP_ID_NOT_FOUND."""
 
     def listed(self) -> Sequence[ListedGroup]:
-        """All groups, by id."""
+        """Return all groups, sorted by id."""
 
     def delete(self, group_id: str) -> asyncio.Future[ErrorCode]: ...
 
@@ -152,20 +151,20 @@ class GroupCoordinator(Protocol):
 
 
 class GroupBackend(Protocol):
-    """Where the groups are."""
+    """The lookup of group coordinators."""
 
     @property
     def are_created(self) -> bool:
-        """Whether the cluster has the topic that holds groups; it is made when a group is first asked for."""
+        """Whether the offsets topic exists. It is created on the first request for a group."""
 
     def leader_of(self, group_id: str) -> int:
-        """The node that coordinates this group, as far as it is known; -1 where it is not."""
+        """Return the node that coordinates this group, or -1 if it is not known."""
 
     def coordinator_of(self, group_id: str) -> GroupCoordinator | ErrorCode:
-        """The coordinator, if it is on this node and ready; else what to tell the client."""
+        """Return the group's coordinator if it is local and ready, otherwise the error for the client."""
 
     def coordinators(self) -> Sequence[GroupCoordinator | ErrorCode]:
-        """Of every shard that this node leads: its coordinator, or why it is not ready."""
+        """Return the coordinator, or the reason why it is not ready, for each shard that this node leads."""
 
     async def metadata_is_current(self) -> bool:
-        """Wait until this node knows all that the metadata said when it was asked; False: nobody vouched for it."""
+        """Wait until the local metadata is current as of this call. Return False if no leader confirmed that."""

@@ -1,15 +1,15 @@
-"""One consumer group on its coordinator: the classic rebalance protocol as a state machine without clock or I/O.
+"""The classic rebalance protocol for one group, as a state machine without clock or I/O.
 
     EMPTY ── first join ──▶ PREPARING ── all joined, or time is up ──▶ COMPLETING ── leader syncs ──▶ STABLE
       ▲                       │  ▲                                        │                            │
       └──── nobody left ──────┘  └── a join, a leave, a session that ended, an assignment that never came
 
-Methods take a request and what time it is; what to do about it is in `effects`: answers, and records to replicate.
-Rule: an answer that comes after a record waits for that record's commit, so no member ever acts on a generation or an
-assignment that a new coordinator would not know.  Unlike Kafka's, a generation is replicated before its members hear of
-it: its number is never given twice, and a new coordinator goes on with a rebalance that was half done.
-Semantics are those of Kafka 4's `GroupMetadataManager` for classic groups (KIP-62, 229, 345, 394, 814).
-Knows nothing of offsets, of Raft, and of where members are.
+Methods take a request and the current time, and append responses and records to replicate to `effects`. The semantics
+follow Kafka 4's `GroupMetadataManager` for classic groups (KIP-62, 229, 345, 394, 814).
+
+Invariant: a response that follows a record waits for that record's commit, so no member acts on a generation or
+assignment that a new coordinator would not know. Unlike in Kafka, a generation is replicated before members learn of
+it, so its number is never reused and a new coordinator can finish a half-done rebalance.
 """
 
 from __future__ import annotations
@@ -33,12 +33,12 @@ from seatrial.server.kafka.protocol.errors import ErrorCode
 
 
 class ClassicGroup(Rebalance):
-    """A group, as its members speak to it."""
+    """The request handling of a classic group."""
 
     # ---- joining ---------------------------------------------------------------------------------------------------
 
     def join(self, ticket: object, request: JoinRequest, now_ms: int) -> None:
-        """Answered with a JoinResult, at once or when the rebalance is complete."""
+        """Handle JoinGroup. The JoinResult is sent immediately or when the rebalance completes."""
         error = self._refuse_join(request)
         member_id = request.identity.member_id
         if error:
@@ -96,7 +96,7 @@ class ClassicGroup(Rebalance):
         member.joining, member.is_new = ticket, True
         self.members.add(member)
         self.leader = self.leader or member_id
-        # It cannot send heartbeats before it knows its id, and may wait for others for longer than a session.
+        # It cannot heartbeat until it knows its id, and it may wait for others for longer than a session timeout.
         self.members.keep_alive(member, now_ms, for_ms=self._limits.new_member_join_timeout_ms)
         self._has_newcomers = True
         self._rebalance(now_ms)
@@ -108,7 +108,7 @@ class ClassicGroup(Rebalance):
             self._refuse(ticket, error or ErrorCode.UNKNOWN_MEMBER_ID, request.identity.member_id)
             return
         offered = tuple(dict(request.protocols).items())
-        # Its leader joins again in a stable group to have it rebalanced; any other member only if it has changed.
+        # In a stable group, the leader's rejoin triggers a rebalance. Another member's does only if it has changed.
         may_go_on = self.state == GroupState.COMPLETING_REBALANCE or (
             self.state == GroupState.STABLE and member.member_id != self.leader
         )
@@ -122,7 +122,7 @@ class ClassicGroup(Rebalance):
         self._rebalance(now_ms)
 
     def _come_back(self, ticket: object, member: Member, member_id: str, request: JoinRequest, now_ms: int) -> None:
-        """A static member that was restarted takes its own place (KIP-345); whoever still has its old id is fenced."""
+        """Let a restarted static member replace its old incarnation (KIP-345), which is fenced."""
         old_id, was_leader = member.member_id, member.member_id == self.leader
         self._wait_for_join(member, None, then=ErrorCode.FENCED_INSTANCE_ID)
         self._end_sync(member, ErrorCode.FENCED_INSTANCE_ID)
@@ -143,7 +143,7 @@ class ClassicGroup(Rebalance):
         self._rebalance(now_ms)
 
     def _joined_again(self, member: Member, old_id: str, can_skip_assignment: bool) -> JoinResult:
-        """A leader that comes back must not assign again: it is told so, or else that its old self leads."""
+        """Build a returning member's result. A leader must not reassign, so it gets the skip flag or its old id."""
         if member.member_id != self.leader:
             return self._joined(member)
         if not can_skip_assignment:
@@ -153,7 +153,7 @@ class ClassicGroup(Rebalance):
     # ---- assignments -----------------------------------------------------------------------------------------------
 
     def sync(self, ticket: object, request: SyncRequest, now_ms: int) -> None:
-        """Answered with a SyncResult: at once in a stable group, else when the leader has sent the assignment."""
+        """Handle SyncGroup. The SyncResult is sent immediately if stable, otherwise once the leader has assigned."""
         error = self._refuse_sync(request)
         member = self.members.get(request.identity.member_id)
         if error or member is None:
@@ -181,13 +181,13 @@ class ClassicGroup(Rebalance):
             return ErrorCode.REBALANCE_IN_PROGRESS
         assigned = sum(map(len, request.assignments.values()))
         if self.members.record_bytes + assigned > 2 * self._limits.max_record_bytes:
-            return ErrorCode.UNKNOWN_SERVER_ERROR  # what Kafka says of a record that its log does not take
+            return ErrorCode.UNKNOWN_SERVER_ERROR  # Kafka's error for a record that is too large for its log
         return ErrorCode.NONE
 
-    # ---- staying and leaving ---------------------------------------------------------------------------------------
+    # ---- heartbeats and leaving ------------------------------------------------------------------------------------
 
     def heartbeat(self, identity: Identity, generation: int, now_ms: int) -> ErrorCode:
-        """NONE, or REBALANCE_IN_PROGRESS: join again."""
+        """Handle Heartbeat. REBALANCE_IN_PROGRESS asks the member to rejoin."""
         if self.state == GroupState.DEAD:
             return ErrorCode.COORDINATOR_NOT_AVAILABLE
         error = self._refuse_member(identity, generation)
@@ -202,7 +202,7 @@ class ClassicGroup(Rebalance):
             self.members.keep_alive(member, now_ms)
 
     def leave(self, ticket: object, identities: Sequence[Identity], now_ms: int) -> None:
-        """Answered with an error for each; a static member may be named by its instance id alone."""
+        """Handle LeaveGroup, with one error code per identity. A static member may give only its instance id."""
         members = len(self.members)
         errors = tuple(self._leave_one(identity) for identity in identities)
         if ErrorCode.NONE in errors:
@@ -224,10 +224,10 @@ class ClassicGroup(Rebalance):
         self._remove(member)
         return ErrorCode.NONE
 
-    # ---- offsets, and the end --------------------------------------------------------------------------------------
+    # ---- offsets and deletion --------------------------------------------------------------------------------------
 
     def refuse_commit(self, identity: Identity, generation: int, now_ms: int) -> ErrorCode:
-        """Whether offsets may be committed now: by a member of this generation, or by anybody while there are none."""
+        """Validate an offset commit. It must come from a member of this generation, unless the group is empty."""
         if self.state == GroupState.DEAD:
             return ErrorCode.COORDINATOR_NOT_AVAILABLE
         is_nobody = generation < 0 and not identity.member_id and identity.instance_id is None
@@ -244,14 +244,14 @@ class ClassicGroup(Rebalance):
         return ErrorCode.NONE
 
     def _refuse_member(self, identity: Identity, generation: int) -> ErrorCode:
-        """Whether this is a member, and knows the present generation."""
+        """Return an error unless the identity is a member and the generation is current."""
         error = self.refuse_identity(identity)
         if not error and generation != self.generation:
             return ErrorCode.ILLEGAL_GENERATION
         return error
 
     def refuse_identity(self, identity: Identity) -> ErrorCode:
-        """Whether this is a member, and not one whose place another one has taken."""
+        """Return an error unless the identity is a member that has not been fenced."""
         if identity.instance_id is not None:
             holder = self.members.static(identity.instance_id)
             if holder is None:
@@ -260,17 +260,17 @@ class ClassicGroup(Rebalance):
         return ErrorCode.NONE if identity.member_id in self.members else ErrorCode.UNKNOWN_MEMBER_ID
 
     def hand_over(self) -> None:
-        """Members go on in a group of the consumer protocol: whoever waits is told to join that."""
+        """Ask all waiting members to rejoin, because the group is converting to the consumer protocol."""
         for member in self.members:
             self._wait_for_join(member, None)
             self._end_sync(member, ErrorCode.REBALANCE_IN_PROGRESS)
 
     def take_back(self, now_ms: int) -> None:
-        """They came from such a group, whose coordinator assigned: now one of them has to."""
+        """Start a rebalance after converting from the consumer protocol, because a member must now assign."""
         self._rebalance(now_ms)
 
     def die(self) -> ErrorCode:
-        """The group is deleted, if nobody is in it."""
+        """Mark the group as deleted, or return NON_EMPTY_GROUP."""
         if self.state != GroupState.EMPTY:
             return ErrorCode.NON_EMPTY_GROUP
         self._move(GroupState.DEAD)
@@ -282,5 +282,5 @@ class ClassicGroup(Rebalance):
 
     @property
     def is_forgettable(self) -> bool:
-        """Nothing is here that its record would not give again."""
+        """Whether the group's whole state can be rebuilt from its record."""
         return self.state == GroupState.EMPTY and not self.members.promised

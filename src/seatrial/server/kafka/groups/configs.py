@@ -1,7 +1,7 @@
-"""The settings of single consumer groups, by Kafka's names: how members of the consumer protocol are watched.
+"""Per-group settings for consumer protocol sessions and heartbeats, under Kafka's names.
 
-Rule: they are kept with those of brokers, under a name that no broker has; so a cluster may change them whatever
-releases its nodes are of.
+They are stored with the broker settings, under a key that no broker uses, so they can be changed whichever releases the
+nodes run.
 """
 
 from __future__ import annotations
@@ -14,18 +14,18 @@ from seatrial.server.kafka.topic_configs import ConfigEntry, ConfigSource, Confi
 
 SESSION_TIMEOUT: Final = "consumer.session.timeout.ms"
 HEARTBEAT_INTERVAL: Final = "consumer.heartbeat.interval.ms"
-# What Kafka's brokers allow by default; a cluster that was started with less, or more, allows that too.
+# Kafka's default allowed ranges. They are widened to include this cluster's configured default.
 SESSIONS_MS: Final = (45_000, 60_000)
 INTERVALS_MS: Final = (5_000, 15_000)
 
 
 def kept_as(group_id: str) -> str:
-    """Its place among the settings of brokers, which are named by their numbers."""
+    """Return the group's key in the broker settings, where brokers are keyed by number."""
     return f"group {group_id}"
 
 
 def known_to(defaults: ConsumerLimits) -> Mapping[str, Known]:
-    """All settings of a group, and what each can be."""
+    """Return the definitions of all group settings, with their allowed ranges."""
     return {
         name: Known(ConfigType.INT, str(default), low=min(low, default), high=max(high, default))
         for name, default, (low, high) in (
@@ -36,7 +36,7 @@ def known_to(defaults: ConsumerLimits) -> Mapping[str, Known]:
 
 
 def entries(configs: Mapping[str, str], defaults: ConsumerLimits) -> list[ConfigEntry]:
-    """As they are shown."""
+    """Return the group's settings as DescribeConfigs entries."""
     shown = []
     for name, known in known_to(defaults).items():
         places = [Synonym(f"group.{name}", known.default, ConfigSource.DEFAULT_CONFIG)]
@@ -47,7 +47,7 @@ def entries(configs: Mapping[str, str], defaults: ConsumerLimits) -> list[Config
 
 
 def consumer_limits(configs: Mapping[str, str], defaults: ConsumerLimits) -> ConsumerLimits:
-    """Of a group with these settings."""
+    """Return the limits of a group with these settings."""
     if not configs:
         return defaults
     return ConsumerLimits(
@@ -57,7 +57,7 @@ def consumer_limits(configs: Mapping[str, str], defaults: ConsumerLimits) -> Con
 
 
 def refuse_limits(limits: ConsumerLimits) -> str | None:
-    """Why members could not keep to them, or None."""
+    """Return the reason why the limits are invalid, or None."""
     if limits.heartbeat_interval_ms >= limits.session_timeout_ms:
         return f"{HEARTBEAT_INTERVAL} must be less than {SESSION_TIMEOUT}, or every session ends"
     return None

@@ -1,12 +1,13 @@
-"""A group of the consumer protocol (KIP-848) on its coordinator, as a state machine without clock or I/O.
+"""A consumer protocol group (KIP-848), as a state machine without clock or I/O.
 
-Members send heartbeats, and learn from the answers what they may read.  A change of members, subscriptions or topics
-raises the group's epoch; for each epoch the coordinator makes a target, and every member is led to it by itself:
+Members send heartbeats and receive their assignments in the responses. A change of members, subscriptions or topics
+increments the group epoch. The coordinator computes a target assignment for each epoch and reconciles each member with
+it independently:
 
-    what the target takes from it ──▶ it gives that up, and says so ──▶ the target's epoch, with what is free by then
+    revoke what is not in its target ──▶ the member confirms ──▶ advance its epoch and assign the free partitions
 
-Rule: a partition that a member has, or has not said that it gave up, is given to nobody else, whatever the target says.
-An answer that comes after a record waits for that record's commit; a heartbeat that changes nothing writes nothing.
+Invariant: a partition is not assigned to another member until its owner has confirmed giving it up, whatever the target
+is. A response that follows a record waits for that record's commit. A heartbeat that changes nothing writes nothing.
 """
 
 from __future__ import annotations
@@ -35,19 +36,19 @@ from seatrial.server.state.consumer_groups import (
     StoredConsumers,
 )
 
-SESSION: Final = "session"  # the timers
+SESSION: Final = "session"  # timer names
 REVOKING: Final = "revoking"
-CALLED: Final = "called"  # a member of the classic protocol has to join again, or to ask for its assignment
+CALLED: Final = "called"  # a classic member must rejoin or fetch its assignment
 TARGET: Final = ("target", "")
 _NOTHING: Final[frozenset[OwnedPartition]] = frozenset()
 _INTERNAL: Final = frozenset({GROUPS_TOPIC, TRANSACTIONS_TOPIC})
 
 
 class ConsumerGroup:
-    """A group; times are milliseconds of any steady clock.
+    """A consumer protocol group. Times are milliseconds on any monotonic clock.
 
-    `settings`: those of this group as of now.  `new_id` gives the random part of a member id.
-    `epoch`: what the group's epoch begins after.
+    `settings` returns the group's current settings. `new_id` returns the random part of a member id. `epoch` is the
+    epoch to continue from.
     """
 
     def __init__(
@@ -72,15 +73,15 @@ class ConsumerGroup:
         self._new_id = new_id
         self._owners: dict[OwnedPartition, str] = {}
         self._static: dict[str, str] = {}  # instance id -> member id
-        self._names: Counter[str] = Counter()  # what is subscribed to, and by how many
+        self._names: Counter[str] = Counter()  # subscriber count by topic name
         self._patterns: dict[str, TopicPattern] = {}
         self._timers = Timers()
-        self._looked_at: tuple[int, int] | None = None  # the topics as of which index, for which subscriptions
-        self._subscriptions = 0  # how often they have changed
-        self._bytes = 0  # about, of what all members say that they read
+        self._looked_at: tuple[int, int] | None = None  # (metadata index, subscription version) at the last topic check
+        self._subscriptions = 0  # incremented at each subscription change
+        self._bytes = 0  # the approximate size of all subscriptions
         self._target_after_ms = 0
         self._saved = self.head
-        self._changed: dict[str, None] = {}  # since the last record: members, targets, who has gone
+        self._changed: dict[str, None] = {}  # changes since the last record: members, targets, departures
         self._retargeted: dict[str, None] = {}
         self._gone: dict[str, None] = {}
 
@@ -95,7 +96,7 @@ class ConsumerGroup:
         new_id: Callable[[], str],
         now_ms: int,
     ) -> Self:
-        """What a new coordinator makes of the record: every session, and every wait for a member, begins anew."""
+        """Rebuild a group from its record on a new coordinator. All session and revocation timers restart."""
         group = cls(group_id, limits, settings, seen, new_id)
         group.head = group._saved = stored.head
         for member in stored.members.values():
@@ -108,7 +109,7 @@ class ConsumerGroup:
         group._changed.clear()
         return group
 
-    # ---- how it is -------------------------------------------------------------------------------------------------
+    # ---- state -----------------------------------------------------------------------------------------------------
 
     @property
     def state(self) -> GroupState:
@@ -122,7 +123,7 @@ class ConsumerGroup:
         return GroupState.STABLE if is_there else GroupState.RECONCILING
 
     def _is_settled(self, member: ConsumerRecord) -> bool:
-        """It has all of the target, and nothing else."""
+        """Return whether the member has the target epoch and exactly its target partitions."""
         target = self.targets.get(member.member_id, _NOTHING)
         return (
             member.epoch == self.head.target_epoch
@@ -133,24 +134,24 @@ class ConsumerGroup:
 
     @property
     def is_forgettable(self) -> bool:
-        """Nothing is here that its record would not give again."""
+        """Whether the group's whole state can be rebuilt from its record."""
         return not self.members
 
     @property
     def assignor(self) -> str:
-        """The one that most members ask for."""
+        """The assignor that most members request."""
         votes = Counter(member.assignor for member in self.members.values() if member.assignor)
         return votes.most_common(1)[0][0] if votes else next(iter(ASSIGNORS))
 
     def view(self) -> ConsumersView:
-        """To show, and not to change."""
+        """Return a read-only view of the group."""
         topics = set(self._names).union(*map(self.topics_of, self.members.values()))
         return ConsumersView(
             head=self.head, members=self.members, targets=self.targets, assignor=self.assignor, topics=topics
         )
 
     def topics_of(self, member: ConsumerRecord) -> list[str]:
-        """The names of all that it subscribes to."""
+        """Return the sorted names of the topics that a member subscribes to, by name or by pattern."""
         if member.pattern is None:
             return sorted(member.topics)
         pattern = self._patterns[member.pattern]
@@ -160,7 +161,7 @@ class ConsumerGroup:
     # ---- heartbeats ------------------------------------------------------------------------------------------------
 
     def beat(self, ticket: object, beat: Beat, now_ms: int) -> None:
-        """Answered with a BeatResult; the group takes in who comes with epoch 0."""
+        """Handle a heartbeat and respond with a BeatResult. Epoch 0 joins the group."""
         if self._seen.applied_index < self.head.as_of:
             reached("a coordinator waited until it knew the topics that its predecessor knew")
             self._touch(beat.identity.member_id, now_ms)
@@ -191,13 +192,13 @@ class ConsumerGroup:
         )
 
     def _is_too_large(self, known: ConsumerRecord | None, member: ConsumerRecord) -> bool:
-        """Whether the group would be, with what this member says anew."""
+        """Return whether the member's new subscription would make the group's record too large."""
         if member is known:
             return False
         return self._bytes - _size(known) + _size(member) > self._limits.max_record_bytes
 
     def _find(self, beat: Beat) -> ConsumerRecord | BeatResult | None:
-        """The member that this is, None for a new one, or why it is refused."""
+        """Return the heartbeat's member, None for a new member, or a rejection."""
         (member_id, instance_id), is_joining = beat.identity, beat.epoch == JOINING
         if self.is_dead:
             return BeatResult(error=ErrorCode.COORDINATOR_NOT_AVAILABLE)
@@ -221,7 +222,7 @@ class ConsumerGroup:
         return known if is_joining or self._knows_its_epoch(known, beat) else self._fenced(known, beat.epoch)
 
     def _knows_its_epoch(self, member: ConsumerRecord, beat: Beat) -> bool:
-        """The epoch before counts as well where the answer with the next one was lost, which its partitions show."""
+        """Validate the epoch. The previous one is accepted if the owned partitions show that a response was lost."""
         if beat.epoch == member.epoch:
             return True
         assigned = {(topic_id, partition) for topic_id, partition, _ in member.assigned}
@@ -232,7 +233,7 @@ class ConsumerGroup:
         return BeatResult(error=ErrorCode.FENCED_MEMBER_EPOCH, text=text)
 
     def _taken_in(self, known: ConsumerRecord | None, member: ConsumerRecord) -> ConsumerRecord:
-        """Who joins has no partitions, whatever is known of it; a static member takes its own place."""
+        """Reset a joining member to no partitions. A returning static member inherits its old target."""
         member_id = member.member_id
         if known is not None and known.member_id != member_id:
             reached("a static member came back under another id and took its own place")
@@ -248,7 +249,7 @@ class ConsumerGroup:
         owned: frozenset[OwnedPartition] | None,
         now_ms: int,
     ) -> ConsumerRecord:
-        """The member after its heartbeat: what it said is kept, and it is one step nearer to the target."""
+        """Store the member's update, reconcile it one step towards the target, and return the result."""
         self._keep(member)
         before = ((), None) if known is None else (known.topics, known.pattern)
         subscribes_anew = before != (member.topics, member.pattern)
@@ -261,10 +262,10 @@ class ConsumerGroup:
         self._save()
         return member
 
-    # ---- from the target to a member's partitions ------------------------------------------------------------------
+    # ---- reconciliation --------------------------------------------------------------------------------------------
 
     def _settled(self, member: ConsumerRecord, owned: frozenset[OwnedPartition] | None, now_ms: int) -> ConsumerRecord:
-        """The member one step nearer to the target.  `owned`: what it says that it has; None: nothing new."""
+        """Return the member one step closer to its target. `owned` is what it reports owning, or None if unchanged."""
         if member.revoking and (owned is None or not owned.isdisjoint(member.revoking)):
             return member
         if self._is_settled(member):
@@ -285,7 +286,7 @@ class ConsumerGroup:
         self.head = replace(self.head, epoch=self.head.epoch + 1)
 
     def _look_at_topics(self) -> bool:
-        """Whether what is subscribed to, is not what it was: another subscription, a topic, more partitions."""
+        """Refresh the digest of the subscribed topics and partition counts, and return whether it changed."""
         looked_at = (self._seen.applied_index, self._subscriptions)
         if looked_at == self._looked_at:
             return False
@@ -302,7 +303,7 @@ class ConsumerGroup:
         return True
 
     def _aim(self, now_ms: int) -> None:
-        """Make the target for the group's epoch; in large groups not for each of the members that come together."""
+        """Compute the target for the group's epoch. In large groups this is rate-limited, so that joins are batched."""
         if self.head.target_epoch == self.head.epoch:
             return
         if now_ms < self._target_after_ms:
@@ -332,7 +333,7 @@ class ConsumerGroup:
     # ---- members ---------------------------------------------------------------------------------------------------
 
     def _keep(self, member: ConsumerRecord) -> None:
-        """Take in what is known of a member now."""
+        """Store a member's record and update the indexes."""
         member_id = member.member_id
         before = self.members.get(member_id)
         if before is member or before == member:
@@ -385,7 +386,7 @@ class ConsumerGroup:
         self._gone[member_id] = None
 
     def depart(self, ticket: object, identity: Identity, epoch: int) -> None:
-        """Answered with a BeatResult.  A static member that is only away keeps its place until its session ends."""
+        """Handle a leave with a BeatResult. A static member that is AWAY keeps its place until its session expires."""
         member_id, instance_id = identity
         member = self.members.get(member_id)
         if instance_id is not None:
@@ -411,11 +412,11 @@ class ConsumerGroup:
 
     @property
     def next_deadline_ms(self) -> int | None:
-        """When `expire` has something to do, at the earliest."""
+        """The earliest time at which `expire` may have work to do."""
         return self._timers.next_ms
 
     def expire(self, now_ms: int) -> None:
-        """End the sessions and the waits whose time is up."""
+        """Remove the members whose session or rebalance timeout has expired."""
         gone = []
         for timer, member_id in self._timers.take_due(now_ms):
             member = self.members.get(member_id)
@@ -442,12 +443,12 @@ class ConsumerGroup:
         if member is not None:
             self._stay(member, now_ms)
 
-    # ---- offsets, and the end --------------------------------------------------------------------------------------
+    # ---- offsets and deletion --------------------------------------------------------------------------------------
 
     def refuse_commit(
         self, identity: Identity, epoch: int, partitions: Iterable[OwnedPartition], *, knows_epochs: bool
     ) -> ErrorCode:
-        """Whether these offsets may be committed now: by a member that has had the partitions since this epoch."""
+        """Validate an offset commit. An older epoch is accepted if the member has owned the partitions since then."""
         if self.is_dead:
             return ErrorCode.COORDINATOR_NOT_AVAILABLE
         if not self.members and epoch < 0:
@@ -466,7 +467,7 @@ class ConsumerGroup:
         return ErrorCode.ILLEGAL_GENERATION if member.is_classic else ErrorCode.STALE_MEMBER_EPOCH
 
     def die(self) -> ErrorCode:
-        """The group is deleted, if nobody is in it."""
+        """Mark the group as deleted, or return NON_EMPTY_GROUP."""
         if self.members:
             return ErrorCode.NON_EMPTY_GROUP
         self.is_dead = True
@@ -482,7 +483,7 @@ class ConsumerGroup:
         self.effects.append(Answer(ticket, result))
 
     def _save(self) -> None:
-        """Replicate what is new."""
+        """Emit a record with the changes since the last one, if there are any."""
         if not (self._changed or self._retargeted or self._gone or self.head != self._saved):
             return
         self.effects.append(
@@ -513,7 +514,7 @@ def _new_member(beat: Beat) -> ConsumerRecord:
 
 
 def _described(member: ConsumerRecord, beat: Beat) -> ConsumerRecord:
-    """With what its heartbeat says anew."""
+    """Return the member updated with the fields of its heartbeat."""
     is_joining, timeout_ms = beat.epoch == JOINING, beat.rebalance_timeout_ms
     told: dict[str, Any] = {
         "member_id": beat.identity.member_id,

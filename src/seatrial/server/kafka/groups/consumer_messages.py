@@ -1,4 +1,4 @@
-"""What members of the consumer protocol (KIP-848) ask of their group, and what it goes by, apart from the wire."""
+"""The wire-independent requests and inputs of a consumer protocol group (KIP-848)."""
 
 from __future__ import annotations
 
@@ -11,15 +11,15 @@ from seatrial.server.kafka.groups.messages import Identity
 from seatrial.server.state.cluster_model import Topic
 from seatrial.server.state.consumer_groups import OwnedPartition
 
-JOINING: Final = 0  # in the place of a member's epoch
+JOINING: Final = 0  # special values of a member's epoch
 LEAVING: Final = -1
-AWAY: Final = -2  # a static member that will come back
+AWAY: Final = -2  # a static member that will return
 
 
 class Beat(msgspec.Struct, frozen=True, kw_only=True):
-    """A heartbeat.  None, and -1 for the timeout, in the place of what has not changed since the last one.
+    """A heartbeat. Fields that have not changed since the previous one are None, or -1 for the timeout.
 
-    `owned`: all partitions that the member has now; it has given up what is not named.
+    `owned` lists all partitions that the member currently has, so any others have been given up.
     """
 
     identity: Identity
@@ -35,13 +35,13 @@ class Beat(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def is_full(self) -> bool:
-        """It says everything, because the member does not know what arrived of the last one."""
+        """Whether every field is set, which a member does if it cannot tell whether its last heartbeat arrived."""
         subscribes = self.topics is not None or self.pattern is not None
         return self.rebalance_timeout_ms >= 0 and subscribes and self.owned is not None
 
 
 class TopicsSeen(Protocol):
-    """The topics as this node knows them; `machines.metadata.MetadataMachine` is one."""
+    """This node's view of the topics. `MetadataMachine` implements it."""
 
     @property
     def topics(self) -> Mapping[str, Topic]: ...

@@ -1,6 +1,6 @@
-"""What consumers tell each other in groups of the classic protocol, for the coordinator of a mixed group.
+"""The subscriptions and assignments embedded in classic protocol messages, as needed for a mixed group.
 
-Rule: partitions are named by their topics' names here, by ids everywhere else; a topic that there is not is left out.
+These messages identify topics by name, whereas the rest of the code uses ids. Unknown topics are omitted.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from seatrial.server.kafka.protocol.primitives import MalformedMessage
 from seatrial.server.state.cluster_model import Topic
 from seatrial.server.state.consumer_groups import OwnedPartition
 
-NEWEST: Final = 3  # later versions begin as this one does
+NEWEST: Final = 3  # later versions start with the same fields
 _VERSION: Final = struct.Struct(">h")
 
 
@@ -28,7 +28,7 @@ class Subscription(NamedTuple):
 
 
 def _read(name: str, data: bytes) -> tuple[int, Any] | None:
-    """Its version, and what it says; None for bytes that are none."""
+    """Decode an embedded message as (version, contents), or return None if it is invalid."""
     if len(data) < _VERSION.size:
         return None
     (version,) = _VERSION.unpack_from(data)
@@ -48,7 +48,7 @@ def _by_id(named: Iterable[Any], topics: Mapping[str, Topic]) -> frozenset[Owned
 
 
 def read_subscription(data: bytes, topics: Mapping[str, Topic]) -> Subscription | None:
-    """None where it is none."""
+    """Decode a subscription, or return None if it is invalid."""
     found = _read("ConsumerProtocolSubscription", data)
     if found is None:
         return None
@@ -57,7 +57,7 @@ def read_subscription(data: bytes, topics: Mapping[str, Topic]) -> Subscription 
 
 
 def read_assignment(data: bytes, topics: Mapping[str, Topic]) -> frozenset[OwnedPartition] | None:
-    """None where it is none; of a member that has no assignment yet: nothing."""
+    """Decode an assignment, or return None if it is invalid. Empty data is an empty assignment."""
     if not data:
         return frozenset()
     found = _read("ConsumerProtocolAssignment", data)
@@ -65,7 +65,7 @@ def read_assignment(data: bytes, topics: Mapping[str, Topic]) -> frozenset[Owned
 
 
 def write_assignment(version: int, partitions: Iterable[OwnedPartition], seen: TopicsSeen) -> bytes:
-    """In the version of the member's subscription."""
+    """Encode an assignment in the version of the member's subscription."""
     by_topic: defaultdict[str, list[int]] = defaultdict(list)
     for topic_id, partition in sorted(partitions):
         topic = seen.topic_by_id(topic_id)

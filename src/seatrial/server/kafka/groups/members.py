@@ -1,8 +1,7 @@
-"""The members of one group while it has a coordinator: who they are, who waits for an answer, whose session ends when.
+"""The in-memory members of a classic group, with their pending requests and session deadlines.
 
-Rule: counts that decide about a rebalance are kept and not counted again, so that thousands of members can join in
-time that grows with their number alone; a heartbeat only moves a deadline, and the heap learns of it when it is due.
-Knows nothing of the group's state and of generations.
+The counts that drive a rebalance are maintained incrementally, so that thousands of members can join in linear time. A
+heartbeat only moves a deadline, and the heap is updated when the old deadline is due.
 """
 
 from __future__ import annotations
@@ -16,9 +15,10 @@ from seatrial.server.state.groups import MemberRecord
 
 
 class Member:
-    """One member.  `joining`, `syncing`: the ticket of its request that waits, or None.
+    """One member.
 
-    `is_new`: it has not had an answer to its first join yet; `deadline_ms`: when its session ends, unless it waits.
+    `joining` and `syncing` hold the ticket of its pending request, or None. `is_new` is true until its first join gets
+    a response. `deadline_ms` is when its session expires, unless it has a pending request.
     """
 
     __slots__ = (
@@ -52,7 +52,7 @@ class Member:
 
     @property
     def size(self) -> int:
-        """About how many bytes of the group's record it takes."""
+        """The approximate number of bytes that it adds to the group's record."""
         offered = sum(len(name) + len(metadata) for name, metadata in self.protocols)
         return 64 + 2 * len(self.member_id) + len(self.client_id) + offered + len(self.assignment)
 
@@ -73,16 +73,16 @@ class Member:
 
 
 class Members:
-    """All of a group, in the order in which they came; and ids that were given out and not used yet."""
+    """A group's members in join order, and the member ids that were issued but not yet used."""
 
     def __init__(self) -> None:
         self._by_id: dict[str, Member] = {}
         self._static: dict[str, str] = {}  # instance id -> member id
-        self._supported: Counter[str] = Counter()  # protocol -> by how many members
-        self._promised: dict[str, int] = {}  # member id -> until when (KIP-394)
+        self._supported: Counter[str] = Counter()  # protocol -> number of supporting members
+        self._promised: dict[str, int] = {}  # issued member id -> expiry time (KIP-394)
         self._deadlines: list[tuple[int, str]] = []
         self._joining = 0
-        self.record_bytes = 0  # about, of all members together
+        self.record_bytes = 0  # the approximate total for all members
 
     def __len__(self) -> int:
         return len(self._by_id)
@@ -102,18 +102,18 @@ class Members:
 
     @property
     def joining(self) -> int:
-        """How many wait for the answer to a join."""
+        """The number of members with a pending join."""
         return self._joining
 
     @property
     def promised(self) -> int:
-        """How many ids were given out and not used yet."""
+        """The number of member ids that were issued but not yet used."""
         return len(self._promised)
 
     def is_promised(self, member_id: str) -> bool:
         return member_id in self._promised
 
-    # ---- coming and going ------------------------------------------------------------------------------------------
+    # ---- adding and removing ---------------------------------------------------------------------------------------
 
     def promise(self, member_id: str, until_ms: int) -> None:
         self._promised[member_id] = until_ms
@@ -146,7 +146,7 @@ class Members:
                 del self._supported[name]
 
     def rename(self, member: Member, member_id: str) -> None:
-        """A static member came back: it keeps its place, and everything but its id."""
+        """Give a returning static member a new id, keeping its position and all other state."""
         self._by_id = {
             (member_id if known == member.member_id else known): value for known, value in self._by_id.items()
         }
@@ -156,7 +156,7 @@ class Members:
             self._static[member.instance_id] = member_id
 
     def update(self, member: Member, request: JoinRequest) -> None:
-        """What a member says of itself as it joins."""
+        """Update a member from its join request."""
         known = member.member_id in self._by_id
         if known:
             self._drop_protocols(member)
@@ -164,7 +164,7 @@ class Members:
         member.client_id, member.client_host = request.client_id, request.client_host
         member.session_timeout_ms = request.session_timeout_ms
         member.rebalance_timeout_ms = request.rebalance_timeout_ms
-        member.protocols = tuple(dict(request.protocols).items())  # a name that comes twice would count twice
+        member.protocols = tuple(dict(request.protocols).items())  # a duplicate name would be counted twice
         if known:
             self._supported.update(name for name, _ in member.protocols)
             self.record_bytes += member.size
@@ -174,7 +174,7 @@ class Members:
         member.assignment = assignment
 
     def wait_for_join(self, member: Member, ticket: object | None) -> object | None:
-        """Keep the ticket (None: it has its answer); returns the one that was kept before."""
+        """Set the member's pending join ticket, or clear it with None, and return the previous ticket."""
         before, member.joining = member.joining, ticket
         if member.member_id in self._by_id:
             self._joining += (ticket is not None) - (before is not None)
@@ -183,11 +183,11 @@ class Members:
     # ---- protocols -------------------------------------------------------------------------------------------------
 
     def supports_any(self, protocols: Protocols) -> bool:
-        """Whether all members support one of these."""
+        """Return whether one of these protocols is supported by all members."""
         return any(self._supported[name] == len(self._by_id) for name, _ in protocols)
 
     def voted_protocol(self) -> str:
-        """The one that most members prefer, of those that all support; the earliest member's choice among equals."""
+        """Return the commonly supported protocol that most members prefer. The earliest member breaks ties."""
         votes: Counter[str] = Counter()
         for member in self:
             votes[next(name for name, _ in member.protocols if self._supported[name] == len(self._by_id))] += 1
@@ -203,7 +203,7 @@ class Members:
     # ---- sessions --------------------------------------------------------------------------------------------------
 
     def keep_alive(self, member: Member, now_ms: int, *, for_ms: int | None = None) -> None:
-        """Its session ends a session timeout (or `for_ms`) from now."""
+        """Extend the member's session by its session timeout, or by `for_ms`, from now."""
         member.deadline_ms = now_ms + (member.session_timeout_ms if for_ms is None else for_ms)
         if not member.armed_ms or member.deadline_ms < member.armed_ms:
             self._arm(member)
@@ -214,13 +214,13 @@ class Members:
 
     @property
     def next_deadline_ms(self) -> int | None:
-        """When to look for ended sessions next; may be too early, never too late."""
+        """The next time to check for expired sessions. It may be early but is never late."""
         return self._deadlines[0][0] if self._deadlines else None
 
     def expired(self, now_ms: int) -> list[Identity]:
-        """Members whose session has ended and promises that were not taken up; the promises are forgotten.
+        """Return the members whose session has expired and the unused ids that have expired, and drop those ids.
 
-        A member that waits for an answer is alive as long as it waits, unless it is new.
+        A member with a pending request does not expire, unless it is new.
         """
         found: list[Identity] = []
         while self._deadlines and self._deadlines[0][0] <= now_ms:

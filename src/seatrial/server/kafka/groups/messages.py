@@ -1,7 +1,7 @@
-"""What members ask of a group and what it answers, apart from the wire: the vocabulary of both kinds of groups.
+"""The wire-independent requests and responses shared by both kinds of groups.
 
-Rule: a request carries all that the group has to know of whoever asks; an answer says it with one of Kafka's errors.
-Knows nothing of versions of the protocol, but of two switches that they turn.
+A request carries everything that the group needs to know about its sender, and a response uses Kafka's error codes.
+Protocol versions appear only as two flags of JoinRequest.
 """
 
 from __future__ import annotations
@@ -16,32 +16,33 @@ from seatrial.server.kafka.protocol.errors import ErrorCode
 from seatrial.server.state.consumer_groups import OwnedPartition, SaveConsumers
 from seatrial.server.state.groups import GroupRecord
 
-Protocols: TypeAlias = tuple[tuple[str, bytes], ...]  # (name, metadata), the member's favourite first
+Protocols: TypeAlias = tuple[tuple[str, bytes], ...]  # (name, metadata) pairs in order of preference
 
 
 class GroupState(Enum):
-    """A group's state, by the names that DescribeGroups and ListGroups tell (KIP-518)."""
+    """A group's state, as named by DescribeGroups and ListGroups (KIP-518)."""
 
     EMPTY = "Empty"
     PREPARING_REBALANCE = "PreparingRebalance"  # waits for the members to join
     COMPLETING_REBALANCE = "CompletingRebalance"  # waits for the leader's assignment
-    ASSIGNING = "Assigning"  # a group of the consumer protocol has no target for its epoch yet
-    RECONCILING = "Reconciling"  # nor have all its members come to it
+    ASSIGNING = "Assigning"  # consumer protocol: there is no target for the epoch yet
+    RECONCILING = "Reconciling"  # consumer protocol: some members have not reached the target
     STABLE = "Stable"
     DEAD = "Dead"
 
 
 class Identity(NamedTuple):
-    """Who asks: the id that the coordinator gave, and the name that a static member gave itself (KIP-345)."""
+    """A member's identity: the id issued by the coordinator and, if static, its own instance id (KIP-345)."""
 
     member_id: str
     instance_id: str | None = None
 
 
 class JoinRequest(msgspec.Struct, frozen=True, kw_only=True):
-    """`needs_known_id`: a new member is first told its id, and joins with that (KIP-394).
+    """A JoinGroup request.
 
-    `can_skip_assignment`: a static member that comes back as the leader can be told not to assign (KIP-814).
+    With `needs_known_id`, a new member first receives its id and then rejoins with it (KIP-394). With
+    `can_skip_assignment`, a static member that returns as leader can be instructed not to assign (KIP-814).
     """
 
     identity: Identity
@@ -56,7 +57,7 @@ class JoinRequest(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class JoinedMember(NamedTuple):
-    """One member as its leader is told of it."""
+    """One member as reported to the group leader."""
 
     member_id: str
     instance_id: str | None
@@ -64,7 +65,7 @@ class JoinedMember(NamedTuple):
 
 
 class JoinResult(msgspec.Struct, frozen=True, kw_only=True):
-    """`members`: only for the leader."""
+    """A JoinGroup response. `members` is filled in only for the leader."""
 
     error: ErrorCode = ErrorCode.NONE
     member_id: str = ""
@@ -77,7 +78,7 @@ class JoinResult(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class SyncRequest(msgspec.Struct, frozen=True, kw_only=True):
-    """`assignments`: by member id; only the leader has any.  `protocol_type` and `protocol`: None where not told."""
+    """A SyncGroup request. Only the leader sends `assignments`, by member id. Omitted protocol fields are None."""
 
     identity: Identity
     generation: int
@@ -94,7 +95,7 @@ class SyncResult(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class BeatResult(msgspec.Struct, frozen=True, kw_only=True):
-    """To a heartbeat of the consumer protocol.  `assigned`: all that the member may read now; None: as before."""
+    """A consumer protocol heartbeat response. `assigned` is the member's full assignment, or None if unchanged."""
 
     error: ErrorCode = ErrorCode.NONE
     text: str | None = None
@@ -109,14 +110,14 @@ Result: TypeAlias = JoinResult | SyncResult | LeaveResult | BeatResult | ErrorCo
 
 
 class Answer(NamedTuple):
-    """Tell `result` to whoever holds `ticket`."""
+    """An effect that sends `result` to the request identified by `ticket`."""
 
     ticket: object
     result: Result
 
 
 class Save(NamedTuple):
-    """Replicate the group's new record; answers that come after it wait until that is committed."""
+    """An effect that replicates the group's new record. Later responses wait for its commit."""
 
     record: GroupRecord
 

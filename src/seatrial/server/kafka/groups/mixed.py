@@ -1,9 +1,10 @@
-"""Members of the classic protocol in a group of the consumer protocol, while its consumers are upgraded (KIP-848).
+"""Classic members in a consumer protocol group, as during a rolling upgrade of consumers (KIP-848).
 
-To such a member the group looks like one that somebody else leads: JoinGroup tells it a generation, which is its epoch,
-SyncGroup what the coordinator assigned, and Heartbeat, that it has to join again whenever there is news for it.  Its
-subscription says what it still has, which is how it acknowledges what was taken from it.
-Rule: a group is of this kind as long as one member speaks the consumer protocol.
+To a classic member, the group appears to be led by another member. JoinGroup returns its epoch as the generation,
+SyncGroup returns the coordinator's assignment, and Heartbeat asks it to rejoin whenever its assignment must change. It
+acknowledges revocations through the owned partitions in its subscription.
+
+A group is of this kind for as long as at least one member uses the consumer protocol.
 """
 
 from __future__ import annotations
@@ -29,9 +30,9 @@ _STRANGER: Final = ConsumerRecord("", None, None, "", "", 0, ())
 
 
 class MixedGroup(ConsumerGroup):
-    """A `ConsumerGroup` that answers what `ClassicGroup` does."""
+    """A `ConsumerGroup` that also handles the requests of `ClassicGroup`."""
 
-    # ---- from one protocol to the other ----------------------------------------------------------------------------
+    # ---- protocol conversion ---------------------------------------------------------------------------------------
 
     @classmethod
     def taken_over(
@@ -43,7 +44,7 @@ class MixedGroup(ConsumerGroup):
         new_id: Callable[[], str],
         now_ms: int,
     ) -> Self | None:
-        """The group for a first member of the consumer protocol; None where the others are no consumers."""
+        """Convert a classic group to the consumer protocol. Return None if its members are not consumers."""
         group = cls(classic.group_id, limits, settings, seen, new_id)
         epoch = classic.generation
         group.head = ConsumersHead(epoch, epoch)
@@ -74,13 +75,14 @@ class MixedGroup(ConsumerGroup):
 
     @property
     def is_classic_again(self) -> bool:
-        """No member speaks the consumer protocol any more."""
+        """Whether the group has members and none of them uses the consumer protocol."""
         return bool(self.members) and all(member.is_classic for member in self.members.values())
 
     def classic_record(self) -> GroupRecord:
-        """The same members in a group of the classic protocol.
+        """Return the record of a classic group with the same members.
 
-        Nobody has heard of a later epoch than the target's, and who has come to that goes on until it joins.
+        The generation is the target epoch. No member has seen a later one, and a member at that epoch can continue
+        until it rejoins.
         """
         members = tuple(
             MemberRecord(
@@ -102,7 +104,7 @@ class MixedGroup(ConsumerGroup):
     # ---- joining ---------------------------------------------------------------------------------------------------
 
     def join(self, ticket: object, request: JoinRequest, now_ms: int) -> None:
-        """Answered at once with a JoinResult in which nobody leads."""
+        """Handle JoinGroup, responding immediately with a JoinResult that names no leader."""
         member_id, instance_id = request.identity
         error = self._refuse_join(request)
         if not error and not member_id and instance_id is None and request.needs_known_id:
@@ -115,7 +117,7 @@ class MixedGroup(ConsumerGroup):
             member_id = f"{instance_id or request.client_id}-{self._new_id()}"
             known = None if instance_id is None else self.members.get(self._static.get(instance_id, ""))
         subscription = read_subscription(request.protocols[0][1], self._seen.topics)
-        assert subscription is not None  # or the request was refused
+        assert subscription is not None  # otherwise the request was rejected above
         member = replace(
             known or _STRANGER,
             member_id=member_id,
@@ -169,10 +171,10 @@ class MixedGroup(ConsumerGroup):
             return ErrorCode.GROUP_MAX_SIZE_REACHED
         return ErrorCode.NONE
 
-    # ---- assignments, and staying ----------------------------------------------------------------------------------
+    # ---- assignments and heartbeats --------------------------------------------------------------------------------
 
     def sync(self, ticket: object, request: SyncRequest, now_ms: int) -> None:
-        """Answered at once with a SyncResult."""
+        """Handle SyncGroup, responding immediately with a SyncResult."""
         found = self._classic_member(request.identity, request.generation)
         if isinstance(found, ErrorCode):
             self._answer(ticket, SyncResult(error=found))
@@ -194,7 +196,7 @@ class MixedGroup(ConsumerGroup):
         return write_assignment(subscription.version if subscription else 0, assigned, self._seen)
 
     def heartbeat(self, identity: Identity, generation: int, now_ms: int) -> ErrorCode:
-        """NONE, or REBALANCE_IN_PROGRESS: join again, there is news."""
+        """Handle Heartbeat. REBALANCE_IN_PROGRESS asks the member to rejoin for a new assignment."""
         found = self._classic_member(identity, generation)
         if isinstance(found, ErrorCode):
             return found
@@ -209,7 +211,7 @@ class MixedGroup(ConsumerGroup):
         return ErrorCode.REBALANCE_IN_PROGRESS
 
     def _has_news(self, member: ConsumerRecord) -> bool:
-        """A new epoch, something to give up, or something that has become free for it."""
+        """Return whether the member has a new epoch, partitions to revoke, or target partitions that are now free."""
         if member.epoch < self.head.epoch or member.revoking:
             return True
         return any(one not in self._owners for one in self.targets.get(member.member_id, ()))
@@ -233,7 +235,7 @@ class MixedGroup(ConsumerGroup):
     # ---- leaving ---------------------------------------------------------------------------------------------------
 
     def leave(self, ticket: object, identities: Sequence[Identity], now_ms: int) -> None:
-        """Answered with an error for each; a static member may be named by its instance id alone."""
+        """Handle LeaveGroup, with one error code per identity. A static member may give only its instance id."""
         errors = tuple(self._leave_one(identity) for identity in identities)
         if ErrorCode.NONE in errors:
             self._raise_epoch()

@@ -1,6 +1,6 @@
-"""A group's generations: how one rebalance begins, waits, and ends in the next; part of `classic_group`.
+"""The generations and rebalance phases of a classic group.
 
-Rule: as there.  Knows nothing of requests: it is told who waits, and who is gone.
+This is the base class of `classic.ClassicGroup`, and that module's invariant applies here too.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _STATE_OF: Final[Mapping[GroupPhase, GroupState]] = {
     GroupPhase.STABLE: GroupState.STABLE,
 }
 _PHASE_OF: Final = {state: phase for phase, state in _STATE_OF.items()}
-# Who may follow whom; the tests read it.
+# The legal state transitions, which the tests also read.
 LEGAL: Final[Mapping[GroupState, frozenset[GroupState]]] = {
     GroupState.EMPTY: frozenset({GroupState.PREPARING_REBALANCE, GroupState.DEAD}),
     GroupState.PREPARING_REBALANCE: frozenset({GroupState.COMPLETING_REBALANCE, GroupState.EMPTY}),
@@ -33,7 +33,7 @@ LEGAL: Final[Mapping[GroupState, frozenset[GroupState]]] = {
 
 
 class Rebalance:
-    """A group; `new_id` gives the random part of a member id.  Times are milliseconds of any steady clock."""
+    """A classic group's state. `new_id` returns the random part of a member id. Times are monotonic milliseconds."""
 
     def __init__(self, group_id: str, limits: GroupLimits, new_id: Callable[[], str]) -> None:
         self.group_id = group_id
@@ -47,15 +47,15 @@ class Rebalance:
         self._limits = limits
         self._new_id = new_id
         self._phase_deadline_ms: int | None = None
-        self._initial_left_ms: int | None = None  # of the wait for more members; None outside of it
-        self._has_newcomers = False  # since that wait began, or was last prolonged
-        self._to_sync: dict[str, None] = {}  # members of this generation that have not asked for their assignment
+        self._initial_left_ms: int | None = None  # the remaining initial rebalance delay, or None outside of it
+        self._has_newcomers = False  # since the initial delay started or was last extended
+        self._to_sync: dict[str, None] = {}  # members of this generation that have not sent SyncGroup
 
     @classmethod
     def restored(
         cls, group_id: str, record: GroupRecord, limits: GroupLimits, new_id: Callable[[], str], now_ms: int
     ) -> Self:
-        """What a new coordinator makes of the record: every session begins anew, in full."""
+        """Rebuild a group from its record on a new coordinator. Every session restarts with its full timeout."""
         group = cls(group_id, limits, new_id)
         group.state = _STATE_OF[record.phase]
         group.generation, group.protocol_type = record.generation, record.protocol_type
@@ -77,14 +77,14 @@ class Rebalance:
 
     @property
     def next_deadline_ms(self) -> int | None:
-        """When `expire` has something to do, at the earliest."""
+        """The earliest time at which `expire` may have work to do."""
         session = self.members.next_deadline_ms
         if session is None or self._phase_deadline_ms is None:
             return self._phase_deadline_ms if session is None else session
         return min(session, self._phase_deadline_ms)
 
     def expire(self, now_ms: int) -> None:
-        """End the sessions and the waits whose time is up."""
+        """Handle the sessions and rebalance phases that have timed out."""
         gone = self.members.expired(now_ms)
         members = [member for member in (self.members.get(identity.member_id) for identity in gone) if member]
         for member in members:
@@ -119,7 +119,7 @@ class Rebalance:
     # ---- rebalancing -----------------------------------------------------------------------------------------------
 
     def _rebalance(self, now_ms: int) -> None:
-        """Begin one, or see whether the one that is under way can be completed."""
+        """Start a rebalance, or complete the one in progress if possible."""
         if self.state == GroupState.PREPARING_REBALANCE:
             self._complete_join_if_all_are_here(now_ms)
             return
@@ -146,12 +146,12 @@ class Rebalance:
             self._complete_join(now_ms)
 
     def _complete_join(self, now_ms: int) -> None:
-        """The next generation is of those who have joined, and of static members, that may come back."""
+        """Start the next generation with the members that have joined and the static members, which may return."""
         for member in [m for m in self.members if m.joining is None and m.instance_id is None]:
             reached("a rebalance went on without a member that did not join in time")
             self._remove(member)
         if len(self.members) and not self._elect():
-            self._phase_deadline_ms = now_ms + self.members.rebalance_timeout_ms  # until their sessions end
+            self._phase_deadline_ms = now_ms + self.members.rebalance_timeout_ms  # wait until their sessions expire
             return
         self._phase_deadline_ms = self._initial_left_ms = None
         self.generation = self.generation % 0x7FFFFFFF + 1
@@ -174,7 +174,7 @@ class Rebalance:
         self._await_syncs(now_ms)
 
     def _elect(self) -> bool:
-        """The leader stays if it has joined; else the first one who has.  False: nobody has."""
+        """Keep the leader if it has joined, otherwise choose the first member that has. Return False if none has."""
         leader = self.members.get(self.leader)
         if leader is None or leader.joining is None:
             joined = next((member for member in self.members if member.joining is not None), None)
@@ -214,7 +214,7 @@ class Rebalance:
             self.leader = next((other.member_id for other in self.members), "")
 
     def _after_removal(self, now_ms: int, *, was_member: bool) -> None:
-        """A generation that has lost a member is over; a rebalance may have waited for nobody else."""
+        """Rebalance after a removal, which ends the generation or may unblock a rebalance in progress."""
         if self.state == GroupState.PREPARING_REBALANCE or (was_member and self.state != GroupState.EMPTY):
             self._rebalance(now_ms)
 
@@ -252,7 +252,7 @@ class Rebalance:
     def _wait_for_join(
         self, member: Member, ticket: object | None, then: ErrorCode = ErrorCode.REBALANCE_IN_PROGRESS
     ) -> None:
-        """Keep the ticket, and answer the one that it takes the place of."""
+        """Set the member's pending join ticket, and fail the previous one with `then`."""
         before = self.members.wait_for_join(member, ticket)
         if before is not None:
             self._refuse(before, then, member.member_id)

@@ -1,7 +1,6 @@
-"""How consumer groups are kept: their settings, and which shard of them holds a group.
+"""Consumer group settings, and the mapping from a group to its shard.
 
-Rule: this is all of groups that a node imports before somebody asks for one.
-Knows nothing of what groups do.
+This is the only group module that a node imports before the first request for a group.
 """
 
 from __future__ import annotations
@@ -10,15 +9,15 @@ from typing import Final
 
 import msgspec
 
-GROUPS_TOPIC: Final = "__consumer_offsets"  # what holds the groups: an internal topic, one shard a partition
-TRANSACTIONS_TOPIC: Final = "__transaction_state"  # and what holds transactions, likewise
+GROUPS_TOPIC: Final = "__consumer_offsets"  # the internal topic that stores groups, one shard per partition
+TRANSACTIONS_TOPIC: Final = "__transaction_state"  # the internal topic that stores transactions
 
 
 class GroupLimits(msgspec.Struct, frozen=True, kw_only=True):
-    """What a group takes; times in milliseconds, names after Kafka's own settings.
+    """The limits of a group. Times are in milliseconds, and the names follow Kafka's settings.
 
-    `initial_rebalance_delay_ms`: how long an empty group waits for more members before its first generation.
-    `new_member_join_timeout_ms`: a new member whose client is gone may keep a rebalance waiting so long, no longer.
+    `initial_rebalance_delay_ms` is how long an empty group waits for more members before its first generation.
+    `new_member_join_timeout_ms` limits how long a new member whose client has gone can delay a rebalance.
     """
 
     min_session_timeout_ms: int = 6_000
@@ -30,20 +29,21 @@ class GroupLimits(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ConsumerLimits(msgspec.Struct, frozen=True, kw_only=True):
-    """How members of the consumer protocol are held to their word; in milliseconds, names after Kafka's settings."""
+    """The timeouts for consumer protocol members, in milliseconds and named after Kafka's settings."""
 
     session_timeout_ms: int = 45_000
     heartbeat_interval_ms: int = 5_000
 
 
 class GroupSettings(msgspec.Struct, frozen=True, kw_only=True):
-    """How consumer groups are kept.
+    """The cluster's consumer group settings.
 
-    `coordinators`: how many shards they are divided into, each with a Raft group and a coordinator of its own; it
-    counts when the first group is asked for.  One a node of a small cluster shares the work out, and an idle Raft
-    group costs 0.04 % of a core.
-    `consumers`: of groups that say nothing else.
-    `offsets_retention_ms`: how long after its last member left a group's offsets are kept.
+    Attributes:
+        coordinators: The number of shards, each with its own Raft group and coordinator. It is fixed at the first
+            request for a group. One per node spreads the load in a small cluster, and an idle Raft group costs 0.04 %
+            of a core.
+        consumers: The defaults for groups without their own settings.
+        offsets_retention_ms: How long a group's offsets are kept after its last member leaves.
     """
 
     coordinators: int = 3
@@ -54,7 +54,7 @@ class GroupSettings(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def java_hash(text: str) -> int:
-    """The absolute value of Java's `String.hashCode` (0 of its least): how Kafka finds a group's partition."""
+    """Return the absolute value of Java's `String.hashCode` (0 for the minimum), as Kafka uses to place groups."""
     value = 0
     for unit in memoryview(text.encode("utf-16-le", "surrogatepass")).cast("H"):
         value = (31 * value + unit) & 0xFFFFFFFF
@@ -62,5 +62,5 @@ def java_hash(text: str) -> int:
 
 
 def shard_of(group_id: str, shards: int) -> int:
-    """The number of the shard that holds a group."""
+    """Return the number of the shard that holds a group."""
     return java_hash(group_id) % shards

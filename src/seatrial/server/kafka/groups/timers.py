@@ -1,4 +1,4 @@
-"""Deadlines by name, for state machines that are told the time."""
+"""Named deadlines for state machines that receive the time as an argument."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from heapq import heappop, heappush
 
 
 class Timers:
-    """Rule: moving a deadline back costs nothing; the heap learns of it when the old one is due."""
+    """A set of deadlines. Postponing one is free, because the heap is updated only when the old one is due."""
 
     def __init__(self) -> None:
         self._due_ms: dict[tuple[str, str], int] = {}
@@ -30,11 +30,11 @@ class Timers:
 
     @property
     def next_ms(self) -> int | None:
-        """When to look next; may be too early, never too late."""
+        """The next time to check. It may be early but is never late."""
         return self._heap[0][0] if self._heap else None
 
     def take_due(self, now_ms: int) -> list[tuple[str, str]]:
-        """Those whose time has come; they are dropped."""
+        """Remove and return the names of the timers that are due."""
         due = []
         while self._heap and self._heap[0][0] <= now_ms:
             armed_ms, name = heappop(self._heap)

@@ -1,6 +1,6 @@
-"""Regular expressions over topic names, as members of the consumer protocol send them (KIP-848), by RE2 itself.
+"""Topic subscription patterns of the consumer protocol (KIP-848), matched with RE2.
 
-Rule: matching takes time that is linear in the name, whatever the expression is, because any client may send one.
+Any client may send a pattern, so matching must take linear time in the name's length for every pattern.
 """
 
 from __future__ import annotations
@@ -8,19 +8,19 @@ from __future__ import annotations
 from functools import lru_cache
 from typing import Final
 
-MEMORY_BYTES_MAX: Final = 1 << 20  # of one expression: what would take more is refused
-KNOWN_MAX: Final = 20_000  # names whose answer is kept
+MEMORY_BYTES_MAX: Final = 1 << 20  # per pattern; a larger one is rejected
+KNOWN_MAX: Final = 20_000  # the number of cached match results
 
 
 class InvalidPattern(ValueError):
-    """It is none, or a too large one; the message says what is wrong."""
+    """The pattern is invalid or too large."""
 
 
 class TopicPattern:
-    """One expression, which has to match a whole name.  Raises InvalidPattern."""
+    """A compiled pattern, which must match a whole topic name. Raises InvalidPattern."""
 
     def __init__(self, text: str) -> None:
-        import re2  # takes as long as all the rest of a start's imports for the protocol, and few clients ask for it
+        import re2  # as slow to import as the rest of the protocol code, and rarely needed
 
         options = re2.Options()
         options.log_errors = False
