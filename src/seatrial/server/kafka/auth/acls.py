@@ -1,7 +1,7 @@
-"""What one client may do: Kafka's ACLs, as its own authorizer weighs them.
+"""Evaluate Kafka ACLs for one client, with the semantics of Kafka's authorizer.
 
-Rule: a super user may do everything; else one ACL that denies beats all that allow; else one that allows is needed.
-Whoever may read, write, delete or alter a thing may describe it too; whoever may alter its settings may see them.
+A super user may do everything. For other users, a matching DENY overrides every ALLOW, and at least one ALLOW is
+required. READ, WRITE, DELETE and ALTER imply DESCRIBE, and ALTER_CONFIGS implies DESCRIBE_CONFIGS.
 """
 
 from __future__ import annotations
@@ -15,11 +15,11 @@ from seatrial.server.state.security import EVERYTHING, PREFIXED, Acl
 ANONYMOUS: Final = "User:ANONYMOUS"
 EVERYBODY: Final = "User:*"
 CLUSTER_NAME: Final = "kafka-cluster"
-REMEMBERED_MAX: Final = 10_000  # decisions of one client
+REMEMBERED_MAX: Final = 10_000  # cached decisions per client
 
 
 class Resource(IntEnum):
-    """Kinds of things that ACLs are about; Kafka's `ResourceType`."""
+    """Kafka's `ResourceType`."""
 
     TOPIC = 2
     GROUP = 3
@@ -55,7 +55,7 @@ class Permission(IntEnum):
     ALLOW = 3
 
 
-# Of an operation: those of which each brings it along, where it is allowed.
+# Maps an operation to the operations that imply it when they are allowed.
 _IMPLIED_BY: Final = {
     Operation.DESCRIBE: {Operation.READ, Operation.WRITE, Operation.DELETE, Operation.ALTER},
     Operation.DESCRIBE_CONFIGS: {Operation.ALTER_CONFIGS},
@@ -63,26 +63,26 @@ _IMPLIED_BY: Final = {
 
 
 class Rules(Protocol):
-    """Where the ACLs are (`machines.security.Security`, as part of the metadata)."""
+    """The source of the ACLs, which is the cluster metadata (`state.security.Security`)."""
 
     @property
     def acls(self) -> Sequence[Acl]: ...
 
 
 class Access:
-    """Of one client, by its principal ("User:alice") and address; asked for each request, so it remembers."""
+    """ACL decisions for one principal ("User:alice") and host. They are cached, because every request is checked."""
 
     def __init__(self, principal: str, host: str, rules: Rules, super_users: Collection[str]) -> None:
         self._principals = (principal, EVERYBODY)
         self._hosts = (host, EVERYTHING)
         self._rules = rules
         self._is_super = principal in super_users
-        self._of: Sequence[Acl] = ()  # the ACLs that `_own` and `_known` follow from
+        self._of: Sequence[Acl] = ()  # the ACLs from which `_own` and `_known` were derived
         self._own: list[Acl] = []
         self._known: dict[tuple[int, int, str], bool] = {}
 
     def allows(self, operation: Operation, resource: Resource, name: str = CLUSTER_NAME) -> bool:
-        """Whether it may do this with the thing of that name."""
+        """Return whether the client may perform the operation on the named resource."""
         if self._is_super:
             return True
         self._look()
@@ -95,19 +95,17 @@ class Access:
         return known
 
     def reads(self, topic: str) -> bool:
-        """Whether it may read the topic's records."""
         return self.allows(Operation.READ, Resource.TOPIC, topic)
 
     def writes(self, topic: str) -> bool:
-        """Whether it may write to the topic."""
         return self.allows(Operation.WRITE, Resource.TOPIC, topic)
 
     def writes_as(self, transactional_id: str) -> bool:
-        """Whether it may write under this id."""
+        """Return whether the client may write with this transactional id."""
         return self.allows(Operation.WRITE, Resource.TRANSACTIONAL_ID, transactional_id)
 
     def allows_on_some(self, operation: Operation, resource: Resource) -> bool:
-        """Whether there can be a thing of this kind that it may do this with."""
+        """Return whether the operation is allowed on at least one possible resource of this type."""
         if self._is_super:
             return True
         self._look()
@@ -116,7 +114,7 @@ class Access:
         return any(_allows(acl, operation) and not any(_hides(no, acl) for no in denying) for acl in told)
 
     def operations(self, resource: Resource, name: str, all_of_them: int) -> int:
-        """Of these operations, given as bits, those that it may do (KIP-430)."""
+        """Return the subset of the operations bitmask that the client is allowed (KIP-430)."""
         allowed = (one for one in Operation if all_of_them >> one & 1 and self.allows(one, resource, name))
         return sum(1 << one for one in allowed)
 
@@ -144,7 +142,7 @@ def _denies(acl: Acl, operation: Operation) -> bool:
 
 
 def _hides(denying: Acl, allowing: Acl) -> bool:
-    """Whether nothing is left of what one allows, because the other denies all of it."""
+    """Return whether the DENY rule covers every resource that the ALLOW rule covers."""
     if denying.pattern == PREFIXED:
         return allowing.name.startswith(denying.name)
     return denying.name == EVERYTHING or (denying.pattern, denying.name) == (allowing.pattern, allowing.name)

@@ -1,6 +1,6 @@
-"""What a client may do with a thing, as answers tell it (KIP-430): everything, but for what ACLs keep from it.
+"""The bitmasks of authorized operations in responses (KIP-430), before ACLs are applied.
 
-Each number has a bit for each of Kafka's operations (`AclOperation`) that there are on things of its kind.
+Each mask has a bit for every Kafka operation (`AclOperation`) that applies to its resource type.
 """
 
 from __future__ import annotations

@@ -1,9 +1,10 @@
-"""Which rights each request takes, and what is answered where they are missing.
+"""The permissions that each request requires, and the responses when they are missing.
 
-Rule: this is the one place where requests are checked, before their handlers see them; a request without a row in
-GUARDS is refused.  What somebody may not touch is taken out of the request, and put into the answer with Kafka's own
-error; what he may not even know of is left out of answers that list everything.  Produce and Fetch, which are read by
-codecs of their own, ask `ClientContext.access` themselves.
+Requests are authorized here, before their handlers run. Unauthorized elements are removed from the request and added to
+the response with Kafka's error code. Resources that the client may not describe are omitted from listings. Produce and
+Fetch have their own codecs and check `ClientContext.access` themselves.
+
+Invariant: a request without a row in GUARDS is rejected.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from seatrial.server.kafka.protocol.errors import ErrorCode
 from seatrial.server.kafka.protocol.schemas import Field
 
 T = TypeVar("T")
-Serve: TypeAlias = Callable[[], Awaitable[Any]]  # what is left of the request
+Serve: TypeAlias = Callable[[], Awaitable[Any]]  # handles the authorized part of the request
 Guard: TypeAlias = Callable[[Access, Call, ApiKey, Serve], Awaitable[Any]]
 
 REFUSED: Final[Mapping[Resource, ErrorCode]] = {
@@ -34,14 +35,17 @@ _IDENTITY: Final = frozenset({"name", "topic", "group_id", "transactional_id", "
 _INDEX: Final = frozenset({"partition_index", "partition_id", "partition"})
 _PARTITIONS: Final = frozenset({"partitions", "results_by_partition", "partition_result"})
 _ERRORS: Final = frozenset({"error_code", "partition_error_code"})
-_CONFIGURED: Final = {2: Resource.TOPIC, 32: Resource.GROUP}  # by DescribeConfigs' numbers; the others are brokers'
+# By DescribeConfigs resource type; others refer to brokers.
+_CONFIGURED: Final = {2: Resource.TOPIC, 32: Resource.GROUP}
 _NOWHERE: Final = {"node_id": -1, "host": "", "port": -1}
 
 
 @dataclass(frozen=True, slots=True)
 class Need:
-    """A right without which the whole request is refused.  named_by: the request's field that names the thing; where
-    that is null, nothing is needed."""
+    """A permission without which the whole request is rejected.
+
+    `named_by` is the request field that names the resource. If that field is null, no permission is required.
+    """
 
     operation: Operation
     resource: Resource
@@ -54,7 +58,7 @@ class Need:
 
 @dataclass(frozen=True, slots=True)
 class Each:
-    """A right that is needed for each element of one of the request's arrays.  answers: the array of its results."""
+    """A permission required for each element of a request array. `answers` names the array of results."""
 
     operation: Operation
     resource: Resource
@@ -63,7 +67,7 @@ class Each:
 
 
 def _guarded(*needs: Need, each: Each | None = None, elements: str = "topics", answers: str = "topics") -> Guard:
-    """`elements` and `answers` name the arrays that have to be answered one by one where all is refused."""
+    """Build a guard. If the whole request is rejected, each of `elements` gets an error result in `answers`."""
 
     async def guard(access: Access, call: Call, key: ApiKey, serve: Serve) -> Any:
         request, stem = call.request, APIS[key].message
@@ -83,12 +87,12 @@ def _guarded(*needs: Need, each: Each | None = None, elements: str = "topics", a
 
 
 async def _without(call: Call, stem: str, serve: Serve, each: Each, allowed: Callable[[Any], bool]) -> Any:
-    """Serve what is allowed, and answer the rest."""
+    """Serve the allowed elements and add error results for the others."""
     left, refused = _split(getattr(call.request, each.elements) or (), allowed)
     if not refused:
         return await serve()
     told = _answers(stem, each.answers, refused, REFUSED[each.resource])
-    if not left:  # which some requests would take for everything
+    if not left:  # some requests treat an empty list as "all"
         return message(f"{stem}Response").new(**{each.answers: told})
     setattr(call.request, each.elements, left)
     answer = await serve()
@@ -97,7 +101,7 @@ async def _without(call: Call, stem: str, serve: Serve, each: Each, allowed: Cal
 
 
 def _split(elements: Sequence[T], allowed: Callable[[T], bool]) -> tuple[list[T], list[T]]:
-    """Those that are allowed, and the others."""
+    """Partition the elements into (allowed, rejected)."""
     left: list[T] = []
     refused: list[T] = []
     for element in elements:
@@ -106,7 +110,7 @@ def _split(elements: Sequence[T], allowed: Callable[[T], bool]) -> tuple[list[T]
 
 
 def _name_of(call: Call, element: Any) -> str | None:
-    """Of a topic, group or transactional id; None for a topic's id that nobody has, which tells nothing."""
+    """Return an element's resource name, or None for an unknown topic id, which reveals nothing."""
     if isinstance(element, str):
         return element
     name: str | None = getattr(element, "topic", None) or getattr(element, "name", None)
@@ -116,7 +120,7 @@ def _name_of(call: Call, element: Any) -> str | None:
     return None if known is None else known.name
 
 
-# ---- answers of what is refused ------------------------------------------------------------------------------------
+# ---- error responses -----------------------------------------------------------------------------------------------
 
 
 def _all_refused(call: Call, stem: str, error: ErrorCode, elements: str, answers: str) -> Any:
@@ -139,7 +143,7 @@ def _answers(stem: str, array: str, elements: Sequence[Any], error: ErrorCode) -
 
 
 def _answer(stem: str, field: Field, element: Any, error: ErrorCode) -> Any:
-    """One result: whatever it shares with what was asked for, and the error wherever there is room for one."""
+    """Build one result by copying the fields that it shares with the request and setting every error field."""
     values: dict[str, Any] = {}
     for part in field.fields:
         if part.name in _ERRORS:
@@ -160,7 +164,7 @@ def _answer(stem: str, field: Field, element: Any, error: ErrorCode) -> Any:
     return message(f"{stem}Response").structure(field.type_name)(**values)
 
 
-# ---- requests with rules of their own ------------------------------------------------------------------------------
+# ---- requests with special rules -----------------------------------------------------------------------------------
 
 
 async def _free(access: Access, call: Call, key: ApiKey, serve: Serve) -> Any:
@@ -186,7 +190,7 @@ async def _metadata(access: Access, call: Call, key: ApiKey, serve: Serve) -> An
         is_empty = not request.topics
         answer = await serve()
         told = _answers("Metadata", "topics", refused, ErrorCode.TOPIC_AUTHORIZATION_FAILED)
-        answer.topics = [*(() if is_empty else answer.topics), *told]  # version 0 takes none for all
+        answer.topics = [*(() if is_empty else answer.topics), *told]  # version 0 treats an empty list as "all"
     for topic in answer.topics:
         _tell_rights(access, topic, ON_TOPIC, Resource.TOPIC, topic.name)
     return _with_cluster_rights(access, answer)
@@ -282,7 +286,7 @@ async def _init_producer_id(access: Access, call: Call, key: ApiKey, serve: Serv
 
 
 async def _add_partitions(access: Access, call: Call, key: ApiKey, serve: Serve) -> Any:
-    """All or nothing: beside a topic that is refused, the others are not attempted."""
+    """Authorize atomically. If one topic is rejected, the others are not attempted."""
     request, array = call.request, "results_by_topic_v3_and_below"
     topics = request.v3_and_below_topics
 
@@ -302,7 +306,7 @@ async def _add_partitions(access: Access, call: Call, key: ApiKey, serve: Serve)
 
 
 async def _offset_fetch(access: Access, call: Call, key: ApiKey, serve: Serve) -> Any:
-    """Of several groups from version 8 on; where all topics are asked for, those that may not be seen are left out."""
+    """Authorize each group (several from version 8 on). A request for all topics omits the unauthorized ones."""
     request, codec, many = call.request, message("OffsetFetchResponse"), call.version >= 8
     groups, refused_groups = _split(
         request.groups if many else [request], lambda g: access.allows(Operation.DESCRIBE, Resource.GROUP, g.group_id)
@@ -317,7 +321,7 @@ async def _offset_fetch(access: Access, call: Call, key: ApiKey, serve: Serve) -
 
     def visible(topic: Any) -> bool:
         name = _name_of(call, topic)
-        return name is None or _sees(access, name)  # an id that nobody has tells nothing
+        return name is None or _sees(access, name)  # an unknown id reveals nothing
 
     for group in groups:
         if group.topics is not None:
@@ -335,7 +339,7 @@ async def _offset_fetch(access: Access, call: Call, key: ApiKey, serve: Serve) -
 
 
 def _nothing_fetched(topic: Any, many: bool) -> Any:
-    """A topic in whose offsets somebody may not look."""
+    """Build the result for a topic whose offsets the client may not read."""
     codec, plural = message("OffsetFetchResponse"), "s" if many else ""
     partition = codec.structure(f"OffsetFetchResponsePartition{plural}")
     error = ErrorCode.TOPIC_AUTHORIZATION_FAILED
@@ -359,7 +363,7 @@ async def _describe_groups(access: Access, call: Call, key: ApiKey, serve: Serve
 
 
 async def _describe_consumer_groups(access: Access, call: Call, key: ApiKey, serve: Serve) -> Any:
-    """Not of groups whose members are given what the client may not know of."""
+    """Hide the members of any group that is assigned a topic that the client may not describe."""
     each = Each(Operation.DESCRIBE, Resource.GROUP, "group_ids", "groups")
     answer = await _without(
         call, "ConsumerGroupDescribe", serve, each, lambda name: access.allows(Operation.DESCRIBE, Resource.GROUP, name)
@@ -419,7 +423,7 @@ async def _alter_credentials(access: Access, call: Call, key: ApiKey, serve: Ser
 
 
 def _configs(operation: Operation, answers: str) -> Guard:
-    """Of topics each by its own right, of brokers by one on the cluster."""
+    """Build a guard that checks topics and groups individually, and brokers against the cluster resource."""
 
     async def guard(access: Access, call: Call, key: ApiKey, serve: Serve) -> Any:
         stem = APIS[key].message
@@ -502,7 +506,7 @@ GUARDS: Final[Mapping[ApiKey, Guard]] = {
 
 
 def authorized(access: Access, key: ApiKey, call: Call, handler: Handler) -> Coroutine[Any, Any, Any]:
-    """The handler's answer to what the client may do, with the refusal of the rest."""
+    """Run the handler on the authorized part of a request and return its response, with errors for the rest."""
 
     async def serve() -> Any:
         answer = handler(call)

@@ -1,8 +1,9 @@
-"""SaslHandshake and SaslAuthenticate: who a client is, by PLAIN or SCRAM, before anything else is served.
+"""Client authentication with SASL PLAIN or SCRAM: the SaslHandshake and SaslAuthenticate requests.
 
-Rule: until a client is known, nothing but ApiVersions and these two is served; who fails is told so in Kafka's words, a
-moment later, and hung up on.  Where sessions end (KIP-368), a client logs in again while it is connected, as the same
-user.
+Invariant: until a client is authenticated, only ApiVersions and these two requests are served.
+
+A failed login gets Kafka's error after a short delay, and the connection is closed. If sessions expire (KIP-368), the
+client reauthenticates on the same connection as the same user.
 """
 
 from __future__ import annotations
@@ -21,23 +22,27 @@ from seatrial.server.kafka.protocol.errors import ErrorCode
 from seatrial.server.state.security import Credential
 
 PLAIN: Final = "PLAIN"
-FAILED_S: Final = 0.1  # before a failed login is answered, as in Kafka: guessing takes longer so
+FAILED_S: Final = 0.1  # delay before a failed login's response, as in Kafka, to slow down guessing
 _BEFORE: Final = frozenset({ApiKey.API_VERSIONS, ApiKey.SASL_HANDSHAKE, ApiKey.SASL_AUTHENTICATE})
 
 
 class Users(Protocol):
-    """Where users and their passwords are."""
+    """The store of users and their credentials."""
 
     def credential(self, user: str, mechanism: int) -> Credential | None:
-        """For SCRAM."""
+        """Return the user's SCRAM credential for a mechanism, if any."""
 
     def check(self, user: str, password: str) -> Awaitable[bool]:
-        """Whether this is the user's password."""
+        """Verify the user's password."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SaslSettings:
-    """Of one listener.  session_s: after which a client has to log in again; 0: never.  admit: told who a client is."""
+    """The SASL settings of one listener.
+
+    `session_s` is the time until a client must reauthenticate, or 0 for never. `admit` is called with the principal of
+    each authenticated client.
+    """
 
     mechanisms: Sequence[str]
     users: Users
@@ -48,19 +53,19 @@ class SaslSettings:
 
 
 class SaslSession:
-    """Of one connection."""
+    """The SASL state of one connection."""
 
     def __init__(self, settings: SaslSettings) -> None:
         self._settings = settings
-        self._mechanism = ""  # that was agreed on, while somebody logs in
+        self._mechanism = ""  # the negotiated mechanism, during a login
         self._scram: ScramExchange | None = None
-        self._wants_raw = False  # tokens come without a request around them (SaslHandshake 0)
+        self._wants_raw = False  # tokens are sent without a request wrapper (SaslHandshake version 0)
         self._known: tuple[str, str] | None = None  # user and mechanism
         self._until_s = float("inf")
 
     @property
     def takes_tokens(self) -> bool:
-        """What comes next is no request, but a token alone."""
+        """Whether the next frame is a bare token instead of a request."""
         return self._wants_raw and bool(self._mechanism)
 
     @property
@@ -69,7 +74,7 @@ class SaslSession:
         return self._known is not None
 
     def why_early(self, key: ApiKey) -> str | None:
-        """Why this request cannot be served yet, or no more."""
+        """Return the reason why this request requires a login or a new login, or None."""
         if key in _BEFORE:
             return None
         if self._known is None:
@@ -79,7 +84,7 @@ class SaslSession:
         return None
 
     def begin(self, mechanism: str, *, raw: bool) -> ErrorCode:
-        """Agree on a mechanism."""
+        """Negotiate a mechanism."""
         if self._known is not None and not self._settings.session_s:
             return ErrorCode.ILLEGAL_SASL_STATE
         if mechanism not in self._settings.mechanisms:
@@ -93,7 +98,7 @@ class SaslSession:
         return ErrorCode.NONE
 
     async def answer(self, client: ClientContext, token: bytes) -> tuple[bytes, int]:
-        """What the mechanism says, and for how many milliseconds the session lasts.  Raises WrongCredentials."""
+        """Process a token and return (response token, session lifetime in ms). Raises WrongCredentials."""
         try:
             if self._scram is None:
                 user, told = await self._plain(token), b""
@@ -126,7 +131,7 @@ class SaslSession:
 
     @property
     def is_agreed(self) -> bool:
-        """Whether a mechanism was agreed on, for the login that now comes."""
+        """Whether a mechanism has been negotiated for the next login."""
         return bool(self._mechanism)
 
     @property
@@ -138,7 +143,7 @@ class SaslSession:
         return self._settings.mechanisms
 
     async def answer_raw(self, client: ClientContext, token: bytes) -> list[Any]:
-        """As a frame.  Raises CloseConnection: there is no other word for a login that failed."""
+        """Process a bare token and return the response frame. A failure can only be signalled by CloseConnection."""
         mechanism = self._mechanism
         try:
             told, _ = await self.answer(client, token)
@@ -148,7 +153,7 @@ class SaslSession:
 
 
 def sasl_handshake(call: Call) -> Any:
-    """SaslHandshake 0 and 1: of version 0, what follows are bare tokens."""
+    """Handle SaslHandshake versions 0 and 1. After version 0, the client sends bare tokens."""
     session, codec = call.client.sasl, message("SaslHandshakeResponse")
     if session is None:
         return codec.new(error_code=ErrorCode.ILLEGAL_SASL_STATE)
@@ -159,7 +164,7 @@ def sasl_handshake(call: Call) -> Any:
 
 
 async def sasl_authenticate(call: Call) -> Any:
-    """SaslAuthenticate 0 to 2: the mechanism's own messages."""
+    """Handle SaslAuthenticate versions 0 to 2, which carry the mechanism's tokens."""
     session, client, codec = call.client.sasl, call.client, message("SaslAuthenticateResponse")
     if session is None or not session.is_agreed:
         if session is not None:

@@ -1,6 +1,6 @@
-"""SCRAM-SHA-256 and SCRAM-SHA-512 (RFC 5802, RFC 7677), on the side of the server.
+"""The server side of SCRAM-SHA-256 and SCRAM-SHA-512 (RFC 5802, RFC 7677).
 
-Rule: the server neither keeps nor learns a password, only what `derived` makes of it.
+The exchange never reveals the password to the server, which stores only the output of `derived`.
 """
 
 from __future__ import annotations
@@ -20,16 +20,16 @@ ITERATIONS_MAX: Final = 16_384
 
 
 class WrongCredentials(Exception):
-    """The client is not who it says, or does not speak the mechanism."""
+    """The credentials are wrong, or the client violated the mechanism's protocol."""
 
 
 def salted_password(password: str, mechanism: int, salt: bytes, iterations: int) -> bytes:
-    """Takes a millisecond or more, on purpose."""
+    """Compute SCRAM's salted password, which deliberately takes a millisecond or more."""
     return hashlib.pbkdf2_hmac(HASHES[mechanism], password.encode(), salt, iterations)
 
 
 def derived(user: str, mechanism: int, salt: bytes, iterations: int, salted: bytes) -> Credential:
-    """What the server keeps of a salted password."""
+    """Derive the stored credential from a salted password."""
     name = HASHES[mechanism]
     client_key = hmac.digest(salted, b"Client Key", name)
     stored_key = hashlib.new(name, client_key).digest()
@@ -37,7 +37,7 @@ def derived(user: str, mechanism: int, salt: bytes, iterations: int, salted: byt
 
 
 def is_password(password: str, credential: Credential) -> bool:
-    """Whether the credential was made of this password; takes as long as `salted_password`."""
+    """Return whether the credential was derived from this password. This is as slow as `salted_password`."""
     mechanism, salt, iterations = credential.mechanism, credential.salt, credential.iterations
     salted = salted_password(password, mechanism, salt, iterations)
     same = derived(credential.user, mechanism, salt, iterations, salted)
@@ -45,19 +45,19 @@ def is_password(password: str, credential: Credential) -> bool:
 
 
 class ScramExchange:
-    """One login: two messages of the client, two answers.  `user` is who it is once `is_done`."""
+    """One login, with two client messages and two responses. `user` is authenticated once `is_done` is set."""
 
     def __init__(self, find: Callable[[str], Credential | None], nonce: str) -> None:
         self._find = find
         self._nonce = nonce
         self._credential: Credential | None = None
         self._header = ""
-        self._so_far = ""  # of what both sides sign
+        self._so_far = ""  # the start of the message that both sides sign
         self.user = ""
         self.is_done = False
 
     def answer(self, token: bytes) -> bytes:
-        """Raises WrongCredentials."""
+        """Process a client message and return the response. Raises WrongCredentials."""
         try:
             text = token.decode()
             return (self._first(text) if self._credential is None else self._final(text)).encode()
@@ -88,7 +88,7 @@ class ScramExchange:
         unsigned, _, proof = text.rpartition(",p=")
         fields = dict(part.split("=", 1) for part in unsigned.split(","))
         if fields["r"] != self._nonce or b64decode(fields["c"]).decode() != self._header:
-            # Kafka 4 refuses it as well (CVE-2024-56128).
+            # Kafka 4 also rejects this (CVE-2024-56128).
             raise WrongCredentials("the client sends another nonce than it was given, as librdkafka before 2.6.1 does")
         name, signed = HASHES[credential.mechanism], f"{self._so_far},{unsigned}".encode()
         signature, given = hmac.digest(credential.stored_key, signed, name), b64decode(proof)
