@@ -1,4 +1,4 @@
-"""`python -m seatrial.server`: one node, without the cost of importing the rest of the command line."""
+"""The entry point for `python -m seatrial.server`, which runs one node without importing the rest of the CLI."""
 
 from __future__ import annotations
 

@@ -1,9 +1,7 @@
-"""Which Raft groups this node takes part in, and where everything is: the `kafka.backend.Backend`.
+"""The broker, which owns this node's Raft groups and implements `kafka.backend.Backend`.
 
-Rule: the metadata group alone says which topics and nodes there are; `hosting` carries out what it says of partitions,
-`membership` what it says of members.
-Group 0 is the metadata, group 1 the key-value store, partitions begin at 16.
-Knows nothing of requests, sockets and HTTP.
+The metadata group is the only authority on topics and nodes. `hosting` applies it to partitions, and `membership` to
+Raft configurations. Group 0 is the metadata, group 1 is the key-value store, and partitions start at 16.
 """
 
 from __future__ import annotations
@@ -67,21 +65,22 @@ METADATA_GROUP: Final = GroupId(0)
 KEY_VALUE_GROUP: Final = GroupId(1)
 REGISTER_ATTEMPT_S: Final = 1.0
 PRODUCER_ID_S: Final = 5.0
-RETRY_S: Final = 0.02  # what a leader is too full for, or about to hand over, is offered again after this
-TRANSACTIONS: Final = "transactions"  # what releases before did not know, as nodes tell each other
+RETRY_S: Final = 0.02  # retry interval when the leader is full or is transferring leadership
+TRANSACTIONS: Final = "transactions"  # features that older releases lack, as announced between nodes
 CONSUMERS: Final = "consumers"
 COMPACTION: Final = "compaction"
 SECURITY: Final = "security"
 ALIVE_SILENCE_US: Final = 2_000_000
-ALIVE_US: Final = 10_000  # how long what was found of that is told
+ALIVE_US: Final = 10_000  # how long the result of `alive_nodes` is cached
 ROLE_CHANGES_MAX: Final = 1_000
-# Idle partitions keep no file open; with many more than this, those that are written to would take turns all the time.
+# Partition replicas allowed per file descriptor. Idle partitions keep no file open, but with many more than this the
+# active ones would constantly evict each other.
 REPLICAS_A_FILE: Final = 4
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RoleChange:
-    """One change of a group's role, term or leader as this node saw it; `sequence` counts all of them from 1."""
+    """A change of a group's role, term or leader as seen by this node. `sequence` numbers the changes from 1."""
 
     sequence: int
     wall_ms: int
@@ -92,7 +91,7 @@ class RoleChange:
 
 
 class Broker:
-    """All replicas of this node and what they are for."""
+    """All replicas of this node, and the services built on them."""
 
     def __init__(
         self,
@@ -142,7 +141,7 @@ class Broker:
             first_call=int.from_bytes(rng.child("calls").bytes(8), "big"),
         )
         multiraft.listeners[PEER_CALLS] = self.calls.receive
-        # The other nodes that know each of these, by their own word.
+        # For each feature, the other nodes that have announced support for it.
         self.knowing: dict[str, set[NodeId]] = {
             feature: set() for feature in (TRANSACTIONS, CONSUMERS, COMPACTION, SECURITY)
         }
@@ -150,16 +149,16 @@ class Broker:
         self.role_changes_seen = 0
         own_max = REPLICAS_A_FILE * config.open_files
         self.replicas_max: dict[int, int] = {config.node_id: own_max} if own_max else {}
-        self._alive: Sequence[int] = ()  # what `alive_nodes` tells until then, with so much of the metadata applied
+        self._alive: Sequence[int] = ()  # the cached `alive_nodes`, with its expiry time and metadata index below
         self._alive_until_us = 0
         self._alive_with = Index(0)
         self._told: dict[GroupId, tuple[str, int, int | None]] = {}
 
     def start(self) -> None:
-        """Open the groups that every node has; topics follow as the metadata group applies them.
+        """Open the metadata and key-value groups. Partitions are opened as the metadata is applied.
 
         Raises:
-            DamagedLog: one of these two cannot be opened; without them the node is of no use.
+            DamagedLog: One of the two groups cannot be opened, so the node cannot run.
         """
         unsafe = self.config.unsafe
         voters = () if self.directory.joined else self.config.voters
@@ -208,9 +207,9 @@ class Broker:
         return self._clock.wall_ms()
 
     def alive_nodes(self) -> Sequence[int]:
-        """This node, and the registered ones that were heard a moment ago.
+        """Return the registered nodes that are this node or were heard from recently.
 
-        Asked for each of thousands of partitions by one request, so it is looked at again only after a while.
+        The result is cached briefly, because one request may need it for each of thousands of partitions.
         """
         now_us, known = self._clock.now_us(), self.metadata_replica.last_applied
         if now_us >= self._alive_until_us or known != self._alive_with:
@@ -232,8 +231,8 @@ class Broker:
         if hosted is not None and (hosted.leader_id >= 0 or hosted.replica.last_applied):
             known = hosted.leader_id >= 0
             return backend.Leadership(hosted.leader_id, hosted.leader_epoch if known else -1, hosted.in_sync)
-        # No replica here.  Where none says that it leads, the first that is up does, or knows who does; or all are new,
-        # and the first one is about to lead.
+        # There is no usable local replica. If no node has announced leadership, the first live replica is the leader,
+        # knows the leader or, in a new group, is about to be elected.
         described = self.metadata.topics.get(topic)
         if described is None:
             return backend.Leadership(-1, -1, ())
@@ -247,15 +246,15 @@ class Broker:
 
     @property
     def refused_groups(self) -> dict[str, str]:
-        """Name -> why its stored log cannot be used."""
+        """Maps the name of each rejected group to the reason why its stored log is unusable."""
         return self.hosting.refused
 
     def partitions(self) -> Sequence[HostedPartition]:
-        """All that have a replica here, in order of topic and number."""
+        """Return the local partitions, sorted by topic and number."""
         return [self.hosting.partitions[key] for key in sorted(self.hosting.partitions)]
 
     def hosted(self) -> list[HostedReplica]:
-        """All that have a replica here, shards of consumer groups included."""
+        """Return all local replicas, including coordinator shards."""
         return self.hosting.hosted()
 
     def moving(self) -> list[HostedReplica]:
@@ -275,7 +274,7 @@ class Broker:
             except NotLeader as error:
                 if left <= 0:
                     raise backend.NotLeader(error.leader or -1) from None
-                patience = left  # a change ends it: that a leader is known is one
+                patience = left  # learning of a leader counts as a change and ends the wait
             except ProposalDropped as error:
                 if left <= 0:
                     raise backend.ProposalDropped(error.reason) from None
@@ -292,7 +291,7 @@ class Broker:
     def _new_groups(self) -> tuple[Any, Callable[[Replica], Any]]:
         from seatrial.server.groups.coordinator import Coordinator
         from seatrial.server.kafka.groups.configs import consumer_limits, kept_as
-        from seatrial.server.state.groups import GroupsMachine  # a node without groups need not know it
+        from seatrial.server.state.groups import GroupsMachine  # not needed on a node without groups
 
         machine = GroupsMachine()
         return machine, lambda replica: Coordinator(
@@ -310,7 +309,7 @@ class Broker:
         )
 
     def _new_transactions(self) -> tuple[Any, Callable[[Replica], Any]]:
-        from seatrial.server.state.transactions import TransactionsMachine  # nor one without transactions
+        from seatrial.server.state.transactions import TransactionsMachine  # not needed on a node without transactions
         from seatrial.server.transactions.coordinator import Coordinator
 
         machine = TransactionsMachine()
@@ -338,7 +337,7 @@ class Broker:
 
     @cached_property
     def transactions(self) -> Transactions:
-        """Made when somebody asks for it."""
+        """The transaction service, created on first use."""
         from seatrial.server.transactions.service import Transactions
 
         return Transactions(self, self.calls, self.multiraft.loop)
@@ -364,7 +363,10 @@ class Broker:
         return all(node == self.config.node_id or node in knowing for node in self.alive_nodes())
 
     def may_compact(self, hosted: HostedPartition) -> bool:
-        """Whether all replicas would understand it: those of older releases do not, and one that is down may be one."""
+        """Return whether all replicas support compaction.
+
+        Older releases do not, and a node that is down may run one.
+        """
         if hosted.machine.compacted.end:
             return True
         configuration = hosted.replica.node.configuration
@@ -372,18 +374,18 @@ class Broker:
         return members <= {self.config.node_id, *self.knowing[COMPACTION]}
 
     def _new_member_number(self) -> str:
-        """36 characters, as Kafka's member ids have behind the client's id."""
+        """Return a random 36-character suffix, like the one that follows the client id in Kafka's member ids."""
         digits = self._rng.bytes(16).hex()
         return "-".join((digits[:8], digits[8:12], digits[12:16], digits[16:20], digits[20:]))
 
     # ---- registration ----------------------------------------------------------------------------------------------
 
     async def register(self) -> None:
-        """Tell the cluster this node's addresses, as often as it takes; ends when that is applied here.
+        """Register this node's addresses in the metadata, retrying until the registration is applied locally.
 
         Raises:
-            StartError: the peers belong to a cluster of another name, or know this node by another data directory.
-            Removed: this node's id was removed from the cluster, or was never added.
+            StartError: The peers belong to another cluster, or know this node with another data directory.
+            Removed: This node's id was removed from the cluster or was never added.
         """
         config = self.config
         commands = (
@@ -418,7 +420,7 @@ class Broker:
                 reached("a registration had to be repeated")
                 self._logger.debug("register_retry", reason=str(error))
 
-    # ---- the metadata changes --------------------------------------------------------------------------------------
+    # ---- metadata changes ------------------------------------------------------------------------------------------
 
     def _metadata_changed(self, change: MetadataChange) -> None:
         self.hosting.topics_changed(change.topics)
@@ -429,7 +431,7 @@ class Broker:
             self.multiraft.loop.call_soon(self._nodes_changed)
 
     def _hand_to_preferred(self, key: tuple[str, int]) -> None:
-        """A client asks for it; only who leads now can do it."""
+        """Transfer a partition to its preferred leader at a client's request, if this node leads it."""
         hosted = self.hosting.partitions.get(key)
         if hosted is None or not hosted.is_leader:
             return
@@ -439,7 +441,7 @@ class Broker:
             hosted.replica.transfer_leadership(preferred)
 
     def _replica_gone(self, topic: Topic, partition: Partition) -> None:
-        """The files of a replica that had moved away are deleted: tell it until it is known, or has changed again."""
+        """Report the deletion of a moved replica to the metadata group, retrying until the report is applied."""
         task = self.multiraft.loop.create_task(self._report_gone(topic, partition))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
@@ -454,7 +456,7 @@ class Broker:
                 self._logger.debug("replica_gone_retry", reason=str(error))
 
     def close(self) -> None:
-        """Stop what goes on in the background."""
+        """Stop the background tasks."""
         self.membership.close()
         self.hosting.close()
         self.calls.close()
@@ -494,7 +496,7 @@ class Broker:
         self.membership.wake()
 
     async def hand_over(self, timeout_s: float) -> None:
-        """Give the lead of every group to its most caught-up follower that is up; as much as fits the time."""
+        """Transfer each group's leadership to its most up-to-date live follower, for up to `timeout_s`."""
         loop = self.multiraft.loop
         deadline = loop.time() + timeout_s
         alive = set(self.alive_nodes())
@@ -534,5 +536,5 @@ ROLE_NAMES: Final = {role: role.name.lower().replace("_", "-") for role in Role}
 
 
 def role_name(replica: Replica) -> str:
-    """ "follower", "pre-candidate", "candidate" or "leader"."""
+    """Return "follower", "pre-candidate", "candidate" or "leader"."""
     return ROLE_NAMES[replica.node.role]

@@ -1,9 +1,10 @@
-"""What one node is told at start: from the command line, the environment and a TOML file, in that order of weight.
+"""A node's settings, read from the command line, the environment and a TOML file, in that order of precedence.
 
-Rule: every option is one line of the table OPTIONS, so that its flag (`--raft-addr`), variable
-(`SEATRIAL_RAFT_ADDR`) and TOML key (`raft-addr`) can never differ; a bad value is refused before anything is
-opened, naming where it came from and showing a good one.  Imports as little as it can: the listening sockets wait
-for it.  Knows nothing of how the values are used.
+Each option is one row of OPTIONS, so its flag (`--raft-addr`), variable (`SEATRIAL_RAFT_ADDR`) and TOML key
+(`raft-addr`) always agree. An invalid value is rejected before anything is opened, with an error that names its source
+and shows a valid one.
+
+This module imports as little as possible, because the listening sockets are opened only after it has run.
 """
 
 from __future__ import annotations
@@ -32,7 +33,8 @@ from seatrial.server.option_parsers import (
 )
 
 if TYPE_CHECKING:
-    from seatrial.server.raft.ids import NodeId  # a type only: its package's import would triple this module's
+    # Type only; importing its package would triple this module's import time.
+    from seatrial.server.raft.ids import NodeId
 
 Durability: TypeAlias = Literal["fsync", "os"]
 TransportName: TypeAlias = Literal["framed", "grpc"]
@@ -42,7 +44,7 @@ LEASE_READS_HELP = "the leader's lease answers reads, with no round trip; for cl
 
 
 class UsageError(ValueError):
-    """The command line, environment or file asks for something that cannot be; the message says what to do."""
+    """The command line, environment or config file is invalid. The message explains the fix."""
 
 
 class HelpShown(Exception):
@@ -51,10 +53,11 @@ class HelpShown(Exception):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ServerConfig:
-    """A node's settings, checked.  `peers` holds other nodes' Raft addresses, never the node's own.
+    """A node's validated settings.
 
-    `join`: None where the peers are those with which the cluster begins; else URLs of members to ask to be added by,
-    none of them where somebody else will ask.
+    `peers` holds the Raft addresses of the other nodes, never this node's own. `join` is None if the peers are the
+    cluster's initial members. Otherwise it holds the URLs of members to send a join request to, and is empty if an
+    operator will add the node.
     """
 
     node_id: NodeId
@@ -70,12 +73,12 @@ class ServerConfig:
     transport: TransportName = "framed"
     raft_tls_cert: str = ""  # "": no TLS between nodes
     raft_tls_key: str = ""
-    raft_tls_ca: str = ""  # "": the authorities that the system trusts, and callers need no certificate
-    raft_tls_name: str = ""  # "": the host that is dialled
-    kafka_tls_cert: str = ""  # "": Kafka clients talk in clear
+    raft_tls_ca: str = ""  # "": trust the system's CAs and do not require client certificates
+    raft_tls_name: str = ""  # "": the host that is connected to
+    kafka_tls_cert: str = ""  # "": Kafka clients use plaintext
     kafka_tls_key: str = ""
     kafka_tls_ca: str = ""  # "": clients need no certificate
-    kafka_sasl: tuple[str, ...] = ()  # mechanisms; none: clients need not log in
+    kafka_sasl: tuple[str, ...] = ()  # mechanisms; if empty, clients need not log in
     kafka_sasl_session_ms: int = 0  # 0: a login lasts as long as its connection
     users_file: str = ""
     acls: bool = False
@@ -95,12 +98,12 @@ class ServerConfig:
     max_message_bytes: int = 1_048_588  # as in Kafka
     max_request_bytes: int = 100 << 20
     disk_reserve_bytes: int = 64 << 20
-    max_connections: int = 0  # of Kafka clients; 0: no bound
+    max_connections: int = 0  # for Kafka clients; 0: no limit
     connections_max_idle_ms: int = 600_000
     request_arrival_max_ms: int = 60_000
     http_max_connections: int = 1000
     raft_max_connections: int = 1000
-    http_tls_cert: str = ""  # "": HTTP in clear
+    http_tls_cert: str = ""  # "": plain HTTP
     http_tls_key: str = ""
     http_token: str = ""
     http_users: bool = False
@@ -108,7 +111,7 @@ class ServerConfig:
     uvloop: bool = True
     unsafe: frozenset[str] = frozenset()
     test_hooks: bool = False
-    open_files: int = 0  # that the process may have; 0: nobody has said
+    open_files: int = 0  # the process's file descriptor limit; 0: unknown
     group_coordinators: int = 3
     group_initial_rebalance_delay_ms: int = 100
     group_min_session_timeout_ms: int = 6_000
@@ -119,14 +122,14 @@ class ServerConfig:
 
     @property
     def voters(self) -> tuple[NodeId, ...]:
-        """With which the cluster begins; none on a node that joins one."""
+        """The cluster's initial voters, or none on a node that joins an existing cluster."""
         if self.join is not None:
             return ()
         return tuple(sorted({self.node_id, *self.peers}))
 
     @property
     def advertised_http(self) -> Address:
-        """Where other nodes ask: on every interface it is at the host that peers are told, or else Kafka clients."""
+        """The HTTP address for other nodes. A wildcard host is replaced by the advertised Raft or Kafka host."""
         known = (self.http_addr, self.advertise_raft or self.raft_addr, self.advertise_kafka)
         host = next((one.host for one in known if one.host not in ("", "0.0.0.0", "::")), self.http_addr.host)
         return Address(host, self.http_addr.port)
@@ -134,7 +137,7 @@ class ServerConfig:
 
 @dataclass(frozen=True, slots=True)
 class Option:
-    """One setting: its TOML key and flag name, how its text is read, what it means."""
+    """One setting: its name as a flag and TOML key, its parser and its help text."""
 
     name: str
     read: Callable[[str], Any]
@@ -363,14 +366,14 @@ def argument_parser() -> argparse.ArgumentParser:
 
 
 def _text(value: object) -> str:
-    """A TOML value, or a flag's, as the text that the option's reader takes."""
+    """Convert a TOML or flag value to the text that an option's parser takes."""
     if isinstance(value, list):
         return ",".join(str(item) for item in value)
     return str(value).lower() if isinstance(value, bool) else str(value)
 
 
 def _from_file(path: str, read_file: Callable[[str], bytes]) -> dict[str, Any]:
-    from seatrial.inputs.files import toml_of  # only where there is a file: nodes should listen soon after their start
+    from seatrial.inputs.files import toml_of  # imported only if needed, to keep startup fast
 
     try:
         table = toml_of(read_file(path))
@@ -384,11 +387,11 @@ def _from_file(path: str, read_file: Callable[[str], bytes]) -> dict[str, Any]:
 
 
 def parse(arguments: Sequence[str], environment: Mapping[str, str], read_file: Callable[[str], bytes]) -> ServerConfig:
-    """The checked settings.
+    """Parse and validate the settings.
 
     Raises:
-        UsageError: anything missing, unknown, malformed or contradictory.
-        HelpShown: `--help` was asked for, and is printed.
+        UsageError: A setting is missing, unknown, malformed or contradictory.
+        HelpShown: `--help` was given, and the help has been printed.
     """
     flags = vars(argument_parser().parse_args(list(arguments)))
     config_file = flags.pop("config") or environment.get("SEATRIAL_CONFIG")

@@ -1,8 +1,9 @@
-"""What a data directory knows of its own life: how often it was started, and a number by which others know it again.
+"""The identity of a data directory: a random id by which peers recognize it, and its number of starts.
 
-Rule: the number is drawn once, when the directory is first used, and is durable before anybody is told; a node whose
-disk was lost comes back with another one, which is how its peers tell that what it had promised is lost.
-Knows nothing of what else is in the directory (`storage.directory` says whose it is and locks it).
+Invariant: the id is generated once, on first use, and is durable before it is sent to any peer. A node that lost its
+disk returns with a different id, which shows its peers that its votes and acknowledgements are lost.
+
+`storage.directory` locks the directory and records which node owns it.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ _FILE: Final = "incarnation"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Directory:
-    """`incarnation` counts its starts from 1; `number` is never 0; `joined`: begun to join a cluster that was there."""
+    """A directory's id (never 0), its start count from 1, and whether it was created to join an existing cluster."""
 
     number: int
     incarnation: int
@@ -28,15 +29,15 @@ class Directory:
 
 
 def start_directory(files: Files, data_dir: str, rng: Rng, clock: Clock, *, joins: bool) -> Directory:
-    """Count this start, durably; the directory has to be this process's own already.
+    """Durably increment the directory's start count. This process must already hold the directory's lock.
 
     Raises:
-        StartError: the directory was begun as a founder's, and now shall join another cluster.
+        StartError: The directory was created by an initial member and cannot be used to join another cluster.
     """
     path = f"{data_dir}/{_FILE}"
     known = _read(files, path)
     if known is None:
-        # Not of the seed alone: a simulated node has the same one again after its disk was wiped.
+        # Mix in the clocks, because a simulated node gets the same seed again after its disk is wiped.
         drawn = f"{rng.bytes(16).hex()} {clock.wall_ms()} {clock.now_us()}".encode()
         number = int.from_bytes(blake2b(drawn, digest_size=8).digest(), "big") >> 1 | 1
         known = Directory(number=number, incarnation=0, joined=joins)

@@ -1,7 +1,4 @@
-"""How long the disk takes to make writes durable, measured where it is asked: a wrapper around `env.Files`.
-
-Rule: it adds nothing but the clock; every error passes through untouched.  Knows nothing of what files hold.
-"""
+"""A wrapper around `env.Files` that measures sync latency. All errors pass through unchanged."""
 
 from __future__ import annotations
 
@@ -20,7 +17,7 @@ class TimedFile:
         self._file = file
         self._clock = clock
         self._histogram = histogram
-        # Bound methods of the file itself: only `sync` costs anything more.
+        # Delegate through bound methods, so that only `sync` has any overhead.
         self.write = file.write
         self.read = file.read
         self.size = file.size
@@ -36,7 +33,7 @@ class TimedFile:
 
 
 class TimedFiles:
-    """Files whose files' syncs are timed, all into one histogram."""
+    """A `Files` implementation that records the duration of every file sync in one histogram."""
 
     def __init__(self, files: Files, clock: Clock) -> None:
         self._files = files
@@ -68,7 +65,7 @@ class TimedFiles:
         self._files.sync_directory(path)
 
     def side_by_side(self, jobs: Sequence[Callable[[], None]]) -> None:
-        """Of two syncs that end at the very same time one may go uncounted: a histogram can bear it, a lock is dear."""
+        """Run the jobs concurrently. The histogram has no lock, so simultaneous syncs may lose a count."""
         self._files.side_by_side(jobs)
 
     def when_short(self, told: Callable[[], None]) -> None:

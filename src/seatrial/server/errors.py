@@ -1,8 +1,7 @@
-"""What can become of a request that this node could not simply carry out.
+"""The errors of requests that this node could not carry out.
 
-Rule: every error says whether the operation surely did not happen (`definite`).  The two fates of a proposal are
-those of `kafka.backend`, so that nothing has to be translated on the way to a Kafka client.
-Knows nothing of how an error is told.
+A request error's `definite` attribute tells whether the operation definitely did not happen. The two proposal errors
+come from `kafka.backend`, so they need no translation for Kafka clients.
 """
 
 from __future__ import annotations
@@ -13,19 +12,19 @@ __all__ = ["DeadlinePassed", "NoLeader", "OutcomeUnknown", "ProposalLost", "Refu
 
 
 class NoLeader(Exception):
-    """No leader is known or reachable, and nothing was done; trying again is safe."""
+    """No leader is known or reachable. Nothing was done, so retrying is safe."""
 
     definite = True
 
 
 class Refused(Exception):
-    """This node will not do it, and nothing was done; the message says who would."""
+    """This node rejected the request and did nothing. The message explains the remedy."""
 
     definite = True
 
 
 class DeadlinePassed(Exception):
-    """Time ran out; `definite` when nothing had been sent to anybody by then."""
+    """The deadline passed. `definite` is true if nothing had been sent by then."""
 
     def __init__(self, message: str, *, definite: bool) -> None:
         super().__init__(message)
@@ -33,11 +32,11 @@ class DeadlinePassed(Exception):
 
 
 class Removed(Exception):
-    """This node is no member of its cluster (any more); the message says what to do."""
+    """This node is not, or is no longer, a member of its cluster. The message explains the remedy."""
 
 
 class StartError(Exception):
-    """The node cannot start, or go on, here; `status` is the process's exit status, one for each kind of reason."""
+    """The node cannot start or continue. `status` is the process's exit status, which identifies the cause."""
 
     def __init__(self, status: int, message: str) -> None:
         super().__init__(message)
@@ -45,11 +44,11 @@ class StartError(Exception):
 
 
 class BadFilter(ValueError):
-    """The message filter that was asked for cannot be; the message says what to write instead."""
+    """The requested message filter is invalid. The message explains the fix."""
 
 
 class NoSuchFilter(LookupError):
-    """No message filter with this id is attached; it may be gone with a restart of the node."""
+    """No message filter with this id is attached. A restart of the node may have removed it."""
 
     def __init__(self, number: int, attached: list[int]) -> None:
         super().__init__(f"no filter {number} is attached to this node; attached: {attached or 'none'}")

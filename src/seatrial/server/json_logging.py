@@ -1,8 +1,7 @@
-"""Structured logs: one JSON object a line, the event's name first.
+"""Structured logging with one JSON object per line, starting with the event name.
 
-Rule: event names are stable (`EVENTS` in docs/); what varies is a field.  A hand-made writer and not structlog:
-importing structlog costs 70 ms of CPU at every start (it pulls in rich), which is half of a node's start.
-Knows nothing of where the lines go.
+Event names are stable, and anything that varies goes into a field. structlog is not used because importing it (with
+rich) costs 70 ms of CPU, which is half of a node's startup time.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
-"""The key-value store as a service: writes that any node takes, reads at the consistency that was asked for.
+"""The key-value service, which accepts writes on any node and serves reads at the requested consistency level.
 
-Rule: a write is sent at most once unless it carries a session, which makes sending it again harmless; a linearizable
-read waits until this node has applied everything that was committed when the read began.  Every call has a deadline.
-Knows nothing of HTTP.
+Invariant: a write is sent at most once unless it has a session, which makes retries safe. A linearizable read waits
+until this node has applied everything committed before the read started. Every call has a deadline.
 """
 
 from __future__ import annotations
@@ -22,9 +21,9 @@ from seatrial.server.state.kv import KeyValueMachine, KvError, KvResult, encode_
 from seatrial.server.state.sessions import Session as MachineSession
 
 CONSISTENCIES: Final = ("linearizable", "lease", "stale")
-SESSION_RESEND_S: Final = 0.5  # a write with a session that was not answered by then is sent again
+SESSION_RESEND_S: Final = 0.5  # a write with a session is resent after this time without a result
 
-Precondition: TypeAlias = int | None  # the version the key must have; 0: must not exist; None: whatever it is
+Precondition: TypeAlias = int | None  # the required version; 0: the key must not exist; None: any
 Session: TypeAlias = tuple[bytes, int] | None  # client id, sequence
 
 
@@ -43,18 +42,18 @@ class KeyValueService:
         self._replica = replica
         self._machine = machine
         self._new_request_id = new_request_id
-        self._refusal = refusal  # why so many bytes cannot be taken
+        self._refusal = refusal  # returns an error message if this many bytes do not fit on disk
         self._unsafe_stale_reads = unsafe_stale_reads
         self._loop = replica.host.loop
 
     async def get(self, key: bytes, consistency: str, timeout_s: float) -> tuple[bytes, int] | None:
-        """(value, version), or None where the key does not exist.
+        """Return (value, version), or None if the key does not exist.
 
-        "lease" may be answered from the leader's lease and is otherwise as "linearizable"; "stale" is what this node
-        has applied, however old.
+        "lease" may be served from the leader's lease and otherwise behaves like "linearizable". "stale" returns the
+        locally applied state, however old.
 
         Raises:
-            DeadlinePassed: no leader could vouch for the read in time.
+            DeadlinePassed: No leader confirmed the read in time.
         """
         if consistency == "stale" or self._unsafe_stale_reads:
             return self._machine.get(key)
@@ -70,12 +69,12 @@ class KeyValueService:
     async def put(
         self, key: bytes, value: bytes, expected: Precondition, session: Session, timeout_s: float
     ) -> KvResult:
-        """Set the key; a result that is not `applied` met another version (or an expired session).
+        """Set a key. A result that is not `applied` means a version mismatch.
 
         Raises:
-            NoLeader, ProposalLost: surely not applied.
-            Refused: nor this; there is no room for it on the disks of those who would have to store it.
-            OutcomeUnknown, DeadlinePassed: it may have been.
+            NoLeader, ProposalLost: The write was definitely not applied.
+            Refused: The write was not applied, because the replicas' disks are nearly full.
+            OutcomeUnknown, DeadlinePassed: The write may have been applied.
         """
         if (refusal := self._refusal(len(key) + len(value))) is not None:
             raise Refused(refusal)
@@ -89,7 +88,7 @@ class KeyValueService:
         return await self._write(command, name, session is not None, timeout_s)
 
     async def delete(self, key: bytes, expected: Precondition, session: Session, timeout_s: float) -> KvResult:
-        """Remove the key; errors as `put`."""
+        """Delete a key. The errors are the same as for `put`."""
         command = encode_delete(
             key,
             request_id=(name := self._new_request_id()),
@@ -108,7 +107,7 @@ class KeyValueService:
                 future = self._replica.submit(command, request_id)
             except (NotLeader, ProposalDropped) as error:
                 last = error
-                # That a leader is known is a change; when one has room again, or has handed over, is not told.
+                # Learning of a leader triggers a change. Free capacity and the end of a transfer do not, so poll.
                 await self._wait_for_change(left if isinstance(error, NotLeader) else min(RETRY_S, left))
                 continue
             sent = True
@@ -138,12 +137,12 @@ class KeyValueService:
             raise NoLeader("this node takes part in the key-value store no more; ask another one")
 
     async def _wait_for_change(self, at_most_s: float) -> None:
-        """Until something is applied or the leader changes, but not for long."""
+        """Wait up to `at_most_s` for an entry to be applied or the leader to change."""
         await asyncio.wait([self._replica.changed()], timeout=at_most_s)
 
 
 def predict_result(machine: KeyValueMachine) -> Callable[[bytes, Term, Index], Any]:
-    """For the planted bug `ack-before-commit`: what the write would give if it were committed as things stand."""
+    """Return a predictor for the deliberate bug `ack-before-commit`, which applies a write to the current state."""
 
     def predict(command: bytes, term: Term, index: Index) -> KvResult:
         trial = KeyValueMachine()

@@ -1,6 +1,6 @@
-"""How long things took, as histograms that cost a microsecond to feed.
+"""Latency histograms that take about a microsecond per observation.
 
-Rule: bounds are fixed, so that histograms of different nodes can be added.  Knows nothing of what is measured.
+The bucket bounds are fixed, so that the histograms of different nodes can be added.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ BOUNDS_S: Final = (
 
 
 class Histogram:
-    """Counts by upper bound (seconds, the last one without bound), and the sum."""
+    """The count for each upper bound in seconds, with an unbounded last bucket, and the sum of all observations."""
 
     __slots__ = ("counts", "sum_s")
 
@@ -29,7 +29,7 @@ class Histogram:
 
 
 class LatencyTable:
-    """A histogram for each key, made at first use; at most 256 keys, the rest count as -1."""
+    """One histogram per key, created on first use. Keys beyond the first 256 are counted under -1."""
 
     __slots__ = ("_histograms",)
 

@@ -1,8 +1,7 @@
-"""The C library's allocator, told to keep what a server frees.
+"""Configure the C allocator to keep freed memory.
 
-By default glibc soon returns what is freed to the kernel, which zeroes it again page by page: for a broker that reads
-megabytes from files, sends and frees them, hundreds of times a second, that was three fifths of all that it did.
-Knows nothing of what memory is for.
+By default glibc soon returns freed memory to the kernel, which must zero each page again on reuse. For a broker that
+reads, sends and frees megabytes hundreds of times per second, that was three fifths of its work.
 """
 
 from __future__ import annotations
@@ -10,15 +9,15 @@ from __future__ import annotations
 import ctypes
 from typing import Final
 
-# mallopt(3); the names are the header's.
+# The mallopt(3) parameters, named as in the C header.
 M_TRIM_THRESHOLD: Final = -1
 M_MMAP_THRESHOLD: Final = -3
-KEPT_BYTES: Final = 64 << 20  # freed memory at the end of the heap, before any is given back
-MAPPED_BYTES: Final = 32 << 20  # as large as glibc allows: what is larger is still given back at once
+KEPT_BYTES: Final = 64 << 20  # free memory kept at the top of the heap before trimming
+MAPPED_BYTES: Final = 32 << 20  # glibc's maximum; larger allocations are still returned immediately
 
 
 def keep_freed_memory() -> bool:
-    """False where the C library has no such settings (musl, macOS): nothing is changed there."""
+    """Apply the settings. Return False, changing nothing, if the C library lacks them (musl, macOS)."""
     mallopt = getattr(ctypes.CDLL(None), "mallopt", None)
     if mallopt is None:
         return False

@@ -1,7 +1,6 @@
-"""What Prometheus is told; gathered when it asks, so that the hot path only counts.
+"""Prometheus metrics, collected at scrape time so that the hot path only increments counters.
 
-Rule: the names are part of the interface (Kafka's and Redpanda's meanings where one exists).
-Knows nothing of HTTP.
+The metric names are a public interface. They follow Kafka's and Redpanda's meanings where those exist.
 """
 
 from __future__ import annotations
@@ -142,7 +141,7 @@ class NodeCollector(Collector):
 
 
 def buckets_of(histogram: Histogram) -> list[tuple[str, float]]:
-    """Cumulative, as Prometheus wants them."""
+    """Return the histogram's buckets with cumulative counts, as Prometheus expects."""
     total = 0
     buckets = []
     for bound, count in zip((*map(str, BOUNDS_S), "+Inf"), histogram.counts, strict=True):
@@ -152,7 +151,7 @@ def buckets_of(histogram: Histogram) -> list[tuple[str, float]]:
 
 
 def metrics_text(node: Node) -> bytes:
-    """The exposition format, version 0.0.4."""
+    """Render the metrics in the Prometheus text format, version 0.0.4."""
     registry = CollectorRegistry(auto_describe=False)
     registry.register(NodeCollector(node))
     return generate_latest(registry)

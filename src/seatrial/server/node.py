@@ -1,7 +1,7 @@
-"""One whole node, put together: storage, transport, groups, Kafka listener and HTTP API.
+"""Assemble a complete node from its storage, transport, Raft groups, Kafka listener and HTTP API.
 
-Rule: nothing here is the operating system's: clock, chance, files, loop and sockets are given, so that the simulator
-builds the very same node.  Knows nothing of processes, signals and exit.
+Invariant: this module does not use the operating system directly. The clock, randomness, files, event loop and sockets
+are passed in, so that the simulator runs exactly the same node.
 """
 
 from __future__ import annotations
@@ -50,9 +50,9 @@ if TYPE_CHECKING:
     from seatrial.server.security.clients import ClientSecurity
 
 Listen = Callable[..., Awaitable[asyncio.Server]]  # the loop's `create_server`
-HAND_OVER_S: Final = 2.0  # of the time to stop: for giving the lead away
-FILES_A_SEGMENT: Final = 8  # that the process may open: most are for clients, peers, and segments being written
-SAMPLE_S: Final = 0.5  # how often the leader's past is remembered, for the lag of followers
+HAND_OVER_S: Final = 2.0  # the part of the shutdown time spent on transferring leadership
+FILES_A_SEGMENT: Final = 8  # descriptor limit per open segment; the rest are for clients, peers and active writes
+SAMPLE_S: Final = 0.5  # the interval of lag samples and peer greetings
 STORAGE_STATUS: Final[tuple[tuple[type[BaseException], int], ...]] = (
     (WrongDataDirectory, 11),
     (DataDirectoryInUse, 12),
@@ -64,7 +64,7 @@ STORAGE_STATUS: Final[tuple[tuple[type[BaseException], int], ...]] = (
 
 
 def start_error(error: BaseException) -> StartError:
-    """The error with the exit status of its kind (`process.EXIT_STATUS`)."""
+    """Wrap an error in a StartError with the matching exit status (`process.EXIT_STATUS`)."""
     for kind, status in STORAGE_STATUS:
         if isinstance(error, kind):
             return StartError(status, str(error))
@@ -101,7 +101,7 @@ class Node:
         wire, self._security = chosen_wire(config, files), self._client_security(files)
         self.files = TimedFiles(files, clock)
         storage = self._open_storage()
-        # Only now is the directory known to be ours.
+        # The storage has now locked the directory and verified its owner.
         self.directory = start_directory(
             files, config.data_dir, rng.child("directory"), clock, joins=config.join is not None
         )
@@ -152,7 +152,7 @@ class Node:
         has_tls = config.kafka_tls_cert or config.http_tls_cert
         if not (has_tls or config.kafka_sasl or config.users_file or config.acls or config.http_users):
             return None
-        from seatrial.server.security.clients import ClientSecurity  # only where asked for: nodes should listen soon
+        from seatrial.server.security.clients import ClientSecurity  # imported only if needed, to keep startup fast
 
         return ClientSecurity(config, files, self.logger, lambda: self.broker.metadata)
 
@@ -234,17 +234,17 @@ class Node:
             on_fatal=lambda error: self._on_fatal(start_error(error)),
             report=lambda text: self.logger.warning("storage", message=text),
             now_us=self._clock.now_us,
-            open_max=config.open_files // FILES_A_SEGMENT or 1_024,  # where nobody has said how many files there may be
+            open_max=config.open_files // FILES_A_SEGMENT or 1_024,  # the default if the limit is unknown
         )
         self.scrubber = Scrubber(self.files, storage.open_groups, self._found_damaged)
-        self.damaged_entries: list[dict[str, Any]] = []  # that it has found
+        self.damaged_entries: list[dict[str, Any]] = []  # found by the scrubber
         return storage
 
     async def start(self) -> None:
-        """Open the groups and serve; ends when connections are answered, which may be before there is a leader.
+        """Open the groups and start serving. This returns once connections are accepted, possibly with no leader.
 
         Raises:
-            StartError: the data directory or an address cannot be used.
+            StartError: The data directory or an address cannot be used.
         """
         if self.config.unsafe:
             switches = ", ".join(sorted(self.config.unsafe))
@@ -283,7 +283,7 @@ class Node:
         self.logger.error("entry_damaged", **found)
 
     async def _start_admin(self) -> None:
-        # Imported here: by now the peers are dialled, and the 40 ms that this takes overlap with their start.
+        # Imported here so that the 40 ms import overlaps with connecting to the peers.
         from seatrial.server.http.api import AdminApi, AdminServer
         from seatrial.server.http.members_api import MembersApi
 
@@ -323,7 +323,7 @@ class Node:
         self.logger.info("ready", incarnation=self.directory.incarnation, controller=self.broker.controller_id)
 
     def _leave(self, reason: str) -> None:
-        """No member any more: take part in nothing, tell whoever asks, and leave what is stored alone."""
+        """Stop all groups and the Kafka listener after removal. The HTTP API stays up, and stored data is kept."""
         self.logger.error("removed", reason=reason)
         self.broker.close()
         for group in list(self.multiraft.replicas):
@@ -340,7 +340,7 @@ class Node:
             await asyncio.sleep(SAMPLE_S)
 
     async def stop(self) -> None:
-        """Give the lead away, finish what is queued for the disk, close everything."""
+        """Transfer leadership, finish queued disk writes and close everything."""
         await self.broker.hand_over(HAND_OVER_S)
         self.broker.close()
         for task in self._tasks:
@@ -355,7 +355,7 @@ class Node:
         if self._security is not None:
             self._security.users.close()
 
-    # ---- what the HTTP API tells (admin.Status) --------------------------------------------------------------------
+    # ---- status for the HTTP API -----------------------------------------------------------------------------------
 
     @property
     def key_value(self) -> Any:
@@ -381,13 +381,13 @@ class Node:
         }
 
     def groups_info(self) -> list[dict[str, Any]]:
-        """Of every group that has a replica here."""
+        """Return the status of every group with a local replica."""
         replicas = self.multiraft.replicas
         return [self.group_info(replicas[group]) for group in sorted(replicas)]
 
     def group_info(self, replica: Replica) -> dict[str, Any]:
         node, storage = replica.node, replica.storage
-        term, commit_index = replica.told()  # what is not saved yet may be forgotten, and was none to tell of
+        term, commit_index = replica.told()  # omit unsaved state, which a crash could roll back
         return {
             "group": replica.name,
             "role": role_name(replica),
@@ -395,7 +395,7 @@ class Node:
             "leader_id": node.leader,
             "commit_index": commit_index,
             "last_applied": replica.last_applied,
-            "last_index": node.last_index,  # of the core: entries on their way to storage count
+            "last_index": node.last_index,  # from the Raft core, so it includes unsaved entries
             "first_index": storage.first_index,
             "digest": replica.machine.digest,
             "voters": list(node.configuration.voters),
@@ -411,7 +411,7 @@ class Node:
         return next((r for r in self.multiraft.replicas.values() if r.name == name), None)
 
     def _test_hooks(self) -> TestHooks:
-        from seatrial.server.http.test_hooks import TestHooks  # only where tests are: nodes should listen soon
+        from seatrial.server.http.test_hooks import TestHooks  # imported only if needed, to keep startup fast
 
         return TestHooks(self.transport.filters, self.config.node_id, self._group_named, self.logger)
 
@@ -430,7 +430,7 @@ class Node:
         return None
 
     def metrics_text(self) -> bytes:
-        from seatrial.server.metrics import metrics_text  # only where somebody scrapes: its import takes 30 ms
+        from seatrial.server.metrics import metrics_text  # imported on the first scrape, because it takes 30 ms
 
         return metrics_text(self)
 
@@ -459,7 +459,7 @@ def broker_settings(config: ServerConfig) -> BrokerSettings:
         auto_create_topics=config.auto_create_topics,
         default_partitions=config.num_partitions,
         retention_check_s=config.log_retention_check_interval_ms / 1000,
-        # A node that joins does not know how many there are: it takes the default as it is.
+        # A joining node does not know the cluster size, so it uses the default unchanged.
         default_replication_factor=min(factor, len(config.voters)) if config.voters else factor,
         max_message_bytes=config.max_message_bytes,
         fetch_from_followers=config.fetch_from_followers,
@@ -486,12 +486,13 @@ def build_node(
     sockets: Mapping[str, Any] | None = None,
     free_bytes: Callable[[], int] | None = None,
 ) -> Node:
-    """A node on the given world; `listen` and `sockets` (for "raft") only where sockets are bound already.
+    """Build a node on the given environment.
 
-    free_bytes: asks the disk of the data directory how much it has left; None: it is not of a size.
+    Pass `listen` and `sockets` (with the key "raft") only if the sockets are already bound. `free_bytes` returns the
+    free space of the data directory's disk, and is None if the disk has no size limit.
 
     Raises:
-        StartError: the data directory belongs to another node or cluster, is in use, is damaged or cannot be written.
+        StartError: The data directory belongs to another node or cluster, or is in use, damaged or unwritable.
     """
 
     async def create(factory: Callable[[], Any], host: str, port: int, **tls: Any) -> asyncio.Server:

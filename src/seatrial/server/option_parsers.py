@@ -1,6 +1,6 @@
-"""How the text of an option is read: each reader gives its value, or raises ValueError with what would be right.
+"""Parsers for option values. Each returns the value or raises ValueError that describes the valid form.
 
-Rule: imports as little as it can, for the listening sockets wait for it.
+This module imports as little as possible, because the listening sockets are opened only after it has run.
 """
 
 from __future__ import annotations
@@ -11,7 +11,8 @@ from typing import TYPE_CHECKING, NamedTuple
 from seatrial.inputs import suggestions
 
 if TYPE_CHECKING:
-    from seatrial.server.raft.ids import NodeId  # a type only: its package's import would triple this module's
+    # Type only; importing its package would triple this module's import time.
+    from seatrial.server.raft.ids import NodeId
 
 UNSAFE_SWITCHES = frozenset({"ack-before-commit", "forget-vote", "stale-reads"})
 MECHANISMS = ("PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512")
@@ -20,7 +21,7 @@ PEERS_EXAMPLE = "--peers 1@127.0.0.1:7101,2@127.0.0.1:7102,3@127.0.0.1:7103"
 
 
 class Address(NamedTuple):
-    """Where to listen or what to tell others; an empty host means every interface."""
+    """An address to listen on or to advertise. An empty host means all interfaces."""
 
     host: str
     port: int
@@ -79,7 +80,7 @@ def read_name(text: str) -> str:
 
 
 def read_peers(text: str) -> dict[NodeId, str]:
-    """`1@host:port,2@host:port` as {1: "host:port", …}; the node's own entry may be there or not."""
+    """Parse `1@host:port,2@host:port` into {1: "host:port", …}. The node's own entry is optional."""
     peers: dict[NodeId, str] = {}
     for item in filter(None, (part.strip() for part in text.split(","))):
         number, at, address = item.partition("@")
@@ -99,7 +100,7 @@ def read_peers(text: str) -> dict[NodeId, str]:
 
 
 def read_join(text: str) -> tuple[str, ...]:
-    """`http://host:port,…` as a tuple; `wait` as none."""
+    """Parse `http://host:port,…` into a tuple of URLs. `wait` gives an empty tuple."""
     if text == JOIN_WAIT:
         return ()
     urls = tuple(filter(None, (part.strip().rstrip("/") for part in text.split(","))))
@@ -122,7 +123,7 @@ def read_mechanisms(text: str) -> tuple[str, ...]:
 
 
 def read_principals(text: str) -> frozenset[str]:
-    """`alice;User:bob` as Kafka writes them; semicolons, for a certificate's name has commas."""
+    """Parse `alice;User:bob` into Kafka principals. Semicolons separate them, since certificate names have commas."""
     users = filter(None, (part.strip().removeprefix("User:") for part in text.split(";")))
     return frozenset(f"User:{user}" for user in users)
 

@@ -1,8 +1,8 @@
-"""The node as an operating-system process: settings, sockets, loop, signals, exit status.
+"""Run a node as an operating-system process: settings, sockets, event loop, signals and exit status.
 
-Rule: the listening sockets exist before the rest of the node is imported (asyncio included), so that a client that
-connects early waits in the kernel's queue and is not refused.  Every way out has its own exit status (EXIT_STATUS)
-and one line on stderr.  Knows nothing of what the node does.
+The listening sockets are opened before the rest of the node (including asyncio) is imported, so that an early client
+waits in the kernel's backlog instead of being refused. Each cause of exit has its own status (EXIT_STATUS) and logs one
+line to stderr.
 """
 
 from __future__ import annotations
@@ -28,32 +28,32 @@ if TYPE_CHECKING:
     from seatrial.server.json_logging import Logger
     from seatrial.server.node import Node
 
-FILES_MAX = 1 << 20  # that a process asks for; the kernel's own bound, where nobody has changed it
-# A thread that computes, as for compaction and snapshots, gives way to the event loop after this.  With Python's 5 ms
-# each call of the loop's to the system can take as long.
+FILES_MAX = 1 << 20  # the highest file descriptor limit requested, which is the kernel's default maximum
+# The GIL switch interval, after which a compaction or snapshot thread yields to the event loop. With Python's default
+# of 5 ms, each of the loop's syscalls could take that long.
 THREAD_TURN_S = 0.001
-STOP_DEADLINE_S = 4.0  # SIGTERM to exit, hand-over of leadership included
+STOP_DEADLINE_S = 4.0  # from SIGTERM to exit, including leadership transfer
 EXIT_STATUS: Mapping[str, int] = {
     "stopped": 0,
     "bug": 1,
-    "address": 10,  # a port is in use, or the address is not ours
+    "address": 10,  # a port is in use, or the address does not belong to this host
     "foreign": 11,  # the data directory belongs to another node or cluster
     "locked": 12,  # another process uses the data directory
     "damaged": 13,  # a log or snapshot is damaged other than by a torn tail
     "full": 14,  # the disk is full
     "storage": 15,  # any other failed read, write or sync
-    "amnesia": 16,  # the cluster knows this node by another data directory: what it had promised is lost
-    "not a member": 17,  # the node was removed, or may not join as it is
+    "amnesia": 16,  # the cluster knows this node with another data directory, so its votes are lost
+    "not a member": 17,  # the node was removed or may not join
     "usage": 64,
 }
 
 
 def main(argv: Sequence[str]) -> int:
-    """Run one node until it is told to stop; the process's exit status."""
+    """Run one node until it is signalled to stop, and return the exit status."""
     if not __debug__:
         print("seatrial: refusing to run under python -O: assertions guard the data", file=sys.stderr)
         return EXIT_STATUS["usage"]
-    gc.disable()  # what is imported from here on stays; `_serve` collects once it is all there
+    gc.disable()  # imports create long-lived objects; `_serve` collects once afterwards
     try:
         config = parse(argv, os.environ, _read_file)
     except HelpShown:
@@ -65,7 +65,7 @@ def main(argv: Sequence[str]) -> int:
     files = _raise_file_limit()
     config = replace(config, open_files=files)
     if not config.max_connections:
-        # The other half is for the files of partitions and for peers: a node that cannot open these must end.
+        # Reserve the other half for partition files and peers, without which the node cannot run.
         config = replace(config, max_connections=max(files // 2, 1))
     try:
         sockets = {place: _bind(name, place, listens=_listens(name, config)) for name, place in _addresses(config)}
@@ -97,7 +97,7 @@ def main(argv: Sequence[str]) -> int:
 
 
 def _raise_file_limit() -> int:
-    """As many files and sockets as this process may have open, from now on; how many that is."""
+    """Raise the soft limit on open files as far as allowed, and return it."""
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     wanted = FILES_MAX if hard == resource.RLIM_INFINITY else min(hard, FILES_MAX)
     resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
@@ -105,9 +105,9 @@ def _raise_file_limit() -> int:
 
 
 def _stop_at_once_while_starting() -> None:
-    """A node that is told to stop while it still imports has nothing to hand over or to flush; `_serve` takes over.
+    """Exit immediately on a signal during startup, when there is nothing to flush. `_serve` replaces the handlers.
 
-    It exits without unwinding: SystemExit out of a handler makes uvloop crash (SIGSEGV, 4 of 120).
+    The handler does not unwind, because SystemExit from a handler crashes uvloop (SIGSEGV in 4 of 120 runs).
     """
     for number in (signal.SIGTERM, signal.SIGINT):
         signal.signal(number, lambda *_: os._exit(0))
@@ -131,7 +131,7 @@ def _free_bytes(directory: str) -> int:
 def _write_line(line: str) -> None:
     try:
         os.write(2, line.encode())
-    except OSError:  # nobody reads our log any more: go on without
+    except OSError:  # the log's reader has gone, so continue without logging
         return
 
 
@@ -140,15 +140,15 @@ def _addresses(config: ServerConfig) -> list[tuple[str, Address]]:
 
 
 def _listens(name: str, config: ServerConfig) -> bool:
-    """gRPC takes no socket that listens: it binds the port a second time, which this one keeps free for it."""
+    """Return whether to listen on the socket. gRPC binds its port again itself, so that socket only reserves it."""
     return name != "raft" or config.transport != "grpc"
 
 
 def _bind(name: str, address: Address, *, listens: bool) -> socket.socket:
-    """A socket, listening or only bound; the OSError that it raises says what to change."""
+    """Bind a socket and optionally listen on it. Raises OSError with a message that names the option to change."""
     family = socket.AF_INET6 if ":" in address.host else socket.AF_INET
     try:
-        # With its protocol named: asyncio's own loop sets TCP_NODELAY on no accepted socket without it.
+        # Name the protocol, because otherwise asyncio's loop does not set TCP_NODELAY on accepted sockets.
         sock = socket.socket(family, socket.SOCK_STREAM, socket.IPPROTO_TCP)
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         sock.bind((address.host, address.port))
@@ -193,7 +193,7 @@ async def _serve(config: ServerConfig, clock: Clock, logger: Logger, sockets: Ma
         loop.add_signal_handler(number, stop.set)
 
     def on_fatal(error: StartError) -> None:
-        # Nothing after a failed write may be told to anybody: no clean-up, no goodbye.
+        # Nothing may be sent after a failed write, so exit without any cleanup.
         bug = {"traceback": format_exception(error.__cause__)} if error.status == EXIT_STATUS["bug"] else {}
         logger.error("fatal", reason=str(error), status=error.status, **bug)
         os._exit(error.status)
@@ -221,7 +221,7 @@ async def _serve(config: ServerConfig, clock: Clock, logger: Logger, sockets: Ma
         logger.error("fatal", reason=str(error), status=error.status)
         return error.status
     gc.collect()
-    gc.freeze()  # what was imported stays: the collector need not look at it again
+    gc.freeze()  # exclude the objects created at startup from later collections
     gc.set_threshold(20_000, 20, 50)
     gc.enable()
     keep_freed_memory()

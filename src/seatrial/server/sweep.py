@@ -1,7 +1,4 @@
-"""Looks at everything there is of a kind, a few at a time: what is done now and then must not hold up the event loop.
-
-Knows nothing of what it goes through.
-"""
+"""Iterate over a large collection in slices, so that periodic work does not block the event loop."""
 
 from __future__ import annotations
 
@@ -13,7 +10,7 @@ AT_ONCE: Final = 512
 
 
 class Sweep(Generic[T]):
-    """everything: asked anew when all of it has had its turn; what has gone meanwhile is still given."""
+    """A repeating iterator. `everything` is called once per round, so items removed mid-round are still returned."""
 
     def __init__(self, everything: Callable[[], Iterable[T]], at_once: int = AT_ONCE) -> None:
         self._everything = everything
@@ -22,7 +19,7 @@ class Sweep(Generic[T]):
         self._next = 0
 
     def some(self) -> list[T]:
-        """The next ones; all of them where they are few."""
+        """Return the next slice, which is the whole collection if that is small."""
         if self._next >= len(self._round):
             self._round, self._next = list(self._everything()), 0
         first, self._next = self._next, self._next + self._at_once

@@ -1,6 +1,6 @@
-"""What carries a node's messages to its peers, as its settings say: framed TCP or gRPC, with TLS or without.
+"""Create the wire that a node's settings select: framed TCP or gRPC, with or without TLS.
 
-Rule: settings that cannot work are refused before anything of the node is opened.  Knows nothing of messages.
+Invalid settings are rejected before the node opens anything.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ _USAGE_STATUS: Final = 64  # `process.EXIT_STATUS`
 
 
 def chosen_wire(config: ServerConfig, files: Files) -> Wire:
-    """Raises StartError for certificates that cannot be used, and for a transport whose packages are not installed."""
+    """Create the configured wire. Raises StartError for unusable certificates or missing packages."""
     try:
         return make_wire(config.transport, _tls(config, files))
     except (BadCertificate, MissingWire) as error:
@@ -39,7 +39,7 @@ def _tls(config: ServerConfig, files: Files) -> Tls | None:
 
 
 def read_whole(files: Files, path: str) -> bytes:
-    """Raises OSError."""
+    """Read a whole file. Raises OSError."""
     file = files.open(path)
     try:
         return file.read(0, file.size())

@@ -131,7 +131,7 @@ class Room:
         return needs_room is not None and needs_room(command) and self.refusal(replica, len(command)) is not None
 
     def transferee(self, replica: Replica) -> NodeId | None:
-        """Return a peer with free space to transfer leadership to, if this node leads the group and is short of space."""
+        """Return a peer with free space to take over, if this node leads the group and is short of space."""
         node, now_us = replica.node, self._now_us()
         if not self.is_short or replica.options.needs_room is None or not node.is_leader:
             return None

@@ -120,7 +120,7 @@ class OpenProposals:
         self.waiters.extend(kept)
 
     def skipped_to(self, index: Index) -> None:
-        """Mark the proposals up to `index` as unknown, because a snapshot replaced entries that were never seen here."""
+        """Mark the proposals up to `index` as unknown, because a snapshot replaced entries never seen here."""
         while self.waiters and self.waiters[0].index <= index:
             reached("a snapshot was installed over an open proposal")
             hidden = OutcomeUnknown(f"{self._name} caught up by a snapshot that hides the entry's fate")

@@ -54,7 +54,7 @@ _UNLISTED: Final = 0  # as the term in a change: the group was removed from the 
 
 
 class Heard:
-    """The last heartbeat from another host: the groups that it leads, the time, and the usual gap between heartbeats."""
+    """The last heartbeat from another host: the groups that it leads, its time, and the usual interval."""
 
     __slots__ = ("at_us", "came_us", "epoch", "pauses", "terms")
 

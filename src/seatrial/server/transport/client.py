@@ -70,7 +70,7 @@ class RaftClient:
         pool.join()
 
     def clone(self) -> RaftClient:
-        """Return a client that starts with the same peers and shares their connections, but is otherwise independent."""
+        """Return an independent client that starts with the same peers and shares their connections."""
         clone = RaftClient(self._pool, lazy=self._lazy)
         for peer, known in self._peers.items():
             clone.add_peer(peer, known.address)
