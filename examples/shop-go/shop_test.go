@@ -17,7 +17,7 @@ func ask(path, body string) string {
 
 func TestNoOrderIsLost(t *testing.T) {
 	go Run(t.Context(), os.Getenv("BOOTSTRAP_SERVERS"))
-	ask("/records", `{"topic": "orders", "count": 500, "rate": 100}`)
+	ask("/records", `{"topic": "orders", "count": 500, "rate": 100, "keys": 10}`)
 	time.Sleep(2 * time.Second)
 	ask("/faults", `{"fault": "kill", "target": "leader:orders/0", "duration_s": 2}`)
 	verdict := ask("/verdict", `{"input": "orders", "output": "shipped", "group": "shop"}`)

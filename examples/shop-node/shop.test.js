@@ -7,7 +7,7 @@ const ask = async (path, body) =>
 
 test("no order is lost", async () => {
   const running = await shop.start(process.env.BOOTSTRAP_SERVERS);
-  await ask("/records", { topic: "orders", count: 500, rate: 100 });
+  await ask("/records", { topic: "orders", count: 500, rate: 100, keys: 10 });
   await new Promise((resolve) => setTimeout(resolve, 2000));
   await ask("/faults", { fault: "kill", target: "leader:orders/0", duration_s: 2 });
   const verdict = await ask("/verdict", { input: "orders", output: "shipped", group: "shop" });

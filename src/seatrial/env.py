@@ -192,6 +192,19 @@ class Files(Protocol):
     def worker(self, name: str) -> Worker: ...
 
 
+class SharedAppendFile:
+    """A real file outside the data directory to which several processes append. It has no simulated counterpart."""
+
+    def __init__(self, path: str) -> None:
+        self._fd = os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o600)
+
+    def size(self) -> int:
+        return os.lseek(self._fd, 0, os.SEEK_END)
+
+    def append(self, data: bytes) -> None:
+        os.write(self._fd, data)
+
+
 class RealFile:
     """A file accessed with positional I/O, so that reads and writes share no file offset."""
 

@@ -1,188 +1,277 @@
-"""Reads what went into an application on Kafka and what came out of it, and has it judged (`checkers.application`)."""
+"""Observes a Kafka application until it has finished, and returns the verdict of `checkers.kafka.application`.
+
+Invariant: each observation reads the committed offsets before the outputs, so an output that is missing behind a
+committed offset is not merely late.
+"""
 
 from __future__ import annotations
 
 import asyncio
-import json
-import time
-from collections.abc import AsyncIterator, Callable
+import inspect
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from pathlib import Path
 from typing import Any
 
-from aiokafka import AIOKafkaConsumer, TopicPartition
-from aiokafka.admin import AIOKafkaAdminClient
-from aiokafka.client import AIOKafkaClient
-from aiokafka.errors import KafkaError
-
-from seatrial.checkers.base import Verdict
-from seatrial.checkers.kafka.application import Passed, judge_application, stood_still
-from seatrial.harness.workloads.kafka.aiokafka_clients import shared_settings, started, stopped
-from seatrial.harness.workloads.kafka.aiokafka_final_reads import Incomplete, high_watermark
-from seatrial.harness.workloads.kafka.security import for_aiokafka, login_of
+from seatrial.checkers.base import Validity, Verdict
+from seatrial.checkers.kafka.application import Commit, Observation, Passed, Place, judge_application, stood_still
 from seatrial.history import Json
+from seatrial.inputs.suggestions import unknown
+from seatrial.scenario.application_shape import Shape, as_id, as_value, extract, extractor
 from seatrial.scenario.commit_watcher import CommitWatch
-from seatrial.scenario.errors import Unavailable
+from seatrial.scenario.journal import Journal
 from seatrial.scenario.run_records import Records
-from seatrial.scenario.waiting import retry
+from seatrial.scenario.topic_reader import Topic, committed_offsets, group_names
+from seatrial.scenario.waiting import WaitTimeout
 
-READ_TIMEOUT_S = 30.0
 PAUSE_S = 0.25
-
-Identify = Callable[[Any], Json]  # of aiokafka's record: its value, key and headers are bytes
-
-
-def identified_by(how: str) -> Identify:
-    """`value`, `key`, `header:NAME`, or `json:FIELD` of a value that is a JSON object.  Raises ValueError."""
-    kind, _, name = how.partition(":")
-    if how in ("value", "key"):
-        return lambda record: _text(getattr(record, how))
-    if kind == "header" and name:
-        return lambda record: next((_text(value) for key, value in record.headers if key == name), None)
-    if kind == "json" and name:
-        return lambda record: json.loads(record.value)[name]
-    raise ValueError(f"a record is known by its value, key, header:NAME or json:FIELD, not by {how!r}")
+EXTRA_OUTPUTS_MAX = 100  # per input, after which further outputs no longer extend the wait
 
 
-def _text(data: bytes | None) -> str | None:
-    return None if data is None else data.decode(errors="backslashreplace")
+class Applications:
+    """Checks the applications of one cluster. `journal` is the file of `--test-journal`, if the nodes keep one."""
+
+    def __init__(self, records: Records, journal: Path | None) -> None:
+        self.watch = CommitWatch()
+        self._records = records
+        self._journal = journal
+
+    def begin(self, servers: str) -> None:
+        """Start sampling commits if the nodes keep no journal."""
+        if self._journal is None:
+            self.watch.begin(servers)
+
+    async def verdict(self, servers: str, shape: Shape) -> Verdict:
+        """Wait until the application has finished or has made no progress for `settle_s`, and check it.
+
+        Raises:
+            ValueError: A topic or the group does not exist, or a record has no id.
+            Unavailable: The cluster did not respond.
+        """
+        journal = None if self._journal is None else Journal(self._journal, shape.group, shape.outputs)
+        observer = _Observer(servers, shape, journal, self.watch)
+        final = None if shape.final is None else {as_id(key): as_value(one) for key, one in shape.final.items()}
+        now = asyncio.get_running_loop().time
+        await observer.read_inputs()
+        deadline, progress = 0.0, None
+        while True:
+            began = now()
+            seen = await observer.observe()
+            verdict = judge_application(seen, exactly_once=shape.exactly_once, final=final)
+            if progress != (progress := observer.progress(seen)):
+                deadline = now() + shape.settle_s
+            if began >= deadline or _is_settled(shape, seen, verdict):
+                break
+            await asyncio.sleep(PAUSE_S)
+        await self.watch.end()
+        if shape.group is not None and not seen.committed:
+            await _require_group(servers, shape.group)
+        since_ms = self._records.recorder.since_begin_ns(0) // 1_000_000
+        faults = [
+            (e.time_ns // 1_000_000 - since_ms, e.description) for e in self._records.faults if e.type == "inject"
+        ]
+        stalls: dict[str, Json] = dict(stood_still(observer.output_times_ms(), faults))
+        return replace(verdict, stats={**verdict.stats, "stood_still_ms": stalls})
 
 
-async def _ends(servers: str, topic: str) -> AsyncIterator[tuple[AIOKafkaClient, int, TopicPartition, int]]:
-    """Each partition with its leader, and where it ends now, but for open transactions.  Raises ValueError, KafkaError,
-    Incomplete."""
-    client = AIOKafkaClient(**shared_settings(servers, "seatrial-judge"))
-    try:
-        await client.bootstrap()
-        await client.add_topic(topic)
-        partitions = client.cluster.partitions_for_topic(topic)
-        if not partitions:
-            raise ValueError(f"there is no topic {topic!r}")
-        for partition in sorted(partitions):
-            place = TopicPartition(topic, partition)
-            leader = client.cluster.leader_for_partition(place)
-            if leader is None or leader < 0:
-                raise Incomplete(f"nobody leads partition {partition}")
-            yield client, leader, place, await high_watermark(client, leader, place, read_committed=True)
-    finally:
-        await client.close()
+def _is_settled(shape: Shape, seen: Observation, verdict: Verdict) -> bool:
+    """Return whether waiting longer cannot change the verdict."""
+    if verdict.validity is Validity.UNKNOWN:
+        return _is_fixed(shape) or not seen.inputs
+    if verdict.stats.get("lost") or verdict.stats.get("wrong-value"):
+        return _is_fixed(shape)  # a later stage of the application may still be working
+    if seen.committed is not None:
+        return not seen.uncommitted()
+    return not (shape.exactly_once or shape.final is not None or shape.expect is not None) or _is_fixed(shape)
 
 
-async def records_in(servers: str, topic: str) -> int:
-    """How many the topic has had so far; none where there is no such topic yet.  Raises Unavailable."""
-    try:
-        return sum([end async for *_, end in _ends(servers, topic)])
-    except ValueError:
-        return 0
-    except (KafkaError, TimeoutError, Incomplete) as error:
-        raise Unavailable(f"topic {topic} could not be read: {error!r}", definite=True) from error
+def _is_fixed(shape: Shape) -> bool:
+    """Return whether the outputs are a snapshot that the test took before it asked for the verdict."""
+    return shape.results is not None and not callable(shape.results)
 
 
-class Topic:
-    """All records of one topic, from its beginning on, but for those of transactions that were aborted."""
+async def _require_group(servers: str, group: str) -> None:
+    if group not in (names := await group_names(servers)):
+        raise ValueError(unknown("consumer group", group, names) if names else f"there is no consumer group {group!r}")
 
-    def __init__(self, servers: str, name: str, identify: Identify) -> None:
-        self.records: list[Passed] = []
-        self._servers, self._name, self._identify = servers, name, identify
-        self._positions: dict[TopicPartition, int] = {}
 
-    async def read_on(self) -> int:
-        """Read to where the topic ends now; how many records came.  Raises Unavailable, ValueError."""
-        before = len(self.records)
-        try:  # again and again: a partition may have no leader just now
-            await retry(self._read_all, (KafkaError, TimeoutError, Incomplete), READ_TIMEOUT_S)
-        except (KafkaError, TimeoutError, Incomplete) as error:
-            raise Unavailable(f"topic {self._name} could not be read: {error!r}", definite=True) from error
-        return len(self.records) - before
-
-    async def _read_all(self) -> None:
-        ends = {place: end async for *_, place, end in _ends(self._servers, self._name)}
-        if all(self._positions.get(place, 0) >= end for place, end in ends.items()):
+async def wait_for_commits(servers: str, topics: Sequence[str], group: str, timeout_s: float) -> None:
+    """Wait until the group has committed past every record of the topics. Raises WaitTimeout, ValueError."""
+    now = asyncio.get_running_loop().time
+    deadline = now() + timeout_s
+    ends: dict[Place, int] = {}
+    for topic in (Topic(servers, name) for name in topics):
+        await topic.read_on()
+        ends |= {(record.topic, record.partition): record.offset + 1 for record in topic.records}
+    while True:
+        committed = await committed_offsets(servers, group)
+        behind = [place for place, end in ends.items() if committed.get(place, 0) < end]
+        if not behind:
             return
-        settings = shared_settings(self._servers, "seatrial-judge") | {"auto_offset_reset": "none"}
-        consumer = await started(AIOKafkaConsumer(**settings, isolation_level="read_committed"), READ_TIMEOUT_S)
-        try:
-            async with asyncio.timeout(READ_TIMEOUT_S):
-                await self._read(consumer, ends)
-        finally:
-            await stopped(consumer)
+        if now() >= deadline:
+            await _require_group(servers, group)
+            place = behind[0]
+            raise WaitTimeout(
+                f"after {timeout_s:g} s, group {group} has committed offset {committed.get(place, 0)} "
+                f"of {ends[place]} in {place[0]}/{place[1]}"
+            )
+        await asyncio.sleep(PAUSE_S)
 
-    async def _read(self, consumer: AIOKafkaConsumer, ends: dict[TopicPartition, int]) -> None:
-        consumer.assign(list(ends))
-        for place in ends:
-            consumer.seek(place, self._positions.get(place, 0))
-        while any(self._positions.get(place, 0) < end for place, end in ends.items()):
-            for place, records in (await consumer.getmany(timeout_ms=int(PAUSE_S * 1000))).items():
-                self.records += [self._passed(place.partition, record) for record in records]
-                self._positions[place] = records[-1].offset + 1
-            for place in ends:  # past what is no record for us: aborted ones, and the marks of transactions
-                self._positions[place] = await consumer.position(place)
 
-    def _passed(self, partition: int, record: Any) -> Passed:
+class _Observer:
+    """Collects the evidence for one verdict."""
+
+    def __init__(self, servers: str, shape: Shape, journal: Journal | None, watch: CommitWatch) -> None:
+        self._servers, self._shape, self._journal, self._watch = servers, shape, journal, watch
+        self._sources = [Topic(servers, name) for name in shape.inputs]
+        self._sinks = [Topic(servers, name) for name in shape.outputs]
+        self._inputs: list[Passed] = []
+        self._compacted: dict[str, bool] = {}  # of the topics that have gaps
+        self._output_count = 0
+
+    async def read_inputs(self) -> None:
+        for topic in self._sources:
+            await topic.read_on()
+        identify, route = extractor(self._shape.id), self._shape.router()
+        self._inputs = []
+        for record in (record for topic in self._sources for record in topic.records):
+            id = as_id(extract(identify, record, "id") if self._shape.final is None else record.key or record.offset)
+            self._inputs.append(replace(_passed(record, id), routes=route(record, id)))
+
+    def progress(self, seen: Observation) -> object:
+        """Return a value that changes while the application is working, but not forever."""
+        committed = seen.committed or {}
+        offsets = {record.place: committed.get(record.place) for record in self._inputs}
+        return offsets, min(self._output_count, EXTRA_OUTPUTS_MAX * len(self._inputs))
+
+    async def observe(self) -> Observation:
+        shape = self._shape
+        committed = None if shape.group is None else await committed_offsets(self._servers, shape.group)
+        for topic in self._sinks:
+            await topic.read_on()
+        for topic in (*self._sources, *self._sinks):
+            if topic.has_gaps and topic.name not in self._compacted:
+                self._compacted[topic.name] = await topic.is_compacted()
+        if self._journal is not None:
+            self._journal.read_on()
+        outputs, values = self._from_topics() if shape.results is None else await self._from_test()
+        seen = Observation(
+            inputs=self._inputs, outputs=outputs, values=values, committed=committed, commits=self._commits()
+        )
+        return self._with_limits(self._without_superseded(seen))
+
+    def _commits(self) -> list[Commit]:
+        if self._shape.group is None:
+            return []
+        commits = self._watch.commits(self._shape.group) if self._journal is None else self._journal.commits
+        return [commit for commit in commits if commit.place[0] in self._shape.inputs]
+
+    def _from_topics(self) -> tuple[list[Passed] | None, dict[str, Json]]:
+        shape = self._shape
+        records = [record for topic in self._sinks for record in topic.records]
+        self._output_count = len(records)
+        if shape.final is None:
+            identify = extractor(shape.output_id or shape.id)
+            return [_passed(one, as_id(extract(identify, one, "id")), self._position(one)) for one in records], {}
+        key_of, value_of = extractor(shape.final_key), extractor(shape.final_value)
+        last: dict[str, Any] = {}
+        for record in records:
+            key = as_id(extract(key_of, record, "key"))
+            if key not in last or self._is_later(record, last[key], key):
+                last[key] = record
+        live = {key: record for key, record in last.items() if record.value is not None}
+        return None, {key: as_value(extract(value_of, record, "final value")) for key, record in live.items()}
+
+    def _is_later(self, record: Any, other: Any, key: str) -> bool:
+        if (record.topic, record.partition) == (other.topic, other.partition):
+            return True
+        position, other_position = self._position(record), self._position(other)
+        if self._journal is None or position is None or other_position is None:
+            raise ValueError(f"key {key!r} is in several output partitions, so its last value is undefined")
+        return position > other_position
+
+    async def _from_test(self) -> tuple[list[Passed] | None, dict[str, Json]]:
+        results: Any = self._shape.results
+        found = results() if callable(results) else results
+        found = await found if inspect.isawaitable(found) else found
+        if self._shape.final is None:
+            outputs = [Passed(id=as_id(id)) for id in found]
+            self._output_count = len(outputs)
+            return outputs, {}
         try:
-            if (id := self._identify(record)) is None:
-                raise ValueError("there is none")
-        except (ValueError, LookupError, TypeError, AttributeError) as error:
-            where = f"{self._name}/{partition} at offset {record.offset}"
-            raise ValueError(f"the record of {where} has no id: {error!r}") from error
-        return Passed(
-            id=id if isinstance(id, str) else json.dumps(id),
-            partition=partition,
-            offset=record.offset,
-            time_ms=record.timestamp,
-            key=_text(record.key),
+            pairs = found if isinstance(found, Mapping) else dict(found)
+        except (TypeError, ValueError) as error:
+            raise ValueError(f"with `final`, `results` must map each key to its value: {error}") from error
+        self._output_count = len(pairs)
+        return None, {as_id(key): as_value(value) for key, value in pairs.items()}
+
+    def _position(self, record: Any) -> int | None:
+        place = record.topic, record.partition
+        if self._journal is None:
+            return self._watch.position_of(place, record.offset)
+        append = self._journal.append_of(place, record.offset)
+        return None if append is None else append.position
+
+    def output_times_ms(self) -> set[int]:
+        """Return when the broker acknowledged each output. Only a journal has these times."""
+        if self._journal is None:
+            return set()
+        records = (record for topic in self._sinks for record in topic.records)
+        appends = (self._journal.append_of((one.topic, one.partition), one.offset) for one in records)
+        return {append.time_ms for append in appends if append is not None}
+
+    def _without_superseded(self, seen: Observation) -> Observation:
+        """Excuse the inputs whose output compaction may have removed: those before the last of their key."""
+        if seen.outputs is None or not any(self._compacted.get(name) for name in self._shape.outputs):
+            return seen
+        made = {record.id for record in seen.outputs}
+        last = {(record.place, record.key): record.offset for record in seen.inputs if record.id in made}
+        gone = {r.id for r in seen.inputs if r.id not in made and r.offset < last.get((r.place, r.key), -1)}
+        if not gone:
+            return seen
+        why = f"compaction may have removed the outputs of {len(gone)} records"
+        return replace(
+            seen,
+            inputs=[replace(record, routes=()) if record.id in gone else record for record in seen.inputs],
+            approximate={"lost": why},
+            not_checked={"early": why, "reordered": why},  # the copy that remains may be a replay
         )
 
-
-async def application_verdict(
-    servers: str,
-    source: str,
-    output: str,
-    *,
-    group: str | None,
-    id: str | Identify,
-    exactly_once: bool,
-    settle_s: float,
-    commits: CommitWatch,
-    records: Records,
-) -> Verdict:
-    """Once everything has its output, or nothing has come for so long.  commits: what was seen of the group at its
-    work; nobody looks any more then.  records: with the faults, for how long the output stood still after each."""
-    identify = identified_by(id) if isinstance(id, str) else id
-    inputs, outputs = Topic(servers, source, identify), Topic(servers, output, identify)
-    loop = asyncio.get_running_loop()
-    await inputs.read_on()
-    deadline = loop.time() + settle_s
-    while True:
-        if await outputs.read_on():
-            deadline = loop.time() + settle_s
-        if loop.time() >= deadline or {record.id for record in inputs.records} <= {r.id for r in outputs.records}:
-            break
-        await asyncio.sleep(PAUSE_S)
-    await commits.end()
-    verdict = judge_application(
-        inputs.records,
-        outputs.records,
-        committed=None if group is None else await _committed(servers, source, group),
-        exactly_once=exactly_once,
-        progress=[] if group is None else commits.progress(group, source, output),
-    )
-    began_ms = (time.time_ns() - records.now_ns()) // 1_000_000
-    faults = [(began_ms + e.time_ns // 1_000_000, e.description) for e in records.faults if e.type == "inject"]
-    return replace(verdict, stats={**verdict.stats, "stood_still_ms": stood_still(outputs.records, faults)})
+    def _with_limits(self, seen: Observation) -> Observation:
+        """Add what this evidence cannot show."""
+        shape = self._shape
+        skipped, approximate, incomplete = dict(seen.not_checked), dict(seen.approximate), ""
+        if shape.group is None:
+            skipped |= dict.fromkeys(("early", "went-back"), "no group was named")
+            late = ["duplicated"] * shape.exactly_once + ["wrong-value"] * (shape.final is not None)
+            late += ["unexpected"] * (shape.expect is not None)
+            approximate |= dict.fromkeys(late, "without a group, it is unknown whether the application has finished")
+        elif not seen.commits:
+            skipped |= dict.fromkeys(("early", "went-back"), "no commit of the group was observed")
+        elif self._journal is None:
+            approximate |= dict.fromkeys(("early", "went-back"), self._watch.describe())
+        if shape.results is not None:
+            skipped |= dict.fromkeys(("early", "reordered", "stood_still_ms"), "the outputs are not in a topic")
+        elif self._journal is None:
+            skipped["stood_still_ms"] = "this broker keeps no journal of when it appended a record"
+        if _is_fixed(shape) and shape.group is not None and seen.uncommitted():
+            incomplete = "`results` was taken before the group had committed its input; wait for that first"
+        for topic in self._sources:
+            if seen.outputs is not None and topic.is_truncated:
+                skipped["invented"] = f"the beginning of {topic.name} was deleted"
+            elif seen.outputs is not None and self._compacted.get(topic.name):
+                skipped["invented"] = f"{topic.name} is compacted"
+        for topic in self._sinks:
+            if topic.has_open_transaction:
+                incomplete = f"an open transaction hides the end of {topic.name}"
+            elif topic.is_truncated:
+                why = f"the beginning of {topic.name} was deleted"
+                skipped |= dict.fromkeys(("early", "reordered"), why)
+                incomplete = incomplete or why
+        approximate = {name: why for name, why in approximate.items() if name not in skipped}
+        return replace(seen, not_checked=skipped, approximate=approximate, incomplete=incomplete)
 
 
-async def _committed(servers: str, topic: str, group: str) -> dict[int, int]:
-    async def ask() -> dict[Any, Any]:
-        admin = AIOKafkaAdminClient(bootstrap_servers=servers, **for_aiokafka(login_of(servers)))
-        try:
-            await admin.start()
-            offsets: dict[Any, Any] = await admin.list_consumer_group_offsets(group)
-            return offsets
-        finally:
-            await admin.close()
-
-    try:
-        found = await retry(ask, KafkaError, READ_TIMEOUT_S)
-    except KafkaError as error:
-        raise Unavailable(f"the offsets of group {group} could not be read: {error!r}", definite=True) from error
-    return {place.partition: offset.offset for place, offset in found.items() if place.topic == topic}
+def _passed(record: Any, id: str, written: int | None = None) -> Passed:
+    key = None if record.key is None else as_id(record.key)
+    return Passed(id=id, topic=record.topic, partition=record.partition, offset=record.offset, key=key, written=written)

@@ -10,8 +10,9 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Callable, Collection
+from collections.abc import AsyncIterator, Callable, Collection, Mapping
 from contextlib import AbstractAsyncContextManager
+from pathlib import Path
 from typing import Any
 
 from seatrial.checkers.base import Evidence, Validity, Verdict
@@ -30,17 +31,18 @@ from seatrial.harness.workloads.registry import found
 from seatrial.harness.workloads.user_workload import UserWorkload as UserWorkloadRun
 from seatrial.harness.workloads.user_workload import Workload as UserWorkload
 from seatrial.history import MessageSeen
-from seatrial.scenario.application import Identify, application_verdict, records_in
+from seatrial.scenario.application import Applications, wait_for_commits
+from seatrial.scenario.application_shape import Expect, Identify, Results, Shape, as_topics
 from seatrial.scenario.checking import demand_valid, judge
-from seatrial.scenario.commit_watcher import CommitWatch
 from seatrial.scenario.environment import Surroundings
 from seatrial.scenario.errors import NotSupported
-from seatrial.scenario.feed import Records, Sending
+from seatrial.scenario.feed import Part, Sending, numbered
 from seatrial.scenario.key_value import KeyValue
 from seatrial.scenario.log import Log
 from seatrial.scenario.members import Members
 from seatrial.scenario.recording_cluster import RecordedCluster
 from seatrial.scenario.run_records import HistoryHandle
+from seatrial.scenario.topic_reader import records_in
 from seatrial.scenario.traffic import Traffic
 from seatrial.scenario.waiting import PAUSE_S_MAX, TIMEOUT_S, eventually, retry
 
@@ -62,12 +64,13 @@ class ScenarioCluster(RecordedCluster):
     kv, log(…), members: clients of the service, whose operations are all in `history`.
     """
 
-    def __init__(self, inner: Cluster, surroundings: Surroundings, *, seed: int) -> None:
+    def __init__(self, inner: Cluster, surroundings: Surroundings, *, seed: int, journal: Path | None = None) -> None:
         super().__init__(inner, surroundings, seed=seed)
         self.history = HistoryHandle(self.records)
         self.kv = KeyValue(self, self.system, self.rng.child("kv"))
         self.members = Members(self)
-        self.commits = CommitWatch()  # of applications; begins with the first records for them
+        self.applications = Applications(self.records, journal)
+        self.commits = self.applications.watch
         self._logs: dict[str, Log] = {}
         self._traffics = 0  # so far; each draws from a stream of its own
 
@@ -172,12 +175,31 @@ class ScenarioCluster(RecordedCluster):
 
     @contextlib.asynccontextmanager
     async def feed(
-        self, topic: str, *, count: int, rate: float = 100, value: str = "{n}", key: str | None = None
+        self,
+        topic: str,
+        *,
+        count: int,
+        rate: float = 100,
+        value: Part = "{n}",
+        key: Part = None,
+        keys: int | None = None,
+        headers: Mapping[str, Part] | None = None,
+        first: int = 1,
     ) -> AsyncIterator[None]:
-        """Send so many records meanwhile, {n} being each one's number; leave it once all are acknowledged."""
+        """Send numbered records in the background. Leaving the block waits until all are acknowledged.
+
+        Args:
+            rate: Records per second.
+            value: Text, bytes, or a function of the record's number that returns either. In text, `{n}` is the
+                record's number and `{k}` is the number of its key. The same holds for `key` and the header values.
+            keys: Use this many keys in turn, `key-0`, `key-1` and so on unless `key` is given. Reordering can only be
+                detected if keys repeat.
+            first: The number of the first record. It keeps ids unique across several feeds.
+        """
+        records = numbered(count=count, first=first, value=value, key=key, keys=keys, headers=headers or {})
         sending = Sending(self.bootstrap_servers)
-        self.commits.begin(self.bootstrap_servers)
-        await sending.begin(Records(topic=topic, count=count, rate=rate, value=value, key=key))
+        self.applications.begin(self.bootstrap_servers)
+        await sending.begin(topic, records, rate)
         try:
             yield
             await sending.ended()
@@ -193,36 +215,68 @@ class ScenarioCluster(RecordedCluster):
 
         await eventually(came, timeout)
 
+    async def wait_for_commits(self, source: str | Collection[str], group: str, timeout: float = 6 * TIMEOUT_S) -> None:
+        """Wait until the consumer group has committed past every record of these topics. Raises WaitTimeout."""
+        await wait_for_commits(self.bootstrap_servers, as_topics(source), group, timeout)
+
     async def check_application(
         self,
-        source: str,
-        output: str,
+        source: str | Collection[str],
+        output: str | Collection[str] | None = None,
         *,
         group: str | None = None,
         id: str | Identify = "value",
+        output_id: str | Identify | None = None,
+        expect: Expect | None = None,
+        results: Results | None = None,
+        final: Mapping[Any, Any] | None = None,
+        final_key: str | Identify = "key",
+        final_value: str | Identify = "value",
         exactly_once: bool = False,
         settle_s: float = TIMEOUT_S,
     ) -> Verdict:
-        """Whether your application, which makes of each record of one topic one in another, lost, invented or reordered
-        any, or committed offsets that it should not have; raises CheckFailed where it did.  Heal the cluster first:
-        what has no output once nothing has come for `settle_s` counts as missing.
+        """Check the outputs and the offset commits of a Kafka application. Heal the cluster first.
 
-        group: its consumer group; how it commits is watched from the first `feed` on.  id: what a record and its output
-        have in common: value, key, header:NAME, json:FIELD, or a function of the record.  exactly_once: a second output
-        is an anomaly too.
+        Args:
+            source: The input topics.
+            output: The output topics. By default, each input must have an output in any one of them.
+            group: The application's consumer group. The check waits until it has committed the whole input.
+            id: The part that an input and its output have in common: `value`, `key`, `header:NAME`, `json:FIELD`, or a
+                function of the record.
+            output_id: The same for outputs, if it differs from `id`.
+            expect: The inputs that should have an output: a list of ids, a mapping from output topic to ids, or a
+                function of the input record that returns a boolean or the names of output topics.
+            results: In place of `output`, the ids that reached a sink outside Kafka, or a function that returns them.
+                With `final`, it maps each key to its value.
+            final: The expected last value of each key, for aggregates and tables. Ids are not compared then.
+            final_key: The part of an output that holds the key of `final`, in the forms of `id`.
+            final_value: The part of an output that holds the value of `final`.
+            exactly_once: Whether a second output of one input is an anomaly.
+            settle_s: How long to wait without a new output or commit before giving up.
+
+        Returns:
+            The verdict. Its `stats["not_checked"]` lists the checks that could not be made.
+
+        Raises:
+            CheckFailed: The verdict is INVALID or UNKNOWN.
+            ValueError: A topic or the group does not exist, or a record has no id.
         """
         __tracebackhide__ = True
-        verdict = await application_verdict(
-            self.bootstrap_servers,
-            source,
-            output,
+        shape = Shape(
+            inputs=as_topics(source),
+            outputs=as_topics(output),
             group=group,
             id=id,
+            output_id=output_id,
+            expect=expect,
+            results=results,
+            final=final,
+            final_key=final_key,
+            final_value=final_value,
             exactly_once=exactly_once,
             settle_s=settle_s,
-            commits=self.commits,
-            records=self.records,
         )
+        verdict = await self.applications.verdict(self.bootstrap_servers, shape)
         self.records.verdicts += [verdict]
         demand_valid([verdict])
         return verdict

@@ -1,105 +1,102 @@
-"""Watches what consumer groups commit while they work, for `checkers.application`.
+"""Samples the offsets that consumer groups commit, on brokers that keep no journal (see `journal`).
 
-Rule: of each look the committed offsets come first, and where the topics end after them; so an output behind such an
-end was not there yet when its input was committed.  A look that fails is left out.
+Invariant: a sample reads the committed offsets first and the end offsets second. An output beyond a sample's end
+offset therefore did not exist when the sample's offsets were committed. Sampling can miss an early commit, so the
+verdict calls the checks that rest on it approximate.
 """
 
 from __future__ import annotations
 
 import asyncio
-import time
+from bisect import bisect_right
 from collections import deque
 from dataclasses import dataclass
 
-from aiokafka import AIOKafkaConsumer, TopicPartition
 from aiokafka.admin import AIOKafkaAdminClient
-from aiokafka.errors import KafkaError
+from aiokafka.client import AIOKafkaClient
 
-from seatrial.checkers.kafka.application import Progress
+from seatrial.checkers.kafka.application import Commit, Place
 from seatrial.harness.workloads.cancel import ended
-from seatrial.harness.workloads.kafka.aiokafka_clients import shared_settings, started, stopped
+from seatrial.scenario.topic_reader import TRANSIENT, administered, connected, leaders_of, list_offsets
 
 PAUSE_S = 0.25
-LOOK_S = 5.0
-LOOKS_KEPT = 5000
+SAMPLE_TIMEOUT_S = 5.0
+SAMPLES_KEPT = 5000
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Look:
-    """committed: by group.  time_ms: between the two questions."""
+class Sample:
+    """The committed offsets of each group, and the end offsets that were read afterwards."""
 
-    committed: dict[str, dict[TopicPartition, int]]
-    time_ms: int
-    ends: dict[TopicPartition, int]
+    committed: dict[str, dict[Place, int]]
+    ends: dict[Place, int]
 
 
 class CommitWatch:
-    """Those looks in which something new was committed, the latest of them."""
+    """The latest samples in which a committed offset changed. Sample number N has the position 2N."""
 
     def __init__(self) -> None:
-        self._looks: deque[Look] = deque(maxlen=LOOKS_KEPT)
+        self._samples: deque[Sample] = deque(maxlen=SAMPLES_KEPT)
         self._task: asyncio.Task[None] | None = None
+        self._failures = 0
+        self._last_failure = ""
 
     def begin(self, servers: str) -> None:
-        """From now on, if it has not begun."""
+        """Start sampling, unless it is already running."""
         if self._task is None:
             self._task = asyncio.create_task(self._watch(servers), name="watch over committed offsets")
 
     async def end(self) -> None:
-        """What was seen is kept."""
+        """Stop sampling, and keep the samples."""
         task, self._task = self._task, None
         if task is not None:
             await ended([task])
 
-    def progress(self, group: str, source: str, output: str) -> list[Progress]:
-        """How the group went through the one topic, and what there was of the other."""
+    def describe(self) -> str:
+        """Return how much was sampled."""
+        failed = f"; {self._failures} attempts failed, the last with {self._last_failure}" if self._failures else ""
+        return f"this broker keeps no journal, so commits were sampled {len(self._samples)} times{failed}"
+
+    def commits(self, group: str) -> list[Commit]:
         return [
-            Progress(
-                committed=_of_topic(look.committed[group], source),
-                time_ms=look.time_ms,
-                ends=_of_topic(look.ends, output),
-            )
-            for look in self._looks
-            if group in look.committed
+            Commit(place, offset, 2 * number)
+            for number, sample in enumerate(self._samples)
+            for place, offset in sample.committed.get(group, {}).items()
         ]
+
+    def position_of(self, place: Place, offset: int) -> int:
+        """Return the position that follows the last sample in which the partition did not have this record."""
+        return 2 * bisect_right(self._samples, offset, key=lambda sample: sample.ends.get(place, 0)) - 1
 
     async def _watch(self, servers: str) -> None:
         while True:
             try:
-                await self._look_on(servers)
-            except (KafkaError, TimeoutError):  # with a new connection, then
+                async with administered(servers) as admin, connected(servers) as client:
+                    while True:
+                        async with asyncio.timeout(SAMPLE_TIMEOUT_S):
+                            await self._sample(admin, client)
+                        await asyncio.sleep(PAUSE_S)
+            except TRANSIENT as error:
+                self._failures += 1
+                self._last_failure = repr(error)
                 await asyncio.sleep(PAUSE_S)
 
-    async def _look_on(self, servers: str) -> None:
-        """Raises KafkaError, TimeoutError."""
-        settings = shared_settings(servers, "seatrial-watch")
-        admin = AIOKafkaAdminClient(**settings)
-        consumer = await started(AIOKafkaConsumer(**settings), LOOK_S)
-        try:
-            await admin.start()
-            while True:
-                async with asyncio.timeout(LOOK_S):
-                    await self._look(admin, consumer)
-                await asyncio.sleep(PAUSE_S)
-        finally:
-            await admin.close()
-            await stopped(consumer)
-
-    async def _look(self, admin: AIOKafkaAdminClient, consumer: AIOKafkaConsumer) -> None:
+    async def _sample(self, admin: AIOKafkaAdminClient, client: AIOKafkaClient) -> None:
         committed = {}
         for group, *_ in await admin.list_consumer_groups():
             found = await admin.list_consumer_group_offsets(group)
-            committed[group] = {place: offset.offset for place, offset in found.items()}
-        if not any(committed.values()) or (self._looks and self._looks[-1].committed == committed):
+            committed[group] = {(place.topic, place.partition): one.offset for place, one in found.items()}
+        if not any(committed.values()) or (self._samples and self._samples[-1].committed == committed):
             return
-        time_ms = int(time.time() * 1000)
-        places = [
-            TopicPartition(topic["topic"], partition["partition"])
-            for topic in await admin.describe_topics()
-            for partition in topic["partitions"]
-        ]
-        self._looks.append(Look(committed=committed, time_ms=time_ms, ends=await consumer.end_offsets(places)))
+        leaders = await _all_leaders(client)
+        await client.force_metadata_update()
+        ends = await list_offsets(client, leaders)
+        before = self._samples[-1].ends if self._samples else {}
+        # A deposed leader may report an old end offset, which would make a correct commit look early.
+        if leaders == await _all_leaders(client) and all(end >= before.get(place, 0) for place, end in ends.items()):
+            self._samples.append(Sample(committed=committed, ends=ends))
 
 
-def _of_topic(offsets: dict[TopicPartition, int], topic: str) -> dict[int, int]:
-    return {place.partition: offset for place, offset in offsets.items() if place.topic == topic}
+async def _all_leaders(client: AIOKafkaClient) -> dict[Place, int]:
+    cluster = await client.fetch_all_metadata()
+    return leaders_of(cluster, cluster.topics())

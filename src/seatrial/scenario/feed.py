@@ -1,9 +1,13 @@
-"""Sends numbered records into a topic at a steady rate: the input of an application that is on trial."""
+"""Sends numbered records to a topic at a steady rate, as the input of an application under test."""
 
 from __future__ import annotations
 
 import asyncio
+import base64
 import time
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from itertools import chain
+from typing import Literal, NamedTuple, TypeAlias
 
 import msgspec
 from aiokafka import AIOKafkaProducer
@@ -12,52 +16,118 @@ from aiokafka.errors import KafkaError
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.workloads.kafka.security import for_aiokafka, login_of
 
-PATIENCE_MS = 60_000  # a record is sent again for so long: leaders die in these trials
+RETRY_TIMEOUT_MS = 60_000  # long enough for a new leader to be elected
 STARTS_TIMEOUT_S = 20.0
+CLIENT_ID = "seatrial-feed"
+RATE_MAX = 100_000
+
+Part: TypeAlias = str | bytes | Callable[[int], str | bytes | None] | None  # a key, a value or a header's value
+
+
+class Record(NamedTuple):
+    key: bytes | None
+    value: bytes | None
+    headers: list[tuple[str, bytes | None]]
+
+
+def numbered(
+    *, count: int, first: int, value: Part, key: Part, keys: int | None, headers: Mapping[str, Part]
+) -> Iterator[Record]:
+    """Return the records of a feed; see `ScenarioCluster.feed`. Raises ValueError."""
+    if count < 1 or (keys is not None and keys < 1):
+        raise ValueError("count and keys must be at least 1")
+    if keys is not None and key is None:
+        key = "key-{k}"
+    parts = [value, key, *headers.values()]
+    uses_key = any(isinstance(part, str) and "{k}" in part for part in parts)
+    if keys is None and uses_key:
+        raise ValueError("{k} requires keys, the number of keys to use in turn")
+    if keys is not None and isinstance(key, str) and "{k}" not in key:
+        raise ValueError(f"with keys, the key needs a {{k}} for the key's number, and {key!r} has none")
+    if count > 1 and not uses_key and not any(callable(p) or (isinstance(p, str) and "{n}" in p) for p in parts):
+        raise ValueError("value needs a {n}, the record's number, unless the key or a header tells the records apart")
+
+    def fill(part: Part, number: int) -> bytes | None:
+        if isinstance(part, str):
+            return part.replace("{n}", str(number)).replace("{k}", str(number % (keys or 1))).encode()
+        made = part(number) if callable(part) else part
+        if made is not None and not isinstance(made, str | bytes):
+            raise ValueError(f"a key, value or header must be text or bytes, not {made!r}")
+        return made.encode() if isinstance(made, str) else made
+
+    def record(number: int) -> Record:
+        return Record(fill(key, number), fill(value, number), [(name, fill(p, number)) for name, p in headers.items()])
+
+    return chain([record(first)], map(record, range(first + 1, first + count)))  # a faulty function fails at once
 
 
 class Records(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
-    """The body of `POST /records`.  value, key: text in which {n} is the record's number, from 1 on."""
+    """The body of `POST /records`. It has the arguments of `ScenarioCluster.feed`, and two more.
+
+    Attributes:
+        values: The value of each record, in place of `count` and `value`. Null is a tombstone.
+        encoding: How `values` are written.
+    """
 
     topic: str
     count: int = 1000
-    rate: float = 100.0  # a second
+    rate: float = 100.0
     value: str = "{n}"
     key: str | None = None
+    keys: int | None = None
+    headers: dict[str, str] = {}
+    first: int = 1
+    values: list[str | None] | None = None
+    encoding: Literal["text", "base64"] = "text"
 
-    def __post_init__(self) -> None:
-        if self.count < 1 or not 0 < self.rate <= 100_000:
-            raise ValueError("count is at least 1, and rate more than 0 and at most 100000 a second")
-        if "{n}" not in self.value:
-            raise ValueError("value needs a {n}, for the record's number: it tells the records apart")
+    def build(self) -> Iterator[Record]:
+        """Return the records. Raises ValueError."""
+        value: Part = self.value
+        count = self.count
+        if self.values is not None:
+            value, count = dict(enumerate(map(self._decode, self.values), self.first)).__getitem__, len(self.values)
+        elif self.encoding != "text":
+            raise ValueError("encoding applies to values, the list of all record values")
+        return numbered(count=count, first=self.first, value=value, key=self.key, keys=self.keys, headers=self.headers)
+
+    def _decode(self, text: str | None) -> str | bytes | None:
+        if text is None or self.encoding == "text":
+            return text
+        try:
+            return base64.b64decode(text, validate=True)
+        except ValueError as error:
+            raise ValueError(f"the value {text[:40]!r} is not base64: {error}") from error
 
 
 class Sending:
-    """All that was asked for, until it is acknowledged."""
+    """The feeds in progress."""
 
     def __init__(self, servers: str) -> None:
         self._servers = servers
         self._tasks: list[asyncio.Task[None]] = []
 
-    async def begin(self, records: Records) -> None:
-        """It is being sent when this returns.  Raises ClusterError."""
+    async def begin(self, topic: str, records: Iterable[Record], rate: float) -> None:
+        """Start sending `rate` records per second. Raises ValueError, ClusterError."""
+        if not 0 < rate <= RATE_MAX:
+            raise ValueError(f"rate must be more than 0 and at most {RATE_MAX} records per second, not {rate}")
         producer = AIOKafkaProducer(
             bootstrap_servers=self._servers,
+            client_id=CLIENT_ID,
             enable_idempotence=True,
-            request_timeout_ms=PATIENCE_MS,
+            request_timeout_ms=RETRY_TIMEOUT_MS,
             **for_aiokafka(login_of(self._servers)),
         )
         try:
             async with asyncio.timeout(STARTS_TIMEOUT_S):
                 await producer.start()
-                await producer.partitions_for(records.topic)  # made now, if it is new, and not under the first fault
+                await producer.partitions_for(topic)  # creates a new topic before the first fault
         except (KafkaError, TimeoutError) as error:
             await producer.stop()
-            raise ClusterError(f"nobody takes records now: {error!r}") from error
-        self._tasks.append(asyncio.create_task(_send(producer, records), name=f"records into {records.topic}"))
+            raise ClusterError(f"topic {topic} does not accept records: {error!r}") from error
+        self._tasks.append(asyncio.create_task(_send(producer, topic, records, rate), name=f"records into {topic}"))
 
     async def ended(self) -> None:
-        """Once all of it is acknowledged.  Raises ClusterError where some was not."""
+        """Wait until all records are acknowledged. Raises ClusterError if any was not."""
         tasks, self._tasks = self._tasks, []
         for result in await asyncio.gather(*tasks, return_exceptions=True):
             if isinstance(result, BaseException):
@@ -68,15 +138,15 @@ class Sending:
             task.cancel()
 
 
-async def _send(producer: AIOKafkaProducer, records: Records) -> None:
+async def _send(producer: AIOKafkaProducer, topic: str, records: Iterable[Record], rate: float) -> None:
     loop = asyncio.get_running_loop()
     began = loop.time()
     try:
         waiting = []
-        for number in range(1, records.count + 1):
-            await asyncio.sleep(began + number / records.rate - loop.time())
-            value, key = (text and text.replace("{n}", str(number)).encode() for text in (records.value, records.key))
-            waiting.append(await producer.send(records.topic, value, key=key, timestamp_ms=int(time.time() * 1000)))
+        for number, (key, value, headers) in enumerate(records, start=1):
+            await asyncio.sleep(began + number / rate - loop.time())
+            now_ms = int(time.time() * 1000)
+            waiting.append(await producer.send(topic, value, key=key, headers=headers, timestamp_ms=now_ms))
         await asyncio.gather(*waiting)
     finally:
         await producer.stop()

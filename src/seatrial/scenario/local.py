@@ -7,6 +7,7 @@ Knows nothing of pytest.
 from __future__ import annotations
 
 import contextlib
+import tempfile
 from collections.abc import AsyncIterator, Callable, Collection, Mapping
 from pathlib import Path
 from typing import Any
@@ -47,25 +48,28 @@ async def local(
     directory: where the nodes' data and logs are; None: a temporary one.  Our own nodes take message filters.
     Raises ValueError, Unavailable (of `cluster.errors`), NodeExited, DeadlineExceeded.
     """
-    given = {"test_hooks": True, **OWN_OPTIONS, **(options or {})} if system == "own" else dict(options or {})
-    spec = ClusterSpec(
-        system=system,
-        nodes=nodes,
-        version=version,
-        environment=environment,
-        options=given,
-        seed=seed,
-        directory=directory,
-        needs=needs,
-        clients=True,
-        well_known=well_known,
-    )
-    async with spawn_cluster(spec, boot=boot) as inner:
-        cluster = ScenarioCluster(inner, LocalSurroundings(inner), seed=seed)
-        try:
-            yield cluster
-        finally:
-            await cluster.close()
+    async with contextlib.AsyncExitStack() as stack:
+        given, journal = dict(options or {}), None
+        if system == "own":
+            journal = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="seatrial-journal-"))) / "journal"
+            journal.touch()
+            given = {"test_hooks": True, **OWN_OPTIONS, **given, "test_journal": str(journal)}
+        spec = ClusterSpec(
+            system=system,
+            nodes=nodes,
+            version=version,
+            environment=environment,
+            options=given,
+            seed=seed,
+            directory=directory,
+            needs=needs,
+            clients=True,
+            well_known=well_known,
+        )
+        inner = await stack.enter_async_context(spawn_cluster(spec, boot=boot))
+        cluster = ScenarioCluster(inner, LocalSurroundings(inner), seed=seed, journal=journal)
+        stack.push_async_callback(cluster.close)
+        yield cluster
 
 
 class LocalSurroundings:

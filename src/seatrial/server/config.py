@@ -111,6 +111,7 @@ class ServerConfig:
     uvloop: bool = True
     unsafe: frozenset[str] = frozenset()
     test_hooks: bool = False
+    test_journal: str | None = None
     open_files: int = 0  # the process's file descriptor limit; 0: unknown
     group_coordinators: int = 3
     group_initial_rebalance_delay_ms: int = 100
@@ -331,6 +332,7 @@ OPTIONS: tuple[Option, ...] = (
     Option("log-level", read_choice(*LOG_LEVELS), "least severe event that is logged", "info", "LEVEL"),
     Option("uvloop", read_boolean, "use uvloop where it is installed", "true", "BOOL"),
     Option("unsafe", read_unsafe, "planted bugs, for testing the tests", "", "LIST", hidden=True),
+    Option("test-journal", str, "for tests: record the order of appends and offset commits", None, "FILE"),
     Option("test-hooks", read_boolean, "for tests: message filters over HTTP", "false", "BOOL"),
 )
 

@@ -19,9 +19,11 @@ from seatrial.server.data_dir import start_directory
 from seatrial.server.disk_latency import TimedFiles
 from seatrial.server.errors import Removed, StartError
 from seatrial.server.http.connections import HttpConnections, HttpLimits
+from seatrial.server.journal_file import JournalFile
 from seatrial.server.json_logging import Logger
 from seatrial.server.kafka.backend import BrokerSettings
 from seatrial.server.kafka.dispatch import Dispatcher
+from seatrial.server.kafka.journal import Journal
 from seatrial.server.members.join import join
 from seatrial.server.members.local_status import Standing
 from seatrial.server.members.peer_hello import INTRODUCTIONS, Introductions
@@ -142,7 +144,7 @@ class Node:
         self.introductions = self._make_introductions()
         self.multiraft.listeners[INTRODUCTIONS] = self.introductions.receive
         self.hooks = self._test_hooks() if config.test_hooks else None
-        settings = broker_settings(config)
+        settings = broker_settings(config, self._test_journal())
         self.listener = KafkaListener(Dispatcher(self.broker, settings), listener_limits(config), logger, loop)
         self.http = HttpConnections(http_limits(config), logger, loop.time)
         self.retaining, self.compacting = self._make_retaining(settings), self._make_compacting(settings)
@@ -410,6 +412,10 @@ class Node:
     def replica_named(self, name: str) -> Replica | None:
         return next((r for r in self.multiraft.replicas.values() if r.name == name), None)
 
+    def _test_journal(self) -> Journal | None:
+        path = self.config.test_journal
+        return Journal(JournalFile(path, self.logger).write) if path else None
+
     def _test_hooks(self) -> TestHooks:
         from seatrial.server.http.test_hooks import TestHooks  # imported only if needed, to keep startup fast
 
@@ -453,7 +459,7 @@ def http_limits(config: ServerConfig) -> HttpLimits:
     return replace(limits, patience=patience)
 
 
-def broker_settings(config: ServerConfig) -> BrokerSettings:
+def broker_settings(config: ServerConfig, journal: Journal | None = None) -> BrokerSettings:
     factor = config.default_replication_factor
     return BrokerSettings(
         auto_create_topics=config.auto_create_topics,
@@ -470,6 +476,7 @@ def broker_settings(config: ServerConfig) -> BrokerSettings:
         security_protocol=("SASL_" if config.kafka_sasl else "") + ("SSL" if config.kafka_tls_cert else "PLAINTEXT"),
         listens_at=str(config.kafka_addr),
         has_acls=config.acls,
+        journal=journal,
     )
 
 

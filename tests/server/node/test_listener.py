@@ -96,7 +96,9 @@ class Bench:
         raise AssertionError(f"never; log: {self.lines}, seen: {len(self.dispatcher.seen)}")
 
 
-def run(scenario: Callable[[Bench], Awaitable[None]], **limits: int) -> None:
+def run(scenario: Callable[[Bench], Awaitable[None]], **limits: Any) -> None:
+    limits.setdefault("pipelined_apis", frozenset(range(6)))  # every kind of EchoDispatcher
+
     async def whole() -> None:
         bench = Bench(ListenerLimits(**limits))
         await bench.start()
@@ -123,6 +125,34 @@ def test_pipelined_requests_are_all_started_and_answered_in_their_order() -> Non
         assert [(await answer(reader))[2:] for _ in range(3)] == [b"first", b"second", b"third"]
 
     run(scenario)
+
+
+@pytest.mark.parametrize("size", [10, 100_000])
+def test_a_request_starts_only_after_the_earlier_ones_have_finished(size: int) -> None:
+    async def scenario(bench: Bench) -> None:
+        reader, writer = await bench.connect()
+        writer.write(request(1, b"a") + request(1, b"b") + request(0, bytes(size)))
+        await bench.until(lambda: len(bench.dispatcher.held) == 2)
+        bench.dispatcher.release(0)
+        assert (await answer(reader))[2:] == b"a"
+        assert len(bench.dispatcher.seen) == 2
+        bench.dispatcher.release(1)
+        assert [(await answer(reader))[2:] for _ in range(2)] == [b"b", bytes(size)]
+
+    run(scenario, pipelined_apis=frozenset({1}))
+
+
+def test_a_pipelined_request_waits_for_an_earlier_one_of_another_api() -> None:
+    async def scenario(bench: Bench) -> None:
+        reader, writer = await bench.connect()
+        writer.write(request(0, b"a") + request(1, b"b") + request(0, b"c"))
+        assert (await answer(reader))[2:] == b"a"
+        await bench.until(lambda: len(bench.dispatcher.held) == 1)
+        assert len(bench.dispatcher.seen) == 2
+        bench.dispatcher.release(0)
+        assert [(await answer(reader))[2:] for _ in range(2)] == [b"b", b"c"]
+
+    run(scenario, pipelined_apis=ListenerLimits().pipelined_apis)
 
 
 def test_a_request_without_an_answer_holds_nobody_up() -> None:

@@ -29,6 +29,8 @@ FLAGS = (
     "election_timeout_ms",
     "fetch_from_followers",
     "follower_staleness_max_ms",
+    "group_consumer_heartbeat_interval_ms",
+    "group_consumer_session_timeout_ms",
     "group_coordinators",
     "group_initial_rebalance_delay_ms",
     "group_max_session_timeout_ms",
@@ -53,6 +55,7 @@ FLAGS = (
     "replica_selector",
     "super_users",
     "test_hooks",
+    "test_journal",  # a file
     "transport",
     "unsafe",  # planted bugs: one name, or a list of them
     "users_file",

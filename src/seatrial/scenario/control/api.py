@@ -9,6 +9,7 @@
                                        or of single links: {"fault": "cut", "links": [[1, 2], [2, 1]]}, also latency
     DELETE /faults/ID, /faults         undo one, or all; answered when everything runs again, with the evidence
     POST   /records                    {"topic": "orders", "count": 1000, "rate": 100, "value": "order {n}"}
+    POST   /drain                      {"input": "orders", "group": "shop"}: wait until the group has committed it all
     POST   /verdict                    {"input": "orders", "output": "shipped", "group": "shop", "id": "header:number"}
     GET    /events                     what was done to the cluster, a line of JSON for each; ?follow=true goes on
 
@@ -37,7 +38,7 @@ from seatrial.harness.view.http import PAGE, refusal, refused
 from seatrial.history import to_json
 from seatrial.inputs.structs import struct_of_json
 from seatrial.scenario import ScenarioCluster
-from seatrial.scenario.application import application_verdict
+from seatrial.scenario.application_shape import Shape, as_topics
 from seatrial.scenario.control.active_faults import FaultsUnderWay
 from seatrial.scenario.feed import Records, Sending
 
@@ -61,12 +62,26 @@ class FaultRequest(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
 class VerdictRequest(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     """The body of `POST /verdict`: as the parameters of `ScenarioCluster.check_application`."""
 
-    input: str
-    output: str
+    input: str | list[str]
+    output: str | list[str] | None = None
     group: str | None = None
     id: str = "value"
+    output_id: str | None = None
+    expect: list[Any] | dict[str, list[Any]] | None = None
+    results: list[Any] | dict[str, Any] | None = None
+    final: dict[str, Any] | None = None
+    final_key: str = "key"
+    final_value: str = "value"
     exactly_once: bool = False
     settle_s: float = 10.0
+
+
+class DrainRequest(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
+    """The body of `POST /drain`; see `ScenarioCluster.wait_for_commits`."""
+
+    input: str | list[str]
+    group: str
+    timeout_s: float = 60.0
 
 
 class ControlApi:
@@ -87,6 +102,7 @@ class ControlApi:
             Route("/faults", self._guarded(self.all_faults), methods=["GET", "POST", "DELETE"]),
             Route("/faults/{number:int}", self._guarded(self.one_fault), methods=["DELETE"]),
             Route("/records", self._guarded(self.records), methods=["POST"]),
+            Route("/drain", self._guarded(self.drain), methods=["POST"]),
             Route("/verdict", self._guarded(self.verdict), methods=["POST"]),
             Route("/events", self._guarded(self.events)),
         ]
@@ -198,36 +214,36 @@ class ControlApi:
 
     async def records(self, request: Request) -> Response:
         wanted = struct_of_json(await request.body(), Records)
-        self._cluster.commits.begin(self._cluster.bootstrap_servers)
-        await self.sending.begin(wanted)
+        records = wanted.build()
+        self._cluster.applications.begin(self._cluster.bootstrap_servers)
+        await self.sending.begin(wanted.topic, records, wanted.rate)
         return JSONResponse({}, 202)
 
-    async def verdict(self, request: Request) -> Response:
-        """VALID, INVALID or UNKNOWN of an application, and how long its output stood still after each fault; once all
-        records that were asked for are sent."""
-        wanted = struct_of_json(await request.body(), VerdictRequest)
+    async def drain(self, request: Request) -> Response:
+        """Respond once all feeds have ended and the group has committed the whole input."""
+        wanted = struct_of_json(await request.body(), DrainRequest)
         await self.sending.ended()
-        records = self._cluster.records
-        found = await application_verdict(
-            self._cluster.bootstrap_servers,
-            wanted.input,
-            wanted.output,
-            group=wanted.group,
-            id=wanted.id,
-            exactly_once=wanted.exactly_once,
-            settle_s=wanted.settle_s,
-            commits=self._cluster.commits,
-            records=records,
-        )
+        await self._cluster.wait_for_commits(wanted.input, wanted.group, wanted.timeout_s)
+        return JSONResponse({})
+
+    async def verdict(self, request: Request) -> Response:
+        """Check an application once all feeds have ended."""
+        wanted = msgspec.structs.asdict(struct_of_json(await request.body(), VerdictRequest))
+        shape = Shape(inputs=as_topics(wanted.pop("input")), outputs=as_topics(wanted.pop("output")), **wanted)
+        await self.sending.ended()
+        found = await self._cluster.applications.verdict(self._cluster.bootstrap_servers, shape)
         stats = dict(found.stats)
         told = {
             "validity": found.validity.name,
             "reason": found.reason,
             "anomalies": [{"name": a.name, "message": a.message, **a.detail} for a in found.anomalies],
             "stats": stats,
+            "not_checked": stats.pop("not_checked"),
+            "approximate": stats.pop("approximate"),
             "stood_still_ms": stats.pop("stood_still_ms"),
         }
-        self._application = {"input": wanted.input, "output": wanted.output, "time_ns": records.now_ns(), **told}
+        self._application = {"input": ", ".join(shape.inputs), "output": ", ".join(shape.outputs) or "results"}
+        self._application |= {"time_ns": self._cluster.records.now_ns(), **told}
         return JSONResponse(told)
 
     async def events(self, request: Request) -> Response:

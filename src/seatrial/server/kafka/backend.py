@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeAlias
 
 from seatrial.server.kafka.groups.settings import GroupSettings
+from seatrial.server.kafka.journal import Journal
 from seatrial.server.kafka.preferred_replica import ReplicaView
 from seatrial.server.kafka.protocol.errors import ErrorCode
 from seatrial.server.state.metadata import MetadataMachine, MetadataResult
@@ -349,5 +350,6 @@ class BrokerSettings:
     retention_check_s: float = 1.0  # how often records are looked for that are older or more than may be
     groups: GroupSettings = field(default_factory=GroupSettings)
     security_protocol: str = "PLAINTEXT"  # by Kafka's names
+    journal: Journal | None = None  # only with --test-journal
     listens_at: str = ""  # host:port
     has_acls: bool = False  # clients may do what ACLs allow them, and no more

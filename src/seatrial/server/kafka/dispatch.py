@@ -1,8 +1,6 @@
-"""From a request frame to the buffers of its response.
+"""Turns a request frame into the buffers of its response.
 
-Rule: the request is parsed, and its work started, before `handle` returns; only the answer may come later.  So the
-listener hands over requests as they arrive, and has nothing to do but send the responses in order.
-Knows nothing of sockets.
+Invariant: a request is parsed and its work is started before `handle` returns. Only the response may come later.
 """
 
 from __future__ import annotations

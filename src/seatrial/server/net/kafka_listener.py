@@ -1,9 +1,9 @@
-"""Kafka clients' connections: frames in, answers out in the order of the requests.
+"""Serves the connections of Kafka clients: it reads request frames and sends the responses in request order.
 
-Rule: work on a request starts when it is parsed, and only answers wait for their turn; what a connection may have
-in flight (requests, bytes, unsent answers) is bounded, and past the bound the socket is not read.  A frame that
-cannot be is the end of its own connection, logged with the reason, and of nothing else.
-Knows nothing of what requests mean (`kafka.dispatch`), nor of how long a client is waited for (`patience`).
+Invariant: the requests of a connection take effect in order, as on Apache Kafka. A request starts only after the
+earlier ones have finished, except that consecutive Produce requests are pipelined (`kafka.produce_ordering`).
+The requests, bytes and unsent responses of a connection are limited, and beyond a limit its socket is not read.
+An invalid frame closes only its own connection, and the reason is logged.
 """
 
 from __future__ import annotations
@@ -19,12 +19,14 @@ from seatrial.marks import reached
 from seatrial.server.json_logging import Logger
 from seatrial.server.kafka.backend import Buffer, Sendable
 from seatrial.server.kafka.context import ClientContext, CloseConnection, HeldBytes
+from seatrial.server.kafka.protocol.apis import ApiKey
 from seatrial.server.latency import LatencyTable
 from seatrial.server.net.connection_limits import LOOK_S, Clients, PatienceLimits, Waiting
 from seatrial.server.net.socket_writer import SocketWriter, has_socket
 from seatrial.server.option_parsers import Address
 
 SIZE = Struct(">i")
+API_KEY_BYTES = 2  # at the beginning of a frame
 SMALL_FRAME = 16 << 10  # larger ones are received straight into a buffer of their own
 UNKNOWN_FRAME_BYTES = 512 << 10  # of who has yet to log in; as Kafka's sasl.server.max.receive.size
 RECEIVE_BYTES = 64 << 10
@@ -46,6 +48,7 @@ class Dispatcher(Protocol):
 class ListenerLimits:
     """Bounds of one connection where not said otherwise, in bytes where not said otherwise."""
 
+    pipelined_apis: frozenset[int] = frozenset({ApiKey.PRODUCE})  # these requests may overlap each other
     frame_bytes: int = 100 << 20
     in_flight_requests: int = 256
     in_flight_bytes: int = 64 << 20
@@ -87,6 +90,9 @@ class KafkaConnection(asyncio.BufferedProtocol):
         self._large_have = self._large_size = 0  # how much.  It grows with what comes: whoever declares pays first.
         self._slots: deque[Slot] = deque()
         self._in_flight_bytes = 0
+        self._unfinished = 0  # requests that have started and have no response yet
+        self._is_pipelining = False  # whether they are of `pipelined_apis`
+        self._is_waiting = False  # whether the next request waits for them
         self._held_bytes = 0  # of answers that wait for their turn
         self._unsent_bytes = 0  # of answers that the client had not taken when the last one was sent
         self._tasks: set[asyncio.Future[Response]] = set()
@@ -203,6 +209,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
         assert self._context is not None
         return (
             self._writable
+            and not self._is_waiting
             and not self._context.holds
             and len(self._slots) < limits.in_flight_requests
             and self._in_flight_bytes < limits.in_flight_bytes
@@ -220,6 +227,13 @@ class KafkaConnection(asyncio.BufferedProtocol):
                 return False
             begin = self._start + 4
             have = self._end - begin
+            if self._unfinished:
+                if have < min(size, API_KEY_BYTES):
+                    return False
+                api_key = int.from_bytes(buffer[begin : begin + API_KEY_BYTES], "big")
+                if not (self._is_pipelining and api_key in self._limits.pipelined_apis):
+                    self._is_waiting = True
+                    return True
             if have >= size:
                 # The shared buffer is used again for the next frame: what a handler keeps must be its own.
                 frame = bytes(buffer[begin : begin + size])
@@ -246,6 +260,8 @@ class KafkaConnection(asyncio.BufferedProtocol):
         self._frames += 1
         slot = Slot(len(frame), int.from_bytes(frame[:2], "big"), listener.now())
         self._slots.append(slot)
+        self._unfinished += 1
+        self._is_pipelining = slot.api_key in self._limits.pipelined_apis
         self._in_flight_bytes += slot.size
         self._context.order.begun += 1
         listener.requests += 1
@@ -265,6 +281,9 @@ class KafkaConnection(asyncio.BufferedProtocol):
 
     def _done(self, slot: Slot, answer: Response | None) -> None:
         slot.answer, slot.done = answer, True
+        self._unfinished -= 1
+        if not self._unfinished:
+            self._is_waiting = False
         if answer is not None:
             slot.answer_size = sum(map(len, answer))
             self._held_bytes += slot.answer_size

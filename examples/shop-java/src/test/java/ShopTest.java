@@ -15,7 +15,7 @@ class ShopTest {
 
     @Test void noOrderIsLost() throws Exception {
         new Thread(() -> Shop.run(System.getenv("BOOTSTRAP_SERVERS"))).start();
-        ask("/records", "{\"topic\": \"orders\", \"count\": 500, \"rate\": 100}");
+        ask("/records", "{\"topic\": \"orders\", \"count\": 500, \"rate\": 100, \"keys\": 10}");
         Thread.sleep(2000);
         ask("/faults", "{\"fault\": \"kill\", \"target\": \"leader:orders/0\", \"duration_s\": 2}");
         var verdict = ask("/verdict", "{\"input\": \"orders\", \"output\": \"shipped\", \"group\": \"shop\"}");

@@ -55,6 +55,8 @@ def offset_commit(call: Call) -> Any | Coroutine[Any, Any, Any]:
 
     async def later() -> Any:
         error = await answer
+        if not error and call.settings.journal is not None:
+            call.settings.journal.committed(request.group_id, offsets)
         if ErrorCode.UNKNOWN_TOPIC_OR_PARTITION in refused.values():
             await _look_again(call, refused)
         return _committed(call, refused, error)
@@ -85,6 +87,8 @@ async def txn_offset_commit(call: Call) -> Any:
         producer_id=producer.producer_id,
         number=joined.number,
     )
+    if not error and call.settings.journal is not None:
+        call.settings.journal.pending(request.group_id, offsets, (request.producer_id, request.producer_epoch))
     return _committed(call, refused, _told(call, error), TXN_RESPONSE)
 
 

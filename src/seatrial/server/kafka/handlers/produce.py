@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Final, NamedTuple
 
 from seatrial.server.kafka.backend import (
@@ -27,6 +28,7 @@ from seatrial.server.kafka.backend import (
     TransactionRefused,
 )
 from seatrial.server.kafka.context import ClientContext, CloseConnection
+from seatrial.server.kafka.journal import Journal
 from seatrial.server.kafka.leaders import endpoints_of, leader_hint, local_partition
 from seatrial.server.kafka.produce_ordering import SendOrder
 from seatrial.server.kafka.protocol.errors import APPEND_ERRORS, ErrorCode
@@ -186,9 +188,16 @@ def _start(
     except BackendError as error:
         return _refused(order, key, _failed(index, partition, error))
     order.appended(key, epoch)
+    if settings.journal is not None:  # before the callback that sends the response
+        future.add_done_callback(partial(_record_append, settings.journal, topic, index, info.record_count))
     if (room := partition.waits_for()) is not None:
         client.hold(info.size, room)
     return _Started(partition, future, latest if rule.is_appended else -1)
+
+
+def _record_append(journal: Journal, topic: str, index: int, count: int, ended: Append) -> None:
+    if not ended.cancelled() and ended.exception() is None and not APPEND_ERRORS[ended.result().error]:
+        journal.appended(topic, index, ended.result().base_offset, count)
 
 
 def _plain(partition: PartitionBackend, records: Buffer, info: BatchInfo, latest: int) -> bytes:

@@ -121,4 +121,6 @@ async def end_txn(call: Call) -> Any:
     ended = await found.end(request.transactional_id, producer, commits=request.committed, renews=renews)
     if ended.producer is None:
         return codec.new(error_code=_told(call, "EndTxn", ended.error), **NO_PRODUCER)
+    if call.settings.journal is not None:
+        call.settings.journal.ended((request.producer_id, request.producer_epoch), committed=request.committed)
     return codec.new(producer_id=ended.producer.producer_id, producer_epoch=ended.producer.epoch)

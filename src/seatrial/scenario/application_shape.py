@@ -1,0 +1,133 @@
+"""Describes which outputs a Kafka application should produce, and extracts ids and values from its records."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Collection, Mapping
+from dataclasses import dataclass
+from typing import Any, TypeAlias
+
+from seatrial.history import Json
+from seatrial.inputs.suggestions import unknown
+
+# Functions of a record are passed aiokafka's ConsumerRecord, whose key, value and header values are bytes.
+Identify: TypeAlias = Callable[[Any], Any]
+Expect: TypeAlias = Callable[[Any], Any] | Mapping[str, Collection[Any]] | Collection[Any]
+Results: TypeAlias = Callable[[], Any] | Mapping[Any, Any] | Collection[Any]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Shape:
+    """The arguments of `ScenarioCluster.check_application`, which documents them. Raises ValueError."""
+
+    inputs: tuple[str, ...]
+    outputs: tuple[str, ...]
+    group: str | None = None
+    id: str | Identify = "value"
+    output_id: str | Identify | None = None
+    expect: Expect | None = None
+    results: Results | None = None
+    final: Mapping[Any, Any] | None = None
+    final_key: str | Identify = "key"
+    final_value: str | Identify = "value"
+    exactly_once: bool = False
+    settle_s: float = 10.0
+
+    def __post_init__(self) -> None:
+        if not self.inputs:
+            raise ValueError("name at least one input topic")
+        if bool(self.outputs) == (self.results is not None):
+            raise ValueError("give either the output topics, or `results` with the ids that reached the sink")
+        if self.final is not None and self.expect is not None:
+            raise ValueError("`final` and `expect` cannot be combined: check them in two calls")
+        if isinstance(self.expect, str | bytes) or isinstance(self.results, str | bytes):
+            raise ValueError("`expect` and `results` take a list of ids, not a single string")
+        if not 0 <= self.settle_s <= 86_400:
+            raise ValueError(f"settle_s must be between 0 and 86400, not {self.settle_s}")
+        for how in (self.id, self.output_id or self.id, self.final_key, self.final_value):
+            extractor(how)
+        if isinstance(self.expect, Mapping):
+            self._check_topics(self.expect)
+
+    def _check_topics(self, topics: Collection[str]) -> None:
+        for topic in topics:
+            if topic not in self.outputs:
+                raise ValueError(f"expect: {unknown('output topic', topic, self.outputs)}")
+
+    def router(self) -> Callable[[Any, str], Collection[str] | None]:
+        """Return a function from an input record and its id to `Passed.routes`."""
+        expect = self.expect
+        if expect is None:
+            return lambda record, id: None
+        if callable(expect):
+            return lambda record, id: self._routes(expect(record))
+        if isinstance(expect, Mapping):
+            by_topic = {topic: set(map(as_id, ids)) for topic, ids in expect.items()}
+            return lambda record, id: [topic for topic, ids in by_topic.items() if id in ids]
+        wanted = set(map(as_id, expect))
+        return lambda record, id: None if id in wanted else ()
+
+    def _routes(self, decision: Any) -> Collection[str] | None:
+        if not decision:
+            return ()
+        if not isinstance(decision, str | list | tuple | set | frozenset):
+            return None
+        topics = as_topics(decision)
+        self._check_topics(topics)
+        return topics
+
+
+def as_topics(names: str | Collection[str] | None) -> tuple[str, ...]:
+    return (names,) if isinstance(names, str) else tuple(dict.fromkeys(names or ()))
+
+
+def as_id(value: Any) -> str:
+    """Return the text by which ids are compared, so that 17, "17", b"17" and the SQL row (17,) are equal."""
+    if isinstance(value, tuple | list) and len(value) == 1:
+        return as_id(value[0])
+    if isinstance(value, bytes):
+        return value.decode(errors="backslashreplace")
+    return json.dumps(value, default=str, sort_keys=True) if _is_json(value) else str(value)
+
+
+def _is_json(value: Any) -> bool:
+    return value is None or isinstance(value, bool | dict | list | tuple)
+
+
+def as_value(value: Any) -> Json:
+    """Return a final value in the form in which it is compared."""
+    found: Json = as_id(value) if isinstance(value, bytes) else value
+    return found
+
+
+def extractor(how: str | Identify) -> Identify:
+    """Return the function that `value`, `key`, `header:NAME` or `json:FIELD` stands for. Raises ValueError."""
+    if not isinstance(how, str):
+        return how
+    kind, _, name = how.partition(":")
+    if how in ("value", "key"):
+        return lambda record: getattr(record, how)
+    if kind == "header" and name:
+        return lambda record: next((value for key, value in record.headers if key == name), None)
+    if kind == "json" and name:
+        return lambda record: _field(json.loads(record.value), name)
+    raise ValueError(f"a record is identified by value, key, header:NAME or json:FIELD, not by {how!r}")
+
+
+def _field(document: Any, path: str) -> Any:
+    """Return a field. In `order.id`, the dot descends into an object unless a field has that whole name."""
+    if path in document or "." not in path:
+        return document[path]
+    first, _, rest = path.partition(".")
+    return _field(document[first], rest)
+
+
+def extract(how: Identify, record: Any, what: str) -> Any:
+    """Apply an extractor. Raises ValueError that names the record."""
+    try:
+        if (found := how(record)) is None:
+            raise ValueError("it is missing")
+    except (ValueError, LookupError, TypeError, AttributeError) as error:
+        where = f"{record.topic}/{record.partition} at offset {record.offset}"
+        raise ValueError(f"the record of {where} has no {what}: {error!r}") from error
+    return found

@@ -1,0 +1,72 @@
+"""Reads the journal in which the built-in server records the order of appends and commits (`server.kafka.journal`)."""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections import defaultdict
+from collections.abc import Collection
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import msgspec
+
+from seatrial.checkers.kafka.application import Commit, Place
+
+
+class Append(NamedTuple):
+    """An acknowledged batch. `position` is its place in the file, and `time_ms` is on the host's monotonic clock."""
+
+    base_offset: int
+    end_offset: int
+    position: int
+    time_ms: int
+
+
+class Journal:
+    """The commits of one group and the appends to some topics.
+
+    A damaged line is skipped. The checker reports the records and commits that then have no position.
+    """
+
+    def __init__(self, path: Path, group: str | None, topics: Collection[str]) -> None:
+        self.commits: list[Commit] = []
+        self._path, self._group, self._topics = path, group, topics
+        self._appends: dict[Place, list[Append]] = defaultdict(list)
+        self._pending: dict[tuple[int, int], list[Any]] = defaultdict(list)  # offsets by producer id and epoch
+        self._read_to = 0
+
+    def read_on(self) -> None:
+        """Read the lines that were added since the last call."""
+        with self._path.open("rb") as file:
+            file.seek(self._read_to)
+            for line in file:
+                if not line.endswith(b"\n"):
+                    break
+                self._read_to += len(line)
+                try:
+                    entry = msgspec.json.decode(line)
+                except msgspec.DecodeError:
+                    continue
+                self._add(entry, self._read_to)
+        for appends in self._appends.values():
+            appends.sort(key=lambda append: (append.base_offset, -append.position))  # a retried batch: the first last
+
+    def _add(self, entry: list[Any], position: int) -> None:
+        offsets = []
+        match entry:
+            case ["append", time_ms, topic, partition, base, count] if topic in self._topics:
+                self._appends[topic, partition].append(Append(base, base + count, position, time_ms))
+            case ["commit", _, self._group, committed]:
+                offsets = committed
+            case ["pending", _, self._group, pending, producer, epoch]:
+                self._pending[producer, epoch] += pending
+            case ["end", _, is_committed, producer, epoch]:
+                pending = self._pending.pop((producer, epoch), [])
+                offsets = pending if is_committed else []
+        self.commits += [Commit((topic, partition), offset, position) for topic, partition, offset in offsets]
+
+    def append_of(self, place: Place, offset: int) -> Append | None:
+        """Return the first acknowledgement of the batch that holds this record."""
+        appends = self._appends.get(place, [])
+        index = bisect_right(appends, offset, key=lambda append: append.base_offset) - 1
+        return appends[index] if index >= 0 and offset < appends[index].end_offset else None
