@@ -1,4 +1,4 @@
-"""The simulator: any asyncio program, and our own server, on virtual time, decided by one seed, replayed exactly."""
+"""Deterministic simulation: run any asyncio program on virtual time and replay it exactly from its seed."""
 
 from seatrial.sim.case import Network
 from seatrial.sim.hosts import SimHost

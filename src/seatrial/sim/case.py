@@ -1,10 +1,11 @@
-"""A case: everything that decides one simulated run, as data.
+"""A case, which is the complete description of one simulated run as data.
 
-    seed  →  case (settings of a swarm, a plan of faults, keyed streams)  →  outcome
+    seed  →  case (swarm settings, a fault plan, named RNG streams)  →  outcome
 
-Rule: the case is the artefact of a failure, not the generator that drew it: it can be written to a file, read back, cut
-smaller by hand or by `shrink`, and run again to the same trace.  Equal cases give equal outcomes, in any process.
-Knows nothing of how a case is drawn (`swarm`) or run (`core`, `full`).
+A failure is reproduced from its case, not from the generator that produced it. A case can be saved to a file, reduced
+by hand or by `shrink`, and run again with the same trace.
+
+Invariant: equal cases produce equal outcomes, in any process.
 """
 
 from __future__ import annotations
@@ -28,10 +29,15 @@ def _on_one_line(array: re.Match[str]) -> str:
 
 
 class Fault(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """One fault.  Times in µs since the run began; with a duration of 0 it is momentary, or for ever.
+    """One fault in a case. `faults.KINDS` defines the kinds and the meaning of their parameters.
 
-    nodes: node ids that it hits; links: directed pairs (from, to) that it hits; value: the number that its kind wants
-    (a probability, a delay in µs, ppm, bytes, …); mode: the word that its kind wants.  `faults.KINDS` has the meanings.
+    Attributes:
+        at_us: The start time in µs since the run began.
+        duration_us: The duration. With 0, the fault is instantaneous or permanent, depending on its kind.
+        nodes: The target node ids.
+        links: The target links, as directed (from, to) pairs.
+        value: The kind's numeric parameter, such as a probability, a delay in µs, ppm or bytes.
+        mode: The kind's string parameter.
     """
 
     at_us: int
@@ -47,11 +53,14 @@ class Fault(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
 
 class Network(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """Every link's delay and damage when no fault says otherwise.
+    """The baseline behaviour of every link, in the absence of faults.
 
-    A delay is uniform in `delay_us`; with the probability `tail` it is 10 to 50 times as long.
-    loss, duplicate: of a message (core), or of a segment, which TCP sends again after a while (full).
-    split: probability that a segment arrives in two pieces (full).
+    Attributes:
+        delay_us: The range of the uniformly distributed delay.
+        tail: The probability that a delay is 10 to 50 times longer.
+        loss: The probability of losing a message (core level), or a segment that TCP then retransmits (full level).
+        duplicate: The probability of duplicating a message (core level).
+        split: The probability that a segment arrives in two pieces (full level).
     """
 
     delay_us: tuple[int, int] = (200, 1_500)
@@ -62,11 +71,13 @@ class Network(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
 
 
 class Disk(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """Every disk's speed, and what a crash does to writes that were not synced.
+    """The speed of every disk, and what a crash does to unsynced writes.
 
-    sync_us: how long a sync takes, uniform.  unsynced: at a crash of the machine, "lost" loses all of them, "prefix"
-    keeps the first few, "some" keeps any of them (reordered), each at its sector boundaries; "kept" keeps them all (a
-    crash of the process alone).
+    Attributes:
+        sync_us: The range of the uniformly distributed sync time.
+        unsynced: The fate of unsynced writes on power loss. "lost" loses all of them, "prefix" keeps the first few, and
+            "some" keeps an arbitrary subset, in both cases torn at sector boundaries. "kept" keeps all of them, as when
+            only the process crashes.
     """
 
     sync_us: tuple[int, int] = (100, 1_000)
@@ -74,7 +85,7 @@ class Disk(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
 
 
 class Raft(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """Settings of the nodes, all alike; the meanings are those of `seatrial.server.raft.RaftConfig`."""
+    """The Raft settings of all nodes. See `seatrial.server.raft.RaftConfig`."""
 
     heartbeat_us: int = 50_000
     election_timeout_us: int = 300_000
@@ -84,64 +95,68 @@ class Raft(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     max_message_bytes: int = 1 << 20
     max_inflight_messages: int = 256
     max_uncommitted_bytes: int = 64 << 20
-    snapshot_entries: int = 200  # a snapshot is made after so many applied entries
-    keep_entries: int = 50  # of the log, behind a snapshot
+    snapshot_entries: int = 200  # applied entries between snapshots
+    keep_entries: int = 50  # log entries retained before a snapshot
     snapshot_chunk_bytes: int = 4_096
-    quiet_groups: int = 64  # idle groups fall quiet on a node that has so many (full; see `server.quiet`)
-    quiet_beats: int = 20  # and idle is a group that had nothing to do for so many heartbeats
+    quiet_groups: int = 64  # idle groups quiesce on a node with at least this many groups (full)
+    quiet_beats: int = 20  # heartbeat intervals after which a group counts as idle
 
 
 class Load(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """What the clients do: operations a second in all, evenly random; `operations_max` stops them after so many."""
+    """The client workload. `rate` is the total operations per second, at random times, up to `operations_max`."""
 
     clients: int = 3
     rate: float = 100.0
-    reads: float = 0.3  # share of reads
+    reads: float = 0.3  # fraction of operations that are reads
     keys: int = 5
     payload_bytes: int = 16
     operations_max: int = 1_000_000
-    kafka_rate: float = 30.0  # records a second produced by aiokafka (full)
-    members: int = 0  # of a consumer group, in which there is nothing without any (full)
-    consumers: int = 0  # so many of these members speak the consumer protocol, the others the classic one
-    group_rate: float = 40.0  # operations a second of the group's clients, those that append for it included
-    transformers: int = 0  # in transactions, of which there are none without any (full)
-    transaction_rate: float = 30.0  # operations a second of their clients, in all
-    raw_producers: int = 0  # of transactions whose requests come late and twice, in both protocols (full)
-    raw_rate: float = 60.0  # operations a second of these and of their readers, in all
-    raw_compacted: bool = False  # their topic is compacted
-    spare_producers: int = 0  # their partitions remember only so many more producers than these; 0: as shipped
-    compacted_writers: int = 0  # to a compacted topic, which there is not without any (full)
-    compacted_rate: float = 40.0  # operations a second of its clients, in all
+    kafka_rate: float = 30.0  # records per second produced by aiokafka (full)
+    members: int = 0  # consumer group members; 0 disables that workload (full)
+    consumers: int = 0  # how many of those use the consumer protocol instead of the classic one
+    group_rate: float = 40.0  # operations per second of the group's clients, including its producers
+    transformers: int = 0  # transactional transformers; 0 disables that workload (full)
+    transaction_rate: float = 30.0  # total operations per second of that workload
+    raw_producers: int = 0  # transactional producers with late and duplicated requests, in both protocols (full)
+    raw_rate: float = 60.0  # total operations per second of those producers and their readers
+    raw_compacted: bool = False  # whether their topic is compacted
+    spare_producers: int = 0  # their partitions remember only this many extra producers; 0: the default limit
+    compacted_writers: int = 0  # writers to a compacted topic; 0 disables that workload (full)
+    compacted_rate: float = 40.0  # total operations per second of that workload
     topics: int = 1
     partitions: int = 2
-    large_bytes: int = 0  # one value in twenty, of keys and of records, has up to so many (full); 0: none has
-    pipelined_bytes: int = 0  # a producer sends batches of up to so many without waiting for answers (full); 0: none
-    retention_bytes: int = -1  # of each partition of the topics; -1: all is kept (full)
-    retention_ms: int = -1  # likewise, by the records' own time (full)
-    deletions: float = 0.0  # requests a second to delete records (full)
+    large_bytes: int = 0  # one in twenty values and records has up to this size (full); 0: none
+    pipelined_bytes: int = 0  # maximum batch size of a producer that does not wait for responses (full); 0: none
+    retention_bytes: int = -1  # per partition; -1: unlimited (full)
+    retention_ms: int = -1  # by record timestamp; -1: unlimited (full)
+    deletions: float = 0.0  # DeleteRecords requests per second (full)
 
     @property
     def deletes(self) -> bool:
-        """Records are deleted, by whatever way."""
+        """Whether records are deleted, by retention or on request."""
         return self.retains or self.deletions > 0
 
     @property
     def transacts(self) -> bool:
-        """Some clients write in transactions."""
+        """Whether any clients use transactions."""
         return self.transformers + self.raw_producers + self.compacted_writers > 0
 
     @property
     def retains(self) -> bool:
-        """The topics have a retention size or time."""
+        """Whether the topics have a retention size or time."""
         return self.retention_bytes >= 0 or self.retention_ms >= 0
 
 
 class Case(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """One run: `duration_us` of faults and load (safety), then everything heals and it must recover (liveness).
+    """One run: `duration_us` of faults and load to test safety, followed by healing and recovery to test liveness.
 
-    seed: of the streams alone.  nodes: how many; `spares` more exist and are members only after a fault adds them.
-    drift_ppm: each node's clock rate is off by at most so much; jitter of the wall clocks alike in `wall_offset_us`.
-    mutant: the planted bug that was on, for the record; running with it is up to the caller (`mutants`).
+    Attributes:
+        seed: Seeds the RNG streams only.
+        nodes: The number of initial members.
+        spares: The number of extra nodes, which become members only if a fault adds them.
+        drift_ppm: The maximum error of each node's clock rate.
+        wall_offset_us: The maximum offset of each node's wall clock.
+        mutant: The mutant that was active, for reference. The caller is responsible for applying it.
     """
 
     level: Level
@@ -166,21 +181,21 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
 
     @classmethod
     def from_toml(cls, text: str) -> Self:
-        """Raises ValueError, which names the line, or the field."""
-        # Not msgspec.toml: it wants `datetime.datetime` to be the builtin type, and a simulation replaces it.
+        """Parse a case. Raises ValueError that names the line or field."""
+        # msgspec.toml is avoided because it needs the real `datetime.datetime`, which a simulation replaces.
         return struct_of(toml_of(text.encode()), cls)
 
     @classmethod
     def load_file(cls, path: Path) -> Self:
-        """Raises OSError, and as `from_toml`."""
+        """Read a case from a TOML file. Raises OSError, or ValueError as `from_toml` does."""
         return struct_of(toml_of(path.read_bytes()), cls)
 
 
 class Violation(msgspec.Struct, frozen=True, kw_only=True):
-    """A promise that was not kept.
+    """A violated invariant.
 
-    name: of the promise, stable, in the field's words ("election-safety", "lost-write", …), so that a shrunk case can
-    be required to fail in the same way.  at_us: when it was seen.
+    `name` is a stable identifier such as "election-safety" or "lost-write", so that a shrunk case can be required to
+    fail in the same way. `at_us` is the time of detection.
     """
 
     name: str
@@ -190,10 +205,12 @@ class Violation(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Outcome(msgspec.Struct, frozen=True, kw_only=True):
-    """What became of a case.
+    """The result of running a case.
 
-    digest: of the whole trace, hexadecimal; equal for equal cases.  bit: for each kind of fault, [how often it was
-    carried out, how often there is evidence that it did something].  marks: what `seatrial.marks` counted.
+    Attributes:
+        digest: A hexadecimal hash of the whole trace, which is equal for equal cases.
+        bit: For each fault kind, (times injected, times with evidence of an effect).
+        marks: The counts of the coverage marks (`seatrial.marks`).
     """
 
     violations: tuple[Violation, ...]

@@ -1,6 +1,6 @@
-"""The clocks of one simulated host: a monotonic one with a rate of its own, and a wall clock that may jump.
+"""The clocks of a simulated host: a monotonic clock with its own rate, and a wall clock that can jump.
 
-Rule: both are functions of the world's time alone; the monotonic one never goes back, whatever is done to it.
+Invariant: both depend only on world time, and no fault makes the monotonic clock go backwards.
 """
 
 from __future__ import annotations
@@ -10,19 +10,21 @@ from typing import Final, TypeAlias
 from seatrial.sim.world import World
 
 MILLION: Final = 1_000_000
-# For a reader that is no Python: the world's time since which this rate holds, what the clock showed then, the drift,
-# and the wall clock's distance from the monotonic one.
+# The clock's parameters for the C shim: the world time at which this rate started, the clock's reading then, the drift,
+# and the wall clock's offset from the monotonic clock.
 Rate: TypeAlias = tuple[int, int, int, int]
-WALL_EPOCH_MS: Final = 1_700_000_000_000  # what the world's clock shows when a run begins
+WALL_EPOCH_MS: Final = 1_700_000_000_000  # the wall-clock time at the start of a run
 
 
 class HostClock:
     """A `seatrial.env.Clock` in a simulated world.
 
-    drift_ppm: how much faster (or slower) than the world's it runs.  wall_offset_us: what the wall clock is off by.
-    uptime_us: what the monotonic clock showed when the world began; no machine's shows 0, and programs know that.
-    drifts: if not, `now_us` is the world's time and `ahead_us`, and who asks it for every event may add them in place.
-    rate: what `now_us` and `wall_us` are made of; another object whenever anything of it changes.
+    Attributes:
+        drift_ppm: How much faster than world time it runs, or slower if negative.
+        wall_offset_us: The wall clock's error.
+        uptime_us: The monotonic reading at the start of the world. Programs assume that a real one is never 0.
+        drifts: If false, `now_us()` equals world time plus `ahead_us`, which hot paths may compute inline.
+        rate: The parameters of `now_us` and `wall_us`. It is replaced by a new object on every change.
     """
 
     __slots__ = (
@@ -73,16 +75,16 @@ class HostClock:
         return WALL_EPOCH_MS + (self.now_us() - self.uptime_us + self.wall_offset_us) // 1000
 
     def wall_us(self) -> int:
-        """As `wall_ms`, in microseconds."""
+        """Return the wall-clock time in microseconds."""
         return WALL_EPOCH_MS * 1000 + self.now_us() - self.uptime_us + self.wall_offset_us
 
     def world_time(self, local_us: int) -> int:
-        """The world's time, rounded up, at which `now_us` will be at least `local_us`, at today's rate."""
+        """Return the world time, rounded up, at which `now_us` reaches `local_us` at the current rate."""
         ahead = local_us - self._local_us
         return self._since_us - (-ahead * MILLION // (MILLION + self.drift_ppm))
 
     def set_drift(self, drift_ppm: int) -> None:
-        """Change the rate from now on; timers that were set by the old one fire early or late, as they do in life."""
+        """Change the clock's rate. Timers set at the old rate fire early or late, as on a real host."""
         self._local_us = self.now_us()
         self._since_us = self._world.now_us
         self.drift_ppm = drift_ppm
@@ -91,5 +93,5 @@ class HostClock:
         self._settle()
 
     def jump_wall(self, by_us: int) -> None:
-        """Set the wall clock forward, or back if negative."""
+        """Move the wall clock forward, or backward if `by_us` is negative."""
         self.wall_offset_us += by_us

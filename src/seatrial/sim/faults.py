@@ -1,9 +1,9 @@
-"""The kinds of fault that a case may hold: where each is possible, what it hits, and what its numbers mean.  PURE data.
+"""The fault kinds of a case: the levels that support each, its targets, and the meaning of its parameters.
 
-Rule: both levels carry out a kind in the same sense; one that a level cannot do is not in that level's cases.  A
-`damaging` kind destroys what was durable, so only the nodes of one fixed minority of a case may suffer any of them:
-a majority of good copies is left, and a violation is always a bug.
-Knows nothing of how faults are carried out.
+A kind has the same meaning at both levels, and appears only in cases of a level that supports it.
+
+Invariant: a `damaging` kind destroys durable data, so such faults may target only one fixed minority of a case's nodes.
+A majority of good replicas always remains, so every violation is a real bug.
 """
 
 from __future__ import annotations
@@ -22,8 +22,11 @@ FULL: Final = frozenset({"full"})
 class Kind:
     """One kind of fault.
 
-    meaning: one sentence.  value, modes: what `Fault.value` and `Fault.mode` are; "" and () where they are not used.
-    lasting: it has a duration, and ends.  takes_out: its nodes do not answer while it lasts.
+    Attributes:
+        meaning: A one-sentence description.
+        value, modes: The meaning of `Fault.value` and the choices for `Fault.mode`, or "" and () if unused.
+        lasting: Whether it has a duration.
+        takes_out: Whether its nodes are unavailable while it lasts.
     """
 
     family: str
@@ -107,7 +110,7 @@ KINDS: Final[Mapping[str, Kind]] = {
         scope="nodes",
         levels=BOTH,
         meaning="The node stops without a word; it starts again when the fault ends.",
-        modes=("kill", "power"),  # the process alone; the machine, with the writes that were not synced (Disk.unsynced)
+        modes=("kill", "power"),  # only the process, or the host and its unsynced writes (Disk.unsynced)
         takes_out=True,
     ),
     "crash-at": Kind(
@@ -208,7 +211,7 @@ KINDS: Final[Mapping[str, Kind]] = {
         meaning="The wall clock is set, and set back at the end.",
         value="µs, either sign",
     ),
-    # the cluster's own operations
+    # cluster operations
     "transfer": Kind(
         family="cluster",
         scope="nodes",
@@ -230,7 +233,8 @@ KINDS: Final[Mapping[str, Kind]] = {
         family="cluster",
         scope="nodes",
         levels=BOTH,
-        # nodes: (who,); for replace and joint-explicit (who leaves, who comes), the latter left only when asked to
+        # nodes: (target,), or (leaving, joining) for replace and joint-explicit. The latter stays in joint consensus
+        # until it is asked to leave.
         meaning="Whoever leads is asked to change the members; tried again until it is done or the fault ends.",
         modes=MEMBERSHIP_CHANGES,
     ),

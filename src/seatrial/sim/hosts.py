@@ -1,11 +1,11 @@
-"""One simulated machine with one process: its clock, its event loop, its lives and deaths.
+"""A simulated host with one process, which has its own clock and event loop and can crash and restart.
 
-A crash drops the loop with all that it would have run: no `finally`, no `__del__`, no goodbye.  Starting again gives a
-new loop, and a program that has to be spawned anew.  A paused host stands still while its clock and the network go on.
+A crash abandons the loop and everything scheduled on it, without running `finally` blocks or `__del__` methods. A
+restart creates a new loop, on which the program must be spawned again. A paused host runs no code while its clock and
+the network continue.
 
-Rule: at any time a host has at most one event in the world that counts, so that an idle host costs nothing; those that
-no longer count stay where they are, and count again when their time is wanted again.
-Knows nothing of what programs do.
+Invariant: a host has at most one active wake-up event in the world, so an idle host costs nothing. Superseded events
+stay in the queue and are reused if their time is needed again.
 """
 
 from __future__ import annotations
@@ -30,15 +30,18 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-UPTIME_US: Final = 1_000_000_000  # of the machine, when the world begins
+UPTIME_US: Final = 1_000_000_000  # the host's uptime at the start of the world
 EXECUTOR_DELAY_US: Final = (50, 2_000)
 
 
 class SimHost:
-    """Made by `SimNetwork.add_host`, and started.
+    """A simulated host, created and booted by `SimNetwork.add_host`.
 
-    incarnation: how often it was started.  is_up: its process runs (paused or not).  powered: its kernel answers.
-    exit_code: what the program passed to `sys.exit`, if that is how it ended.
+    Attributes:
+        incarnation: The number of times that it has been booted.
+        is_up: Whether its process exists, paused or not.
+        powered: Whether its kernel responds to the network.
+        exit_code: The argument of `sys.exit`, if the program ended that way.
     """
 
     def __init__(
@@ -57,7 +60,7 @@ class SimHost:
         self.powered = False
         self.exit_code: object = None
         self._wake_us: int | None = None
-        self._planned: set[int] = set()  # the times at which the world will wake it, wanted or not
+        self._planned: set[int] = set()  # the times of all queued wake-ups, including superseded ones
         self._busy_us = 0
         self._task_names = 0
         self.boot()
@@ -65,10 +68,10 @@ class SimHost:
     def __repr__(self) -> str:
         return f"<SimHost {self.name} {self.address}>"
 
-    # Lives and deaths
+    # Lifecycle
 
     def boot(self) -> None:
-        """Start, after a crash: a new loop, empty memory.  What to run on it is up to the caller (`spawn`)."""
+        """Start the host after a crash, with a new event loop. Use `spawn` to run a program on it."""
         assert not self.is_up, f"{self.name} runs already"
         self.incarnation += 1
         self.is_up, self.is_paused = True, False
@@ -84,7 +87,12 @@ class SimHost:
             self.network.target_is_back(self)
 
     def crash(self, *, power: bool) -> None:
-        """Stop now.  power: of the whole machine, whose peers hear nothing; else of the process, and they are reset."""
+        """Stop the host immediately, without running any cleanup code.
+
+        Args:
+            power: If true, the whole host loses power and its peers are not notified. If false, only the process is
+                killed and its connections are reset.
+        """
         if not self.is_up:
             self.powered = self.powered and not power
             return
@@ -98,7 +106,7 @@ class SimHost:
                 direction.opposite.send(RST)
 
     def pause(self) -> None:
-        """Stand still (SIGSTOP): the clock, the kernel and the connections do not."""
+        """Pause the process, like SIGSTOP. Its clock, kernel and connections keep running."""
         self.is_paused = True
 
     def resume(self) -> None:
@@ -107,12 +115,12 @@ class SimHost:
             self.arm()
 
     def _bury(self) -> None:
-        """Keep what it was doing: were it freed, `finally` blocks would run that a crash does not run."""
+        """Keep the crashed tasks alive, because freeing them would run `finally` blocks that a crash does not run."""
         ends = [direction.receiver for direction in self.network.directions_to(self)]
         tasks = asyncio.all_tasks(self.loop)
         for task in tasks:
             program = task.get_coro()
-            # What never began has nothing to undo, and Python would complain of it when the world is freed.
+            # An unstarted coroutine has no cleanup to run, and Python would warn about it when it is freed.
             if inspect.iscoroutine(program) and inspect.getcoroutinestate(program) == inspect.CORO_CREATED:
                 program.close()
         self.network.graveyard.append((self.loop, tasks, ends, self.stack))
@@ -120,15 +128,35 @@ class SimHost:
     # Programs
 
     def spawn(self, coroutine: Coroutine[Any, Any, Any], *, name: str | None = None) -> asyncio.Task[Any]:
-        """Start a program's coroutine in this host's loop; if it fails, that is noted in `SimNetwork.failures`."""
+        """Start a program on this host, which must be up.
+
+        Args:
+            coroutine: The program. If it raises, the exception is recorded in `SimNetwork.failures`.
+            name: An optional task name.
+
+        Returns:
+            The task, which belongs to this host's loop.
+        """
         assert self.is_up, f"{self.name} does not run; boot it first"
         task = self.loop.create_task(coroutine, name=name)
         task.add_done_callback(self.network.program_ended)
         return task
 
     async def run(self, coroutine: Coroutine[Any, Any, T]) -> T:
-        """Run a coroutine on this host and wait for its result on another, which learns of it at once: for the one who
-        directs the simulation, not for programs in it.  If this host crashes there is no result, and no end."""
+        """Run a coroutine on this host and wait for it from another host.
+
+        The result bypasses the network and arrives without delay, so this is for the code that directs the simulation,
+        not for the programs under test. If this host crashes, the call never returns.
+
+        Args:
+            coroutine: The coroutine to run.
+
+        Returns:
+            The coroutine's result.
+
+        Raises:
+            Exception: Any exception that the coroutine raises.
+        """
         waiting: asyncio.Future[T] = asyncio.get_running_loop().create_future()
 
         def done(task: asyncio.Task[T]) -> None:
@@ -146,17 +174,20 @@ class SimHost:
         return await waiting
 
     def call(self, function: Callable[..., Any], *arguments: Any) -> None:
-        """Run a function as this host's code, in its next turn."""
+        """Schedule `function(*arguments)` to run on this host in its next loop iteration."""
         self.loop.call_soon(function, *arguments)
 
     def charge(self, duration_us: int) -> None:
-        """What this host's code does now takes so much longer: a blocking call, a slow computation."""
+        """Advance this host's time by `duration_us`, to model a blocking call or a slow computation.
+
+        Only code that is running on this host may call it.
+        """
         assert current.host is self, f"{self.name} does not run now"
         self.world.now_us += duration_us
         current.numbers[WORLD_US] = self.world.now_us
 
     def runs(self, loop: SimLoop) -> bool:
-        """Whether this loop is the living one."""
+        """Return whether the host is up and `loop` is its current event loop."""
         return self.is_up and loop is self.loop
 
     def next_task_name(self) -> str:
@@ -166,14 +197,14 @@ class SimHost:
     def executor_delay_us(self) -> int:
         return self._executor.integer(*EXECUTOR_DELAY_US)
 
-    # The world's events
+    # Scheduling
 
     def wake(self) -> None:
-        """There is something to do now."""
+        """Schedule the host to run at the current world time."""
         self._plan(self.world.now_us)
 
     def arm(self) -> None:
-        """See to it that the world wakes this host when its loop has something to do."""
+        """Schedule the host to run when its loop next has work."""
         due_us = self.loop.next_us()
         if due_us is not None:
             self._plan(due_us)
@@ -183,14 +214,14 @@ class SimHost:
             due_us = self._busy_us
         if self._wake_us is None or due_us < self._wake_us:
             self._wake_us = due_us
-            if due_us not in self._planned:  # a timer's time is often planned already, from before something else came
+            if due_us not in self._planned:  # a timer's wake-up is often still queued from an earlier plan
                 self._planned.add(due_us)
                 self.world.at(due_us, self._woken, due_us)
 
     def _woken(self, planned_us: int) -> None:
         self._planned.discard(planned_us)
         if planned_us != self._wake_us:
-            return  # it was woken earlier, for something else
+            return  # superseded by another wake-up
         self._wake_us = None
         if not self.is_up or self.is_paused:
             return

@@ -1,14 +1,14 @@
-"""Starts processes in which a simulation can be replayed: hash seed, addresses, environment and shim are pinned.
+"""Start processes in which a simulation replays exactly, by pinning the hash seed, addresses, environment and shim.
 
-What a run must not depend on, and how it is kept from it (each was a real difference between two replays):
+Each of these sources of nondeterminism has caused a real difference between replays:
 
-- the order of sets of strings: PYTHONHASHSEED=0;
-- addresses, which are hashes of plain objects and, before Python 3.12, of None: address randomisation is switched off
-  (personality ADDR_NO_RANDOMIZE), and the environment is a fixed one, because its size moves what comes after it;
-- the real clocks and entropy, which compiled code reads past any Python patch: the C shim is preloaded.
+- The iteration order of sets of strings is fixed by PYTHONHASHSEED=0.
+- Addresses determine the hashes of plain objects and, before Python 3.12, of None. Address randomisation is disabled
+  (personality ADDR_NO_RANDOMIZE), and the environment is fixed because its size shifts later addresses.
+- Compiled code reads the real clocks and entropy regardless of Python patches, so the C shim is preloaded.
 
-Rule: what cannot be had here is named, never silently left out; pure-Python programs replay without the shim as well.
-This is about the real process: it may use what the simulation may not.
+Anything that cannot be pinned is reported, never silently skipped. Pure-Python programs also replay without the shim.
+This module manages the real process, so it may use facilities that simulated code may not.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ ADDR_NO_RANDOMIZE: Final = 0x0040000
 _ASK: Final = 0xFFFFFFFF
 _MARK: Final = "SEATRIAL_PINNED"
 _KEPT: Final = ("HOME", "PATH", "XDG_CACHE_HOME")  # the same for every run of one user
-# Run by a bare interpreter: the setting survives exec, and is made by nobody else.
+# A bare interpreter runs this stub to set the personality, which survives exec.
 _STUB: Final = (
     "import ctypes,os,sys\n"
     "libc=ctypes.CDLL(None)\n"
@@ -37,7 +37,7 @@ _STUB: Final = (
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Pinning:
-    """What of this process is pinned; `missing` says of the rest why, and what it means."""
+    """The aspects of this process that are pinned. `missing` explains each one that is not, and its consequence."""
 
     hash_seed: bool
     addresses: bool
@@ -50,7 +50,7 @@ class Pinning:
 
 
 def pinning() -> Pinning:
-    """How this process was started."""
+    """Return which aspects of this process are pinned."""
     hash_seed = os.environ.get("PYTHONHASHSEED") == "0"
     addresses = not addresses_are_random()
     shimmed = loaded() is not None
@@ -67,36 +67,42 @@ def pinning() -> Pinning:
 
 
 def addresses_are_random() -> bool:
-    """Whether the kernel places this process anew each time."""
+    """Return whether address space randomisation is enabled for this process."""
     if sys.platform != "linux":
         return True
     return not ctypes.CDLL(None).personality(ctypes.c_ulong(_ASK)) & ADDR_NO_RANDOMIZE
 
 
 def pinned_environment() -> dict[str, str]:
-    """The whole environment of a pinned process."""
+    """Return the complete environment for a pinned process."""
     environment = {name: os.environ[name] for name in _KEPT if name in os.environ}
     environment |= {"PYTHONHASHSEED": "0", "LANG": "C.UTF-8", _MARK: "1"}
     try:
         environment["LD_PRELOAD"] = str(built())
     except ShimUnavailable:
-        # aiokafka's compiled half would read the real clock, a year or more from the simulated one.
+        # Without the shim, aiokafka's C extensions would read the real clock, which is far from the simulated one.
         environment |= {"LD_PRELOAD": "", "AIOKAFKA_NO_EXTENSIONS": "1"}
     return environment
 
 
 def pinned_command(arguments: list[str]) -> list[str]:
-    """A command that runs this Python with these arguments, with address randomisation off where that can be had."""
+    """Return a command that runs this interpreter with `arguments`, without address randomisation if possible."""
     if sys.platform != "linux":
         return [sys.executable, *arguments]
     return [sys.executable, "-I", "-S", "-c", _STUB, sys.executable, *arguments]
 
 
 def ensure_deterministic_process(*, environment: Mapping[str, str] | None = None) -> Pinning:
-    """Replace this process by the same program, pinned; returns at once in the process that is.
+    """Re-execute this program in a pinned process, or return immediately if it already runs in one.
 
-    For programs that simulate in their own process; call it before anything else, since the program starts anew.  What
-    is run through `zygote` needs none of it.  environment: what to add to the fixed one.
+    This is for programs that simulate in their own process. Call it first, because the program starts again from the
+    beginning. Code that runs through `zygote` does not need it.
+
+    Args:
+        environment: Variables to add to the fixed environment.
+
+    Returns:
+        The aspects of the process that are pinned.
     """
     if os.environ.get(_MARK) != "1":
         sys.stdout.flush()

@@ -1,11 +1,13 @@
-"""An asyncio event loop on the world's time: one for each life of a simulated host.
+"""An asyncio event loop on virtual time. Each incarnation of a simulated host has its own.
 
-Rule: inside a loop everything is in asyncio's own order (ready callbacks first in, first out; timers looked at once a
-turn), for libraries rely on it; chance comes only from when things arrive.  Each callback takes a microsecond of the
-world's time: an exact clock, on which computing takes no time, makes loops spin that wait "for what is left of it"
-(aiokafka's linger).  A host runs ahead of the world by at most LOOKAHEAD_US, less than any delay between hosts, so that
-what it does can be known to no other before its time.
-Knows nothing of how bytes travel (`tcp`) or of crashes (`hosts`).
+Within a loop, the order is asyncio's own (ready callbacks run FIFO and timers are checked once per iteration), because
+libraries rely on it. Randomness comes only from arrival times.
+
+Each callback takes one microsecond of world time. If computation took no time, code that sleeps for the remainder of an
+interval (such as aiokafka's linger) would spin forever.
+
+Invariant: a host runs ahead of the world by at most LOOKAHEAD_US, which is less than any delay between hosts, so no
+other host can observe its actions early.
 """
 
 from __future__ import annotations
@@ -33,11 +35,11 @@ CALLBACK_US: Final = 1
 LOOKAHEAD_US: Final = 50
 RESOLUTION_S: Final = 1e-9
 NEVER_US: Final = 1 << 62
-_CANCELLED_MIN: Final = 100  # as in asyncio: so many cancelled timers, and half of all, are swept away
+_CANCELLED_MIN: Final = 100  # as in asyncio, cancelled timers are purged above this count and half of all timers
 
 
 class SimFuture(asyncio.Future[Any]):
-    """A future whose hash is a counter's number: the order of a set of futures must not depend on addresses."""
+    """A future that hashes by creation order, so that the order of a set of futures does not depend on addresses."""
 
     def __init__(self, *, loop: SimLoop) -> None:
         super().__init__(loop=loop)
@@ -48,12 +50,12 @@ class SimFuture(asyncio.Future[Any]):
 
 
 class SimTask(asyncio.Task[Any]):
-    """A task, alike."""
+    """A task that hashes by creation order, like SimFuture."""
 
     def __init__(self, coroutine: Any, *, loop: SimLoop, **named: Any) -> None:
         self._number: int = next(loop.numbers)
         super().__init__(coroutine, loop=loop, **named)
-        self._log_destroy_pending = False  # a run ends when it ends, whatever still waits
+        self._log_destroy_pending = False  # pending tasks are normal at the end of a run
 
     def __hash__(self) -> int:
         return self._number
@@ -73,9 +75,9 @@ _PROCESSES: Final = "make what the process does a host of its own"
 
 
 class SimLoop(asyncio.BaseEventLoop):
-    """The event loop of one simulated host; what it cannot do raises SimEscape.
+    """The event loop of one simulated host. Unsupported methods raise SimEscape.
 
-    numbers: of its tasks and futures, in the order of their making over all hosts.
+    `numbers` is the counter, shared by all hosts, that numbers tasks and futures in creation order.
     """
 
     add_reader = _refused("add_reader", _DESCRIPTORS)  # type: ignore[assignment]
@@ -100,7 +102,7 @@ class SimLoop(asyncio.BaseEventLoop):
     subprocess_exec = _refused("subprocess_exec", _PROCESSES)
     subprocess_shell = _refused("subprocess_shell", _PROCESSES)
 
-    # Asked for each handle and each future, so it is a function in C that says False: there is no debug mode here.
+    # There is no debug mode. This is called for every handle and future, so use a C callable that returns False.
     get_debug = bool
 
     def __init__(self, host: SimHost) -> None:
@@ -115,14 +117,14 @@ class SimLoop(asyncio.BaseEventLoop):
         self._timer_number = 0
         self._timer_cancelled_count = 0
         self._left_of_turn = 0
-        self._first: tuple[int, int, events.TimerHandle] | None = None  # of the timers, and when that is by the world's
-        self._first_us = 0  # time, while the clock keeps this rate
+        self._first: tuple[int, int, events.TimerHandle] | None = None  # cache: the earliest timer,
+        self._first_us = 0  # its due time in world time, and the clock rate used for that
         self._first_rate = self._clock.rate
 
-    def __del__(self) -> None:  # a crashed host's loop was never closed, and says nothing about it
+    def __del__(self) -> None:  # suppress the warning about a crashed host's unclosed loop
         return
 
-    # What runs, and when
+    # Scheduling
 
     def time(self) -> float:
         return self._clock.now_us() / 1e6
@@ -168,7 +170,7 @@ class SimLoop(asyncio.BaseEventLoop):
             self._timer_cancelled_count = 0
 
     def next_us(self) -> int | None:
-        """The world's time at which there is something to do; None if there is nothing."""
+        """Return the world time at which the loop next has work, or None."""
         if self._ready:
             return self.world.now_us
         timers = self._timers
@@ -180,7 +182,7 @@ class SimLoop(asyncio.BaseEventLoop):
         return self._first_due_us()
 
     def _first_due_us(self) -> int:
-        """The world's time at which the first timer is due."""
+        """Return the world time at which the earliest timer is due."""
         first, clock = self._timers[0], self._clock
         if first is not self._first or clock.rate is not self._first_rate:
             self._first, self._first_rate = first, clock.rate
@@ -200,9 +202,9 @@ class SimLoop(asyncio.BaseEventLoop):
                 self._ready.append(handle)
 
     def run_some(self) -> int:
-        """Run turns until there is nothing to do, another event of the world is due, or it is far enough ahead.
+        """Run callbacks until the loop is idle, another world event is due, or the lookahead limit is reached.
 
-        Returns how many callbacks ran; the world's time is then when the last of them ended.
+        Return the number of callbacks that ran. World time is left at the end of the last one.
         """
         world, ready, host = self.world, self._ready, self.host
         queue, callback_line, numbers, name = world.queue, host.network.trace.callback, current.numbers, host.name
@@ -229,10 +231,10 @@ class SimLoop(asyncio.BaseEventLoop):
                 handle._context.run(handle._callback, *handle._args)  # type: ignore[attr-defined]
             except (SystemExit, KeyboardInterrupt):
                 raise
-            except BaseException as error:  # a callback's error ends nothing but the callback
+            except BaseException as error:  # as in asyncio, an error affects only its callback
                 self._callback_failed(handle, error)
             ran += 1
-            now_us = world.now_us  # it may have been charged for more (`SimHost.charge`)
+            now_us = world.now_us  # the callback may have advanced it (`SimHost.charge`)
             if world.halted or host.loop is not self or not host.is_up:
                 break
         self._left_of_turn = left
@@ -240,7 +242,7 @@ class SimLoop(asyncio.BaseEventLoop):
         return ran
 
     def _callback_failed(self, handle: events.Handle, error: BaseException) -> None:
-        """As `Handle._run` says it."""
+        """Report a callback's exception as `Handle._run` does."""
         told = f"Exception in callback {name_of(handle._callback)}"  # type: ignore[attr-defined]
         self.call_exception_handler({"message": told, "exception": error, "handle": handle})
 
@@ -264,7 +266,7 @@ class SimLoop(asyncio.BaseEventLoop):
         return SimTask(coro, loop=self, name=name or self.host.next_task_name(), **named)
 
     def run_in_executor(self, executor: Any, func: Callable[[*Ts], T], *args: *Ts) -> asyncio.Future[T]:
-        """`func` runs on the loop after a while; no thread is ever started, whatever the executor."""
+        """Run `func` on the loop after a random delay. No thread is started, whatever the executor."""
         future: asyncio.Future[T] = self.create_future()
         self.world.after(self.host.executor_delay_us(), self._executor_done, (future, func, args))
         return future
@@ -274,7 +276,9 @@ class SimLoop(asyncio.BaseEventLoop):
             self.call_soon(run_job, *job)
 
     def sleep_us(self, duration_us: int) -> asyncio.Future[None]:
-        """Done after so much of the world's time, whatever the host's clock does: the kernel's and the network's."""
+        """Return a future that completes after a span of world time, for kernel and network delays that ignore
+        drift.
+        """
         future: asyncio.Future[None] = self.create_future()
         self.world.after(duration_us, self._slept, future)
         return future
@@ -314,7 +318,7 @@ class SimLoop(asyncio.BaseEventLoop):
     async def sock_connect(self, sock: Any, address: Any) -> None:
         await self.host.stack.sock_connect(sock, address)
 
-    # What processes have
+    # Signals
 
     def add_signal_handler(self, sig: int, callback: Callable[[*Ts], Any], *args: *Ts) -> None:
         self.host.signals.on_loop(sig, lambda: self.call_soon(callback, *args))
@@ -324,14 +328,14 @@ class SimLoop(asyncio.BaseEventLoop):
 
 
 def run_job(future: asyncio.Future[Any], function: Callable[..., Any], arguments: tuple[Any, ...]) -> None:
-    """What a thread of an executor would have done."""
+    """Run an executor job and store its outcome in `future`."""
     if future.done():
         return
     try:
         result = function(*arguments)
     except (SystemExit, KeyboardInterrupt):
         raise
-    except BaseException as error:  # it is the caller's, who awaits it
+    except BaseException as error:  # passed to the caller through the future
         future.set_exception(error)
     else:
         future.set_result(result)

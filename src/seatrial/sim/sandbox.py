@@ -1,13 +1,14 @@
-"""Who runs now, and what keeps its code inside the simulation.
+"""Track which simulated host is running, and keep its code inside the simulation.
 
-While a simulated host's code runs, time, entropy, process ids and signal handlers are the host's own, and whatever
-would leave the simulation (a thread, a process, a real socket, a sleep, a file written) raises SimEscape where it is
-called, and says what to use instead.  Between callbacks, in other threads and for the simulator, all is real.
+While a host's code runs, time, entropy, process ids and signal handlers are simulated. Anything that would leave the
+simulation (a thread, a process, a real socket, a sleep, a file write) raises SimEscape at the call site and names an
+alternative. Between callbacks, in other threads and in the simulator itself, everything is real.
 
-Rule: Python's modules are patched while a world runs, or for good in a process that does nothing else (`install`), and
-dispatch on who calls; what cannot be patched is caught by an audit hook.  With the C shim preloaded, time and
-entropy are the shim's, and only the rest is patched here.
-This is about the real process: it may import what the simulation may not.
+Standard library functions are replaced by versions that dispatch on the caller, either while a world runs or
+permanently in a dedicated process (`install`). An audit hook catches what cannot be patched. If the C shim is
+preloaded, it provides time and entropy, and only the rest is patched here.
+
+This module manages the real process, so it may import modules that simulated code may not.
 """
 
 from __future__ import annotations
@@ -52,7 +53,7 @@ _FIRST_PID: Final = 1000
 
 
 class SimEscape(RuntimeError):
-    """Simulated code tried to leave the simulation; the message names what to use instead."""
+    """Simulated code tried to leave the simulation. The message names an alternative."""
 
 
 class Host(Protocol):
@@ -67,25 +68,25 @@ class Host(Protocol):
 
 
 class Current:
-    """The host whose code runs now, and what the shim is told about it.
+    """The host whose code is running, and the state shared with the shim.
 
-    numbers: the shim's, or as many of our own that nobody reads, so that there is one way to write them.
-    escapes: every SimEscape that was raised since the last run, also those that a library caught.
+    `numbers` is the shim's array, or an unused list of the same size so that writers need no special case. `escapes`
+    holds every SimEscape raised since the last run, including those that a library caught.
     """
 
     __slots__ = ("_rate", "_thread", "escapes", "host", "numbers", "shimmed")
 
     def __init__(self) -> None:
         self.host: Host | None = None
-        self._rate: Rate | None = None  # of the clock that the numbers are of; no two clocks share one
-        self._thread = 0  # in which the host's code runs
+        self._rate: Rate | None = None  # the rate last written to `numbers`; each clock has its own object
+        self._thread = 0  # the thread that runs the host's code
         self.escapes: list[SimEscape] = []
         numbers = shim.loaded()
         self.shimmed = numbers is not None
         self.numbers: shim.Numbers = [0] * (shim.FIELDS + shim.HOSTS) if numbers is None else numbers
 
     def enter(self, host: Host, now_us: int) -> None:
-        """From here on it is `host`'s code that runs."""
+        """Mark `host` as the running host."""
         self._thread = threading.get_ident()
         self.host = host
         numbers, rate = self.numbers, host.clock.rate
@@ -97,7 +98,7 @@ class Current:
         numbers[ACTIVE] = 1
 
     def calling(self) -> Host | None:
-        """The host whose code this is: a library's thread may have its turn in the middle of a host's."""
+        """Return the running host, or None if the caller is another thread, such as one started by a library."""
         return self.host if threading.get_ident() == self._thread else None
 
     def leave(self) -> None:
@@ -109,7 +110,7 @@ current: Final = Current()
 
 
 def escape(what: str) -> SimEscape:
-    """The error to raise; it is remembered, for a library may catch it."""
+    """Create a SimEscape and record it, because a library may catch it."""
     host = current.host
     found = SimEscape(what if host is None else f"on {host.name}: {what}")
     current.escapes.append(found)
@@ -117,9 +118,9 @@ def escape(what: str) -> SimEscape:
 
 
 class Patches:
-    """What stands in the place of Python's own functions, in the order in which it was put there.
+    """The replacements for standard library functions, in order of application.
 
-    depth: how often it was put there and not yet taken away.
+    `depth` is the nesting count of `apply` calls that have not been undone.
     """
 
     def __init__(self) -> None:
@@ -133,7 +134,7 @@ class Patches:
     def apply(self) -> None:
         if not self._replacements:
             _make_patches()
-            sys.addaudithook(_audit)  # it cannot be taken away, and does nothing while no host's code runs
+            sys.addaudithook(_audit)  # the hook is permanent, but inactive while no host is running
         if self.depth == 0:
             self._originals = [(module, name, getattr(module, name)) for module, name, _ in self._replacements]
             for module, name, replacement in self._replacements:
@@ -151,13 +152,13 @@ _patches: Final = Patches()
 
 
 def install() -> None:
-    """Patch this process for good.  Do it before third-party modules are imported: they may keep what they import."""
+    """Patch this process permanently. Call this before importing libraries, which may keep the original functions."""
     _patches.apply()
 
 
 @contextmanager
 def inside(world: World) -> Iterator[None]:
-    """While the world runs; afterwards the process is as it was, unless it was patched for good."""
+    """Apply the patches while a world runs, and restore the process afterwards unless it is permanently patched."""
     if _patches.depth:
         if world.shared_chance is not None:
             _shared.setstate(world.shared_chance)
@@ -186,14 +187,15 @@ def _make_patches() -> None:
 
 
 def _audit(event: str, arguments: tuple[Any, ...]) -> None:
-    if current.host is None or current.calling() is None:  # the first is for speed: the hook stays for good
+    # The first test is a fast path, because the hook is permanent.
+    if current.host is None or current.calling() is None:
         return
     instead = _INSTEAD.get(event)
     if instead is not None:
         raise escape(instead)
     if event == "open":
         path, _, flags = arguments
-        # A descriptor was opened before; an import leaves what it compiled.
+        # Allow existing descriptors, /dev/null and the bytecode caches written by imports.
         harmless = isinstance(path, int) or path == os.devnull or "__pycache__" in str(path)
         harmless = harmless or str(path).startswith(tuple(_writable))
         if isinstance(flags, int) and flags & _WRITES and not harmless:
@@ -201,7 +203,7 @@ def _audit(event: str, arguments: tuple[Any, ...]) -> None:
 
 
 def allow_writing(prefix: str) -> None:
-    """Let simulated code write files whose path begins so: what a test keeps for itself, of which no node knows."""
+    """Let simulated code write to real paths that start with `prefix`, for test output that no node reads."""
     _writable.append(prefix)
 
 
@@ -244,11 +246,12 @@ def _patch_clocks() -> None:
     real = datetime.datetime
 
     class Kind(type):
-        def __instancecheck__(cls, instance: object) -> bool:  # also of those that C code makes
+        def __instancecheck__(cls, instance: object) -> bool:  # also match instances created by C code
             return isinstance(instance, real)
 
     class SimDatetime(datetime.datetime, metaclass=Kind):
-        def __new__(cls, *fields: Any, **named: Any) -> Any:  # what outlives the run is of the real type
+        # Instances have the real type, because they may outlive the run.
+        def __new__(cls, *fields: Any, **named: Any) -> Any:
             return real.__new__(real if cls is SimDatetime else cls, *fields, **named)
 
         @classmethod
@@ -279,7 +282,7 @@ def _patch_entropy() -> None:
         _patched(module, name, lambda host, count: host.entropy.bytes(count))
 
     class SimRandom(random.Random):
-        """Without a seed, one of the host's own: CPython would ask the kernel, in C."""
+        """A Random that takes its default seed from the host, because CPython would ask the kernel in C."""
 
         def __init__(self, seed: Any = None) -> None:
             host = current.calling()
@@ -290,7 +293,7 @@ def _patch_entropy() -> None:
 
 
 def _patch_random() -> None:
-    """The module's functions share one hidden generator; each host gets one of its own."""
+    """Give each host its own generator in place of the hidden one that the module's functions share."""
     for name in [name for name in vars(random) if getattr(getattr(random, name), "__self__", None) is _shared]:
         _patched(random, name, _of_own_generator(name))
     _patched(uuid, "uuid1", lambda host, *_: uuid.UUID(bytes=host.entropy.bytes(16), version=1))
@@ -310,7 +313,7 @@ def _kill(host: Host, pid: int, number: int) -> None:
 
 
 def shared_chance(seed: int) -> Any:
-    """A state of the generator that the module `random` shares: some took its functions before they were patched."""
+    """Return a state for the global generator of `random`, which code that imported it before patching still uses."""
     return random.Random(seed).getstate()
 
 

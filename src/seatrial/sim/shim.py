@@ -1,9 +1,8 @@
-"""The C shim: virtual clocks and entropy for compiled code, built on first use and preloaded by `launch`.
+"""Build and load the C shim, which gives compiled code virtual clocks and entropy. `launch` preloads it.
 
-Rule: it is built once for each version of its source, into the user's cache, and put there atomically; where there is
-no compiler or no Linux nothing fails, and the simulation runs on Python's own patches (`escape`), which compiled
-clients do not see.  Building belongs to the real process and uses real files.
-Knows nothing of hosts; it is told numbers.
+The shim is built once per version of its source and installed atomically in the user's cache, using real files. Without
+a compiler or outside Linux, the simulation falls back to the Python patches in `sandbox`, which compiled code does not
+see.
 """
 
 from __future__ import annotations
@@ -37,7 +36,7 @@ BUILD_TIMEOUT_S: Final = 60
 
 
 class ShimUnavailable(Exception):
-    """The shim cannot be had on this machine; the message says why and what would help."""
+    """The shim is not available on this machine. The message gives the reason and the remedy."""
 
 
 def source() -> bytes:
@@ -49,10 +48,10 @@ def cache_directory() -> Path:
 
 
 def built(directory: Path | None = None) -> Path:
-    """The shared library, built now if this version of it was not built yet.
+    """Return the path of the shared library, building it if this version is not cached.
 
     Raises:
-        ShimUnavailable: not Linux, no C compiler, the compiler failed, or no directory to write to.
+        ShimUnavailable: This is not Linux, the C compiler is missing or failed, or the cache is not writable.
     """
     if sys.platform != "linux":
         raise ShimUnavailable(f"preloading a library works on Linux only, and this is {sys.platform}")
@@ -81,7 +80,7 @@ def built(directory: Path | None = None) -> Path:
 
 
 class Numbers(Protocol):
-    """A row of integers of 64 bits, of which each can be set."""
+    """A mutable array of 64-bit integers."""
 
     def __getitem__(self, index: int, /) -> int: ...
 
@@ -89,7 +88,7 @@ class Numbers(Protocol):
 
 
 def loaded() -> Numbers | None:
-    """The preloaded shim's numbers; None where it was not preloaded."""
+    """Return the preloaded shim's shared array, or None if the shim is not loaded."""
     try:
         numbers = (ctypes.c_int64 * (FIELDS + HOSTS)).in_dll(ctypes.CDLL(None), "seatrial_shim")
     except (OSError, ValueError, TypeError):

@@ -1,7 +1,7 @@
-"""The signals of a simulated process: handlers that it installed, and sending it one.
+"""Signal handlers and signal delivery for a simulated process.
 
-Rule: no handler reaches the real process.  A signal without a handler ends the simulated process, as SIGTERM and SIGINT
-do; SIGKILL is `SimHost.crash(power=False)`, SIGSTOP and SIGCONT are `pause` and `resume`.
+Handlers are never installed in the real process. A signal without a handler kills the simulated process, as SIGTERM and
+SIGINT would. For SIGKILL use `SimHost.crash(power=False)`, and for SIGSTOP and SIGCONT use `pause` and `resume`.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ class Receiver(Protocol):
 
 
 class Signals:
-    """What `signal.signal` and `loop.add_signal_handler` installed on one host since it started."""
+    """The handlers installed on one host, since it booted, by `signal.signal` and `loop.add_signal_handler`."""
 
     def __init__(self, host: Receiver) -> None:
         self._host = host
@@ -28,7 +28,7 @@ class Signals:
         self._on_loop: dict[int, Callable[[], object]] = {}
 
     def install(self, number: int, handler: Any) -> Any:
-        """`signal.signal`: the handler that was there before."""
+        """Install a handler and return the previous one, like `signal.signal`."""
         before = self.installed(number)
         self._installed[int(number)] = handler
         return before
@@ -43,7 +43,7 @@ class Signals:
         return self._on_loop.pop(int(number), None) is not None
 
     def send(self, number: int) -> None:
-        """As `kill -NUMBER` would; without a handler the process ends."""
+        """Deliver a signal, like `kill -NUMBER`. Without a handler, the process is killed."""
         on_loop, handler = self._on_loop.get(int(number)), self.installed(number)
         if on_loop is not None:
             on_loop()

@@ -1,4 +1,4 @@
-"""Any asyncio program in the simulator: `simulate(main, seed=7)` instead of `asyncio.run(main())`.
+"""Run any asyncio program in the simulator, with `simulate(main, seed=7)` instead of `asyncio.run(main())`.
 
     async def main(network: SimNetwork) -> None:
         server, client = network.add_host("server"), network.add_host("client")
@@ -8,8 +8,8 @@
         await asyncio.sleep(1)
         ...
 
-`main` is simulated as well, on a host of its own: it sees all hosts, and plays the operator and the weather.
-Rule: what a program did not catch is not lost: it comes out of `simulate`.
+`main` also runs in the simulation, on its own host, from which it controls the other hosts and injects faults. An
+uncaught exception in any spawned program is raised by `simulate`.
 """
 
 from __future__ import annotations
@@ -30,12 +30,19 @@ DEADLINE_S: Final = 3600.0
 
 
 class NotFinished(Exception):
-    """`main` did not end: either nothing is left that could happen, or the deadline of virtual time has passed."""
+    """`main` did not return, because no events remained or the virtual deadline passed."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Simulated(Generic[T]):
-    """What `main` returned, and the run's digest: equal for equal programs and seeds in pinned processes."""
+    """The result of `simulate`.
+
+    Attributes:
+        value: The return value of `main`.
+        digest: A hash of the trace. In pinned processes, it is equal for equal programs and seeds.
+        virtual_us: The virtual time at the end of the run.
+        callbacks: The number of callbacks that ran on all hosts.
+    """
 
     value: T
     digest: str
@@ -51,14 +58,23 @@ def simulate(
     deadline_s: float = DEADLINE_S,
     sink: Sink | None = None,
 ) -> Simulated[T]:
-    """Run `main` on virtual time until it returns, and everything that it spawned with it.
+    """Run `main`, and the programs that it spawns, on virtual time until `main` returns.
 
-    seed: decides every delay, loss and random number.  network: delays and damage of every link.  deadline_s: of
-    virtual time.  sink: is given the trace, in blocks of lines.
+    Args:
+        main: A coroutine function that receives the simulated network.
+        seed: Determines every delay, loss and random number.
+        network: The baseline delay and loss of every link.
+        deadline_s: The limit on virtual time.
+        sink: Receives the trace in blocks of lines.
+
+    Returns:
+        The return value of `main`, with the run's digest and statistics.
 
     Raises:
-        NotFinished: main did not return.
-        Exception: what main raised, or else what the first spawned program raised that failed.
+        NotFinished: `main` did not return before the deadline.
+        SimEscape: Simulated code tried to leave the simulation.
+        EventStorm: The run exceeded the limit on events.
+        Exception: The exception that `main` raised or, failing that, the first one from a spawned program.
     """
     world = World(seed)
     simulated = SimNetwork(world, network, trace=Trace(sink))

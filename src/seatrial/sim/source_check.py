@@ -1,10 +1,11 @@
-"""Whether the program's own sources stayed what they were while runs were made of them.
+"""Detect edits to the source files while simulations are running.
 
-Everything that runs is of the sources as they were when its process imported them.  An edit while a zygote imports
-makes it a mixture of two versions; one between two zygotes makes two runs of a case differ, and one before a late
-import in a forked run does so too.
-Rule: a difference that an edit may explain is never called a lack of determinism.
-This is about the real process: it looks at real files and at what is imported.
+A run uses the sources as they were when its process imported them. An edit while a zygote is importing mixes two
+versions. An edit between two zygotes, or before a late import in a forked run, makes two runs of a case differ.
+
+Invariant: a difference that an edit could explain is never reported as nondeterminism.
+
+This module inspects the real process and real files.
 """
 
 from __future__ import annotations
@@ -19,32 +20,32 @@ from seatrial.inputs.files import PACKAGE
 
 
 class SourcesChanged(Exception):
-    """The sources are not what they were; what was compared is of two versions."""
+    """The sources changed, so the runs being compared used different versions."""
 
 
 class ImportedLate(Exception):
-    """A run imported a part of the simulator or the server that its zygote had not: a defect of ours."""
+    """A run imported a Seatrial module that its zygote had not loaded. This is a bug in Seatrial."""
 
 
 def fingerprint() -> str:
-    """Of all sources of this package, as they are on disk now: names, sizes and times of change."""
+    """Return a hash of the names, sizes and modification times of this package's source files."""
     seen = hashlib.blake2b(digest_size=16)
     for path in sorted(PACKAGE.rglob("*.py")):
         try:
             found = path.stat()
-        except OSError:  # it was there a moment ago: editors replace files
+        except OSError:  # editors replace files, so one can vanish briefly
             continue
         seen.update(f"{path} {found.st_size} {found.st_mtime_ns}\n".encode())
     return seen.hexdigest()
 
 
 def were_edited_since(began: float) -> bool:
-    """Whether any module that is imported now has a source that was changed after that time (of the wall clock)."""
+    """Return whether the source of any imported module was modified after the wall-clock time `began`."""
     now = time.time()
     for module in list(sys.modules.values()):
         file = getattr(module, "__file__", None)
         try:
-            # A time still to come says nothing: a clock was set, or an archive was unpacked.
+            # Ignore future timestamps, which come from clock changes or unpacked archives.
             if file and began <= os.stat(file).st_mtime <= now:  # noqa: PTH116
                 return True
         except OSError:
@@ -53,7 +54,7 @@ def were_edited_since(began: float) -> bool:
 
 
 def refuse_late_imports(before: Collection[str]) -> None:
-    """Raises ImportedLate if modules of this package were imported that were not among those."""
+    """Raise ImportedLate if any module of this package was imported that is not in `before`."""
     late = sorted(name for name in sys.modules.keys() - set(before) if name.split(".")[0] == "seatrial")
     if late:
         raise ImportedLate(

@@ -1,11 +1,10 @@
-"""The trace of a run: one line for each callback that ran and each segment that arrived, and a digest of them all.
+"""The trace of a run, with one line for each callback and each delivered segment, and a digest of all lines.
 
     1204 node-1 KafkaConnection._flush_turn
     1350 tcp 7 node-1>node-2 118 3f2a9c01
 
-Rule: the lines are made in the same way whether anybody reads them or not, so that looking at a run does not change
-it: what a Python object's address depends on is what was allocated before.
-Knows nothing of what the lines mean.
+Invariant: lines are generated in the same way whether or not they are read, so that observing a run does not change it.
+Object addresses depend on all earlier allocations.
 """
 
 from __future__ import annotations
@@ -17,16 +16,21 @@ from itertools import zip_longest
 from typing import Any, Final
 from zlib import crc32
 
-BLOCK_LINES: Final = 256  # are hashed, and handed on, at once
+BLOCK_LINES: Final = 256  # lines that are hashed and passed to the sink together
 SHOWN_BEFORE: Final = 3
 
 Sink = Callable[[str], object]
 
 
 class Trace:
-    """Collects lines; `sink`, if there is one, is given them in blocks of text that end with a newline.
+    """A collector of trace lines.
 
-    is_shown: whether there is one, and `remark` does anything.
+    Args:
+        sink: If given, it receives the lines in blocks of text that end with a newline.
+
+    Attributes:
+        is_shown: Whether there is a sink, without which `remark` has no effect.
+        lines: The number of lines flushed so far.
     """
 
     __slots__ = ("_block", "_hash", "_sink", "is_shown", "lines")
@@ -40,7 +44,7 @@ class Trace:
 
     def callback(self, now_us: int, host: str, callback: Any) -> None:
         owner = getattr(callback, "__self__", None)
-        if isinstance(owner, Task):  # nearly every second one
+        if isinstance(owner, Task):  # nearly half of all callbacks
             name = getattr(owner.get_coro(), "__qualname__", "") or name_of(callback)
         else:
             name = getattr(callback, "__qualname__", "") or name_of(callback)
@@ -59,13 +63,13 @@ class Trace:
             self.flush()
 
     def remark(self, text: str) -> None:
-        """A line for the sink alone, which the digest leaves out: what other lines say already, in other words."""
+        """Write a line to the sink without adding it to the digest. Use it to annotate what other lines record."""
         if self._sink is not None:
             self.flush()
             self._sink(text + "\n")
 
     def flush(self) -> None:
-        """Hash what was collected, and hand it to the sink."""
+        """Hash the collected lines and pass them to the sink."""
         if not self._block:
             return
         self.lines += len(self._block)
@@ -77,13 +81,13 @@ class Trace:
             self._sink(text)
 
     def digest(self) -> str:
-        """Of everything so far, hexadecimal."""
+        """Return the hexadecimal digest of all lines so far."""
         self.flush()
         return self._hash.hexdigest()
 
 
 def name_of(callback: Any) -> str:
-    """What runs: the coroutine of a task's step, else the function; never an address."""
+    """Return a callback's name without any address: the coroutine for a task step, otherwise the function."""
     owner = getattr(callback, "__self__", None)
     if isinstance(owner, Task):
         return getattr(owner.get_coro(), "__qualname__", None) or type(owner.get_coro()).__name__
@@ -95,7 +99,15 @@ def name_of(callback: Any) -> str:
 
 
 def compare_traces(one: Iterable[str], other: Iterable[str]) -> str | None:
-    """Where two traces part: the first line that differs, with those before it; None if they are equal."""
+    """Find the first difference between two traces.
+
+    Args:
+        one: The lines of the first trace.
+        other: The lines of the second trace.
+
+    Returns:
+        A description of the first differing line and the lines before it, or None if the traces are equal.
+    """
     before: list[str] = []
     for number, (left, right) in enumerate(zip_longest(one, other), 1):
         if left != right:

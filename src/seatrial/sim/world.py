@@ -1,9 +1,8 @@
-"""The world: one queue of events in virtual time, and one stream of chance for each thing that has any.
+"""The simulated world: an event queue in virtual time, and a separate RNG stream for each entity.
 
-Rule: time moves only from event to event; events of one time run in the order in which they were asked for; every
-random choice comes from the stream of the thing that it happens to (`link 1-2`, `disk 3`, `client 4`), so that
-leaving out one fault, message or operation moves the draws of nothing else.
-Knows nothing of hosts, networks, disks or Raft.
+Invariant: time advances only from event to event, and events with equal times run in the order scheduled. Every random
+choice comes from the stream of the entity that it affects (`link 1-2`, `disk 3`, `client 4`), so removing one fault,
+message or operation does not change the random numbers of anything else.
 """
 
 from __future__ import annotations
@@ -15,20 +14,26 @@ from typing import Any, Final
 from seatrial.env import Rng
 
 EVENTS_MAX: Final = 20_000_000
-_BETWEEN_LOOKS: Final = 1_000  # events, until a run looks how many it has had
+_BETWEEN_LOOKS: Final = 1_000  # events between checks of the event limit
 
 
 class EventStorm(Exception):
-    """More events than a run may have: a message storm or a timer that never rests; a liveness failure, not a hang."""
+    """A run exceeded its event limit, as in a message storm or a timer loop. This is a liveness failure."""
 
 
 class World:
-    """Virtual time in microseconds since the run began, and what is going to happen.
+    """A virtual clock, in microseconds since the run began, and a queue of future events.
 
-    now_us: the time of the event that runs.  events: how many ran.  events_max: then `run` raises EventStorm.
-    queue, sequence: a heap of (time, number in the order of asking, callback, argument), and the last number; `at` does
-    what is needed, and only what sends every message of a simulation does it in place.
-    shared_chance: of programs that use the generator of Python's module `random`: its state while the world stands.
+    Args:
+        seed: Determines all RNG streams.
+        events_max: The number of events after which `run` raises EventStorm.
+
+    Attributes:
+        now_us: The time of the current event.
+        events: The number of events run so far.
+        queue, sequence: A heap of (time, sequence number, callback, argument), and the last sequence number. Use `at`
+            to add events. Only the per-message hot path pushes them directly.
+        shared_chance: The saved state of the `random` module's global generator while the world is not running.
     """
 
     __slots__ = ("_streams", "events", "events_max", "halted", "now_us", "queue", "seed", "sequence", "shared_chance")
@@ -45,29 +50,29 @@ class World:
         self._streams: dict[str, Rng] = {}
 
     def stream(self, name: str) -> Rng:
-        """The stream of this name; always the same object, decided by (seed, name) alone."""
+        """Return the RNG stream for `name`. It is created once and depends only on (seed, name)."""
         stream = self._streams.get(name)
         if stream is None:
             stream = self._streams[name] = Rng(self.seed).child(name)
         return stream
 
     def at(self, time_us: int, callback: Callable[[Any], None], argument: Any = None) -> None:
-        """Have `callback(argument)` run at that time; a time that has passed means as soon as possible."""
+        """Schedule `callback(argument)` at `time_us`, or as soon as possible if that time has passed."""
         self.sequence += 1
         now = self.now_us
         heappush(self.queue, (time_us if time_us > now else now, self.sequence, callback, argument))
 
     def after(self, delay_us: int, callback: Callable[[Any], None], argument: Any = None) -> None:
-        """As `at`, so many microseconds from now."""
+        """Schedule `callback(argument)` to run `delay_us` microseconds from now."""
         self.sequence += 1
         heappush(self.queue, (self.now_us + delay_us, self.sequence, callback, argument))
 
     def next_us(self) -> int | None:
-        """When the next event is; None when there is none."""
+        """Return the time of the next event, or None if there is none."""
         return self.queue[0][0] if self.queue else None
 
     def discard(self, unwanted: Callable[[Callable[[Any], None], Any], bool]) -> int:
-        """Take out every waiting event of which `unwanted(callback, argument)` holds; how many there were."""
+        """Remove the queued events for which `unwanted(callback, argument)` is true, and return their number."""
         kept = [event for event in self.queue if not unwanted(event[2], event[3])]
         discarded = len(self.queue) - len(kept)
         heapify(kept)
@@ -75,13 +80,18 @@ class World:
         return discarded
 
     def halt(self) -> None:
-        """End `run` after the event that runs now."""
+        """Stop `run` after the current event."""
         self.halted = True
 
     def run(self, until_us: int) -> None:
-        """Run every event up to and including that time, which is then the present, or until halted.
+        """Run all events up to and including `until_us` and advance the clock to that time, unless halted first.
 
-        Raises EventStorm; whatever an event raises comes through, and the world can be looked at as it was then.
+        Args:
+            until_us: The virtual time at which to stop.
+
+        Raises:
+            EventStorm: The event limit was reached.
+            Exception: Any exception from an event, which leaves the world in its state at that moment.
         """
         queue = self.queue
         self.halted = False
@@ -97,7 +107,7 @@ class World:
             self.now_us = until_us
 
     def _run_some(self, until_us: int, most: int) -> None:
-        """At most so many events, up to that time or until halted."""
+        """Run at most `most` events up to `until_us`, stopping early if halted."""
         queue = self.queue
         left = most
         try:

@@ -1,10 +1,11 @@
-"""The bytes of one file on a simulated disk: as they read now, and as they would read after a power cut.
+"""The contents of one simulated file, both as currently read and as they would be after a power loss.
 
-Rule: what `sync` returned for is durable; of the rest a power cut keeps what the disk's settings say, never more and
-never in pieces smaller than a sector.  Damage hits only bytes that a later sync of the same file proves to have been
-durable once (or any byte of a file that was put in place by a rename): of the very last write no storage could tell
-whether it was lost or never made, unless its second copy survived, so damaging it would test nothing.
-Knows nothing of names and directories.
+Invariant: synced data is durable. Of unsynced data, a power loss keeps only what the disk's settings allow, in whole
+sectors.
+
+Corruption affects only bytes that a later sync of the same file proves were durable, or any byte of a file installed by
+a rename. No storage engine can tell whether its very last write was lost or never made unless a second copy survived,
+so corrupting that write would test nothing.
 """
 
 from __future__ import annotations
@@ -15,14 +16,14 @@ from typing import Final, TypeAlias
 from seatrial.env import Rng
 
 SECTOR: Final = 512
-VERSIONS_MAX: Final = 8  # earlier syncs that a file can be rolled back to
+VERSIONS_MAX: Final = 8  # the number of earlier syncs that a file can be rolled back to
 
-Change: TypeAlias = tuple[int, bytes | None]  # a write at an offset; or, with None, a change of size to it
-Inverse: TypeAlias = tuple[int, bytes, int]  # what was at an offset, and the size before
+Change: TypeAlias = tuple[int, bytes | None]  # (offset, data) for a write, or (size, None) for a resize
+Inverse: TypeAlias = tuple[int, bytes, int]  # (offset, previous data, previous size)
 
 
 def apply(content: bytearray, offset: int, data: bytes | None) -> None:
-    """A write at `offset`; or, with None, a change of size to it.  A gap reads as zeros."""
+    """Write `data` at `offset`, or resize to `offset` if `data` is None. Gaps read as zeros."""
     if len(content) < offset:
         content.extend(bytes(offset - len(content)))
     if data is None:
@@ -32,20 +33,20 @@ def apply(content: bytearray, offset: int, data: bytes | None) -> None:
 
 
 class SilentWrite:
-    """A write that the disk acknowledged and did not make: where it belongs, and where it went instead, if anywhere."""
+    """An acknowledged write that was lost or misdirected. `target` is where it landed instead, if anywhere."""
 
     __slots__ = ("before", "data", "offset", "syncs", "target")
 
     def __init__(self, offset: int, data: bytes, before: bytes, target: int | None) -> None:
         self.offset = offset
         self.data = data
-        self.before = before  # what the platter keeps there
+        self.before = before  # the bytes that remain on the medium at `offset`
         self.target = target
-        self.syncs = 0  # of later writes of the file
+        self.syncs = 0  # syncs of later writes to the file
 
 
 class Content:
-    """One file's bytes.  `renamed`: it was put in place whole, by a rename."""
+    """The bytes of one file. `renamed` is set if it was installed by a rename."""
 
     __slots__ = ("_proven", "_silent", "_undo", "durable", "live", "renamed", "unsynced")
 
@@ -54,9 +55,9 @@ class Content:
         self.durable = bytearray()
         self.unsynced: list[Change] = []
         self.renamed = False
-        self._undo: deque[list[Inverse]] = deque(maxlen=VERSIONS_MAX)  # of each sync, last change first
+        self._undo: deque[list[Inverse]] = deque(maxlen=VERSIONS_MAX)  # one list per sync, last change first
         self._silent: list[SilentWrite] = []
-        self._proven = 0  # bytes before this were durable before the last sync that wrote behind them
+        self._proven = 0  # bytes before this offset were durable before the latest sync
 
     def write(self, offset: int, data: bytes) -> None:
         apply(self.live, offset, data)
@@ -87,13 +88,13 @@ class Content:
                 silent.syncs += min(written) > silent.offset
 
     def fail_sync(self) -> None:
-        """As Linux does after EIO: the pages count as clean, can still be read, and will never be on disk."""
+        """Fail a sync as Linux does after EIO: the pages become clean and stay readable, but never reach the disk."""
         self.unsynced.clear()
 
-    # ---- what a power cut leaves -----------------------------------------------------------------------------------
+    # ---- power loss ------------------------------------------------------------------------------------------------
 
     def cut_power(self, mode: str, chance: Rng) -> int:
-        """Only what the disk holds is left; returns how many changes that were not synced were lost or torn."""
+        """Simulate a power loss, and return the number of unsynced changes that were lost or torn."""
         changes, lost = self.unsynced, 0
         if mode == "kept":
             self.sync()
@@ -139,11 +140,11 @@ class Content:
     # ---- damage ----------------------------------------------------------------------------------------------------
 
     def damageable(self) -> int:
-        """How many bytes from the beginning may be damaged so that the damage can be told from a torn write."""
+        """Return the length of the prefix in which corruption can be distinguished from a torn write."""
         return len(self.durable) if self.renamed else min(self._proven, len(self.durable))
 
     def flip(self, at: int, bit: int) -> bool:
-        """Flip a bit of what is durable, and of what reads now where no newer write hides it."""
+        """Flip one durable bit and return True, unless the byte is not damageable or has an unsynced write."""
         if at >= self.damageable():
             return False
         if any(offset <= at < offset + len(data or b"") for offset, data in self.unsynced):
@@ -154,14 +155,14 @@ class Content:
         return True
 
     def write_silently(self, offset: int, data: bytes, target: int | None) -> None:
-        """As `write`, but the platter will not have it (or has it elsewhere): seen after a crash alone."""
+        """Like `write`, but the data is lost or lands at `target`. This becomes visible only after a crash."""
         self.write(offset, data)
         before = bytearray(self.durable[offset : offset + len(data)])
         before.extend(bytes(len(data) - len(before)))
         self._silent.append(SilentWrite(offset, data, bytes(before), target))
 
     def reveal(self) -> int:
-        """At a crash: the acknowledged writes that were never made come to light; returns how many."""
+        """Apply the lost and misdirected writes at a crash, and return their number."""
         revealed = 0
         for silent in self._silent:
             if not silent.syncs:
@@ -175,7 +176,7 @@ class Content:
         return revealed
 
     def truncate_to(self, share: float) -> bool:
-        """Cut what was ever written to so much of it; True if any byte other than zero was lost."""
+        """Truncate the written data to the fraction `share`, and return whether any non-zero byte was lost."""
         used = len(self.durable.rstrip(b"\0"))
         size = int(used * share)
         if size >= used:
@@ -185,7 +186,7 @@ class Content:
         return True
 
     def roll_back(self, chance: Rng) -> bool:
-        """Be what an earlier sync left; True if that differs."""
+        """Revert to the state at a random earlier sync, and return whether that changed anything."""
         if not self._undo:
             return False
         before = bytes(self.durable)

@@ -1,16 +1,16 @@
-"""A simulated disk: files in memory that a power cut, a failing medium or a full file system treat as real ones would.
+"""A simulated disk, whose in-memory files behave like real ones under power loss, media failure and a full disk.
 
     disk = SimDisk(world, "1", case.disk)
-    files = disk.mount()            # an `env.Files` for one life of the machine's process
+    files = disk.mount()            # an `env.Files` for one incarnation of the process
     ...
-    disk.crash(power=True)          # that life is over; what was not synced is lost, torn or kept
-    files = disk.mount()            # what the next life finds
+    disk.crash(power=True)          # unsynced data is lost, torn or kept
+    files = disk.mount()            # the files as the next incarnation finds them
 
-Rule: what a sync returned for survives every crash; what is damaged on purpose can always be told from a torn write by
-a storage that keeps second copies (see `disk_content`), so a node that serves damaged data has a bug.  Choices come
-from the streams `disk NAME` (speed, what a crash keeps) and `disk NAME damage`.
-Knows nothing of nodes; of what files hold, only that those named `segment-` and `snapshot-` mark points of a save, and
-that `watermarks` is a second copy.
+Invariant: synced data survives every crash. A storage engine that keeps second copies can always distinguish injected
+corruption from a torn write (see `content`), so a node that serves corrupt data has a bug.
+
+Random choices use the streams `disk NAME` (speed and crash outcomes) and `disk NAME damage`. The disk recognizes
+`segment-` and `snapshot-` files to identify crash points, and treats `watermarks` as the second copy.
 """
 
 from __future__ import annotations
@@ -26,20 +26,20 @@ from seatrial.sim.fs.files import SimFiles
 from seatrial.sim.fs.tree import Directory, Tree, os_error
 from seatrial.sim.world import World
 
-SILENT_BYTES_MIN: Final = (
-    96  # a write that is to be lost or misdirected is at least so long: not a counter's or a mark's
-)
-SECOND_COPY: Final = "watermarks"  # tells whether a log lost its end: no storage survives the loss of both
-CUT_OPERATIONS_MAX: Final = 8  # a job that runs when the machine stops has carried out at most so many operations
+SILENT_BYTES_MIN: Final = 96  # minimum size of a lost or misdirected write, which excludes counters and watermarks
+SECOND_COPY: Final = "watermarks"  # shows whether a log lost its end; no storage survives damage to both
+CUT_OPERATIONS_MAX: Final = 8  # the most operations that a running job completes before a crash
 
 
 class SimDisk:
-    """One machine's disk, with what may go wrong with it.
+    """One host's disk, with its fault state.
 
-    slow_sync_us: what each sync takes in addition.  fills: while there is any, writes fail with ENOSPC.
-    counts: evidence, by kind of fault.
-    on_point: told each point of a save ("before-save", "after-save", "during-snapshot") that the disk comes to;
-    returns whether the machine was crashed there.
+    Attributes:
+        slow_sync_us: Extra time for each sync.
+        fills: While this is non-zero, writes fail with ENOSPC.
+        counts: How often each kind of fault took effect.
+        on_point: Called at each crash point ("before-save", "after-save", "during-snapshot"). It returns whether it
+            crashed the host.
     """
 
     def __init__(self, world: World, name: str, settings: Disk, *, mount_point: str = "data") -> None:
@@ -55,15 +55,15 @@ class SimDisk:
         self.tree = Tree()
         self._chance = world.stream(f"disk {name}")
         self._damage = world.stream(f"disk {name} damage")
-        self._failing: set[str] = set()  # kinds of operation that fail with EIO, once each
-        self._silent: float | None = None  # the next write is lost; or, from 0 on, goes to that share of its file
+        self._failing: set[str] = set()  # the operations that will each fail once with EIO
+        self._silent: float | None = None  # None: the next write is lost; otherwise its target, as a fraction
         self._silent_armed = False
         self._mounted: SimFiles | None = None
-        self._hits_second_copy: bool | None = None  # damage is to the second copy alone, or to all but it
+        self._hits_second_copy: bool | None = None  # damage affects only the second copy, or only other files
         self._make_mount_point()
 
     def _make_mount_point(self) -> None:
-        """A mount point is there before anything on it: its name needs no sync."""
+        """Create the mount point durably, because it exists before any data is written."""
         at = self.tree.root
         for part in self.mount_point.split("/"):
             if part:
@@ -72,22 +72,25 @@ class SimDisk:
                 at.sync()
                 at = made
 
-    # ---- lives -----------------------------------------------------------------------------------------------------
+    # ---- mounting --------------------------------------------------------------------------------------------------
 
     def mount(self, *, charge: Callable[[int], None] | None = None) -> SimFiles:
-        """The files as a process that begins now finds them; `charge` is told the µs that blocking calls cost."""
+        """Return the files for a newly started process.
+
+        `charge` is called with the µs that each blocking call costs.
+        """
         assert self._mounted is None, f"disk {self.name} is mounted already: crash or unmount first"
         self._mounted = SimFiles(self, charge)
         return self._mounted
 
     def unmount(self) -> None:
-        """The process has ended in peace; everything written is there, and may still be lost to a power cut."""
+        """Unmount after a clean exit. Written data is kept, but a power loss may still lose it."""
         if self._mounted is not None:
             self._mounted.end()
             self._mounted = None
 
     def crash(self, *, power: bool) -> None:
-        """The process stops in the middle of whatever it does; with `power` the machine does, and its page cache."""
+        """Stop the process mid-operation. With `power`, the host and its page cache are lost too."""
         if self._mounted is not None:
             self._mounted.end(cut_after=lambda: self._chance.integer(0, CUT_OPERATIONS_MAX))
             self._mounted = None
@@ -101,7 +104,7 @@ class SimDisk:
                 self.counts["silent-write"] += revealed
 
     def wipe(self) -> None:
-        """A new, empty disk in place of this one."""
+        """Replace the disk with an empty one."""
         assert self._mounted is None, f"disk {self.name} is mounted: crash first"
         self.tree = Tree()
         self._make_mount_point()
@@ -114,7 +117,7 @@ class SimDisk:
     # ---- speed -----------------------------------------------------------------------------------------------------
 
     def sync_takes_us(self) -> int:
-        """Of the next sync."""
+        """Return the duration of the next sync."""
         if self.slow_sync_us:
             self.counts["slow-sync"] += 1
         return self._chance.integer(*self.settings.sync_us) + self.slow_sync_us
@@ -124,7 +127,7 @@ class SimDisk:
         return self._stalls > 0
 
     def stall(self) -> None:
-        """No sync ends until as many `release`."""
+        """Block all syncs until a matching call to `release`."""
         self._stalls += 1
 
     def release(self) -> None:
@@ -132,19 +135,19 @@ class SimDisk:
         if not self.is_stalled and self._mounted is not None:
             self._mounted.release()
 
-    # ---- failing ---------------------------------------------------------------------------------------------------
+    # ---- failures --------------------------------------------------------------------------------------------------
 
     def fail_next(self, operation: str) -> None:
-        """The next "read", "write" or "sync" fails with EIO, once."""
+        """Make the next "read", "write" or "sync" fail with EIO, once."""
         assert operation in ("read", "write", "sync"), operation
         self._failing.add(operation)
 
     def forget_failures(self) -> None:
-        """What was to fail and was never tried does not fail any more."""
+        """Cancel the pending failures that have not been triggered."""
         self._failing.clear()
 
     def heal(self) -> None:
-        """Nothing fails, stalls or is slow any more; what is damaged stays damaged."""
+        """End all failures, stalls and slowness. Existing damage remains."""
         self._failing.clear()
         self._silent_armed = False
         self.fills = 0
@@ -154,7 +157,7 @@ class SimDisk:
             self.release()
 
     def check(self, operation: str, path: str) -> None:
-        """Called before each operation; raises the OSError that it fails with."""
+        """Raise the injected OSError for an operation, if any. This is called before each operation."""
         if self.fills and operation in ("write", "create", "allocate"):
             self.counts["disk-full"] += 1
             raise os_error(errno.ENOSPC, path)
@@ -163,18 +166,18 @@ class SimDisk:
             self.counts["io-error"] += 1
             raise os_error(errno.EIO, path)
 
-    # ---- damage: each returns or counts whether it did anything ----------------------------------------------------
+    # ---- damage: each method returns or counts whether it took effect ----------------------------------------------
 
     def lose_next_write(self) -> None:
-        """Arm it: counted as "silent-write" when a crash has shown it."""
+        """Lose the next write silently. It is counted as "silent-write" once a crash reveals it."""
         self._silent, self._silent_armed = None, True
 
     def misdirect_next_write(self, where: float) -> None:
-        """As `lose_next_write`; and it lands on an earlier place of its file, 0 the beginning, 1 just before."""
+        """Like `lose_next_write`, but the data lands earlier in the file, from 0 (the start) to 1 (just before)."""
         self._silent, self._silent_armed = where, True
 
     def write(self, content: Content, offset: int, data: bytes) -> None:
-        """To the page cache; silently nowhere, or elsewhere, if that was armed."""
+        """Write to the page cache, losing or misdirecting the write if that fault is armed."""
         if not self._silent_armed or len(data) < SILENT_BYTES_MIN:
             content.write(offset, data)
             return
@@ -183,13 +186,13 @@ class SimDisk:
         else:
             room = offset - len(data)
             if room < 0:
-                content.write(offset, data)  # no earlier place is large enough: the next write's turn
+                content.write(offset, data)  # no earlier position fits, so wait for the next write
                 return
             content.write_silently(offset, data, int(self._silent * room))
         self._silent_armed = False
 
     def rot(self, where: float) -> bool:
-        """Flip one bit of what is durable: at 0 in the oldest byte of some file, at 1 in its newest."""
+        """Flip one durable bit in a random file, at a position from 0 (its oldest byte) to 1 (its newest)."""
         content = self._choose(lambda content: content.damageable() > 0)
         if content is None:
             return False
@@ -199,9 +202,9 @@ class SimDisk:
         return flipped
 
     def truncate_file(self, left: float) -> bool:
-        """While nothing is mounted: cut some file to so much of what was written to it, 0 to 1.
+        """Truncate a random file to the fraction `left` of its data. The disk must be unmounted.
 
-        Everything else is flushed first: what a storage knows of its files apart from them is there to tell.
+        All files are synced first, so that the storage's second copy is there to reveal the damage.
         """
         content = self._choose_damaged()
         done = content is not None and content.truncate_to(left)
@@ -209,7 +212,7 @@ class SimDisk:
         return done
 
     def roll_back_file(self) -> bool:
-        """While nothing is mounted: some file is what it was at an earlier sync; all else is flushed, as above."""
+        """Revert a random file to an earlier sync, after syncing all files. The disk must be unmounted."""
         content = self._choose_damaged()
         done = content is not None and content.roll_back(self._damage)
         self.counts["roll-back-file"] += done

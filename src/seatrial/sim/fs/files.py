@@ -1,9 +1,8 @@
-"""A simulated disk as one life of a process sees it: `env.Files`, `env.File` and `env.Worker`.
+"""Implementations of `env.Files`, `env.File` and `env.Worker` for one incarnation of a simulated process.
 
-Rule: nothing here blocks and there is no thread: a worker's job runs when its virtual time has passed, whole, in the
-order of submission; its outcome is told on the event loop that the worker was made on.  A call on the loop costs that
-host's time, where the host counts it.  After the end of its life no operation does anything.
-Knows nothing of what is written.
+Nothing blocks and there are no threads. A worker's jobs run atomically, in submission order, once their virtual time
+has passed, and their results are delivered on the loop that created the worker. A call made on the loop advances the
+host's time if the host accounts for it. After the process ends, no operation has any effect.
 """
 
 from __future__ import annotations
@@ -21,11 +20,11 @@ from seatrial.sim.fs.tree import Directory, os_error
 if TYPE_CHECKING:
     from seatrial.sim.fs.disk import SimDisk
 
-CALL_US: Final = 5  # what a call that does not sync costs
+CALL_US: Final = 5  # the cost of a call other than a sync
 
 
 class LifeEnded(BaseException):
-    """The process that called is gone: nothing of it runs any further."""
+    """The calling process has crashed, so none of its code may continue."""
 
 
 class SimFile:
@@ -85,7 +84,7 @@ class SimFile:
 
 
 class SimFiles:
-    """All files of a disk, for one life of its machine's process."""
+    """The files of a disk, for one incarnation of its host's process."""
 
     def __init__(self, disk: SimDisk, charge: Callable[[int], None] | None) -> None:
         self.disk = disk
@@ -93,14 +92,14 @@ class SimFiles:
         self._locked: set[str] = set()
         self._workers: list[SimWorker] = []
         self._ended = False
-        self._left: int | None = None  # operations until the life ends, in the middle of a job
-        self._job_syncs: int | None = None  # of the job that runs now; None while the loop's own code does
+        self._left: int | None = None  # operations remaining before a mid-job crash
+        self._job_syncs: int | None = None  # syncs by the running job; None outside a job
         self._job_saved = False
 
-    # ---- what every operation goes through -------------------------------------------------------------------------
+    # ---- common to all operations ----------------------------------------------------------------------------------
 
     def begin(self, operation: str, path: str) -> None:
-        """Raises the OSError of a fault that is on; LifeEnded where the process is gone."""
+        """Account for an operation. Raises OSError for an injected fault, or LifeEnded after a crash."""
         if self._ended or self._left == 0:
             raise LifeEnded(f"{operation} {path}: the process is gone")
         if self._left is not None:
@@ -110,25 +109,25 @@ class SimFiles:
         self.disk.check(operation, path)
 
     def synced(self, path: str) -> None:
-        """Count a sync; what the disk's settings say that it costs was paid, or will be when the job ends."""
+        """Count a sync, whose time was already charged or will be charged when the job ends."""
         if self._job_syncs is not None:
             self._job_syncs += 1
             self._job_saved |= "segment-" in path
 
     def point(self, name: str) -> None:
-        """Tell the disk's listener that a job came here; raises LifeEnded if that was the end."""
+        """Report a crash point to the disk's listener. Raises LifeEnded if the listener crashed the host."""
         listener = self.disk.on_point
         if self._job_syncs is not None and listener is not None and self._left is None and listener(name):
             raise LifeEnded(name)
 
     def run_job(self, job: Callable[[], Any]) -> tuple[Any, int]:
-        """On a worker: the result, or the exception that it raised; and how often it synced.  Raises LifeEnded."""
+        """Run a worker's job and return (its result or exception, its number of syncs). Raises LifeEnded."""
         self._job_syncs, self._job_saved = 0, False
         try:
             self.point("before-save")
             try:
                 result = job()
-            except Exception as error:  # handed to `done`, which decides; nothing is swallowed
+            except Exception as error:  # passed to `done`, which handles it
                 result = error
             if self._job_saved:
                 self.point("after-save")
@@ -137,7 +136,7 @@ class SimFiles:
             self._job_syncs = None
 
     def end(self, cut_after: Callable[[], int] | None = None) -> None:
-        """The process is gone; a job that runs is cut off after so many operations, if that is asked for."""
+        """End the process. With `cut_after`, a running job first completes that many operations."""
         if self._ended:
             return
         if cut_after is not None and self._job_syncs is None:
@@ -152,7 +151,7 @@ class SimFiles:
         return self._ended
 
     def release(self) -> None:
-        """A stall is over: jobs that it held go on."""
+        """Resume the jobs that a stall was blocking."""
         for worker in self._workers:
             worker.resume()
 
@@ -208,7 +207,7 @@ class SimFiles:
 
     def remove(self, path: str) -> None:
         self.begin("remove", path)
-        self.disk.tree.content(path)  # raises where it is missing, or no file
+        self.disk.tree.content(path)  # raises if it is missing or not a file
         directory, name = self.disk.tree.parent(path)
         directory.change((name, None))
 
@@ -229,12 +228,12 @@ class SimFiles:
         self.synced(path)
 
     def side_by_side(self, jobs: Sequence[Callable[[], None]]) -> None:
-        """In their order: what a crash leaves of them is decided job by job all the same."""
+        """Run the jobs sequentially. A crash still decides the fate of each job's writes separately."""
         for job in jobs:
             job()
 
     def when_short(self, told: Callable[[], None]) -> None:
-        """Never: a simulated process may open as many files as it likes."""
+        """Do nothing, because a simulated process has no limit on open files."""
 
     def lock(self, path: str) -> SimFile:
         if path in self._locked:
@@ -250,14 +249,14 @@ class SimFiles:
 
 
 class SimWorker:
-    """Jobs that take virtual time, one after the other."""
+    """A worker that runs jobs sequentially in virtual time."""
 
     def __init__(self, files: SimFiles) -> None:
         self._files = files
         self._disk = files.disk
         self._loop = asyncio.get_running_loop()
         self._jobs: deque[tuple[Callable[[], Any], Callable[[Any], None]]] = deque()
-        self._held = False  # by a stall, at the end of its time
+        self._held = False  # the current job is due but blocked by a stall
         self.is_running = False
 
     def submit(self, job: Callable[[], Any], done: Callable[[Any], None]) -> None:
@@ -270,7 +269,7 @@ class SimWorker:
         self._disk.world.after(self._disk.sync_takes_us(), self._finish)
 
     def _finish(self, _: None = None) -> None:
-        """The job's time has passed: it happens now, and further syncs of it take longer still."""
+        """Run the job now that its time has passed. Each additional sync delays its result further."""
         if self._files.has_ended or not self._jobs:
             return
         if self._disk.is_stalled:
@@ -305,7 +304,7 @@ class SimWorker:
             self._disk.world.after(0, self._finish)
 
     def cut(self) -> None:
-        """The machine stops while a job runs: as much of it happens as the files still allow."""
+        """Run the current job partially, up to the operation at which the host crashes."""
         if self._jobs:
             try:
                 self._files.run_job(self._jobs.popleft()[0])
@@ -313,7 +312,7 @@ class SimWorker:
                 return
 
     def close(self) -> None:
-        """As in env.Worker: the loop stands still while the jobs run."""
+        """Run the remaining jobs immediately, blocking the loop as `env.Worker.close` does."""
         while self._jobs:
             job, done = self._jobs.popleft()
             result, _ = self._files.run_job(job)

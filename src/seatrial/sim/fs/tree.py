@@ -1,8 +1,7 @@
-"""The directories of a simulated disk: names as they are now, and as they would be after a power cut.
+"""The directories of a simulated disk, both as they are now and as they would be after a power loss.
 
-Rule: a name that was made, renamed or removed is durable only after its directory was synced; until then a power cut
-keeps the first few changes of each directory, in their order, as a journal does.  A rename is one change.
-Knows nothing of what is in the files.
+Invariant: creating, renaming or removing an entry is durable only after its directory is synced. Until then, a power
+loss keeps a prefix of each directory's changes, as a journal would. A rename is one change.
 """
 
 from __future__ import annotations
@@ -20,12 +19,12 @@ Changes: TypeAlias = "tuple[tuple[str, Content | Directory | None], ...]"
 
 
 def os_error(number: int, path: str) -> OSError:
-    """The subclass of OSError that the operating system would raise."""
+    """Return the OSError subclass that the operating system would raise."""
     return OSError(number, os.strerror(number), path)
 
 
 class Directory:
-    """Names in one directory."""
+    """The entries of one directory."""
 
     __slots__ = ("_durable", "_unsynced", "entries")
 
@@ -35,7 +34,7 @@ class Directory:
         self._unsynced: list[Changes] = []
 
     def change(self, *changes: tuple[str, Entry | None]) -> None:
-        """One atomic change: these names now mean these things, or nothing."""
+        """Atomically set each name to an entry, or remove it if the entry is None."""
         _carry_out(self.entries, changes)
         self._unsynced.append(changes)
 
@@ -44,7 +43,7 @@ class Directory:
         self._unsynced.clear()
 
     def cut_power(self, mode: str, chance: Rng) -> int:
-        """Only the names that the disk holds are left, here and below; returns how many changes were lost."""
+        """Simulate a power loss for this directory and its descendants, and return the number of lost changes."""
         changes, lost = self._unsynced, 0
         if changes:
             kept = {"lost": 0, "kept": len(changes)}.get(mode)
@@ -69,7 +68,7 @@ def _carry_out(entries: dict[str, Entry], changes: Changes) -> None:
 
 
 class Tree:
-    """Paths from the root, which is always there; raises the operating system's errors."""
+    """A directory tree whose lookups raise the operating system's errors. The root always exists."""
 
     def __init__(self) -> None:
         self.root = Directory()
@@ -99,12 +98,12 @@ class Tree:
         return found
 
     def parent(self, path: str) -> tuple[Directory, str]:
-        """The directory that the path's last part is in, and that part."""
+        """Return the path's parent directory and its last component."""
         before, _, name = path.rstrip("/").rpartition("/")
         return self.directory(before), name
 
     def files(self) -> Iterator[tuple[str, Content]]:
-        """All files with their paths, in the order of paths."""
+        """Yield (path, content) for all files in path order."""
         yield from _files(self.root, "")
 
 

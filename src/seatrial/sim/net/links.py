@@ -1,12 +1,12 @@
-"""A directed link between two simulated hosts: how long bytes take, and what faults do to them.
+"""A directed link between two simulated hosts, with its latency and its faults.
 
     undo = link.impose("delay", 5_000)
     ...
     undo()
 
-Rule: each link draws from its own stream, and as often for each segment whatever is imposed, so that neither a fault
-nor another link moves its draws.  What is imposed several times holds until the last one is undone.
-Knows nothing of connections (`tcp`): it tells those that asked when it opens again.
+Invariant: each link has its own RNG stream and consumes the same amount of it per segment whatever faults are active,
+so neither a fault nor another link changes its random numbers. A fault imposed several times lasts until every instance
+is undone.
 """
 
 from __future__ import annotations
@@ -23,10 +23,10 @@ if TYPE_CHECKING:
     from seatrial.sim.net.tcp import Direction
 
 MILLION: Final = 1_000_000
-DELAY_US_MIN: Final = 60  # more than a host may run ahead of the world
-TAIL: Final = (10, 50)  # times as long
+DELAY_US_MIN: Final = 60  # greater than a host's lookahead
+TAIL: Final = (10, 50)  # the range of delay multipliers
 RETRANSMIT_US: Final = 200_000  # Linux's shortest retransmission timeout
-LOSSES_MAX: Final = 6  # of one segment
+LOSSES_MAX: Final = 6  # per segment
 LOOPBACK: Final = Network(delay_us=(10, 30), tail=0.0, split=0.0)
 
 BLOCKING: Final = ("cut", "clog")
@@ -34,10 +34,12 @@ IMPOSABLE: Final = (*BLOCKING, "delay", "loss", "bandwidth", "split")
 
 
 class Link:
-    """What is sent from one host to another.
+    """The link from one host to another.
 
-    evidence: by the kind of fault, how often it did something; also "reset" and "half-open", which hit connections.
-    blocked: nothing passes.  pieces: the most bytes in a piece; 0 without a limit.
+    Attributes:
+        evidence: How often each fault kind took effect, including the connection faults "reset" and "half-open".
+        blocked: Whether nothing can pass.
+        pieces: The maximum size of a segment's pieces, or 0 for no limit.
     """
 
     def __init__(self, world: World, source: str, target: str, settings: Network) -> None:
@@ -48,7 +50,7 @@ class Link:
         self.bytes = 0
         self.blocked = False
         self.pieces = 0
-        self.directions: dict[Direction, None] = {}  # of the connections that are open
+        self.directions: dict[Direction, None] = {}  # one for each open connection
         self._local = source == target
         self._world = world
         self._random = world.stream(f"link {self.name}").random
@@ -57,17 +59,26 @@ class Link:
         self._extra_us = 0
         self._loss = self.settings.loss
         self._bytes_a_second = 0.0
-        self._free_us = 0  # when a slow link will have sent what was given to it
+        self._free_us = 0  # when a rate-limited link will have sent its backlog
 
     def impose(self, kind: str, value: float = 0) -> Callable[[], None]:
-        """Do this to the link, from now on until what is returned is called (once or more).
+        """Inject a fault into this link.
 
-        cut: nothing passes, and is sent again some time after the end; clog: nothing passes, and all of it does at once
-        at the end; delay: µs more; loss: probability that a segment has to be sent again; bandwidth: bytes a second;
-        split: the most bytes in a piece.
+        Args:
+            kind: One of the following.
+                "cut": Nothing passes, and TCP retransmits some time after the fault ends.
+                "clog": Nothing passes, and everything is delivered at once when the fault ends.
+                "delay": Each segment takes `value` µs longer.
+                "loss": Each segment must be retransmitted with probability `value`.
+                "bandwidth": The link carries `value` bytes per second.
+                "split": Segments arrive in pieces of at most `value` bytes.
+            value: The fault's parameter.
+
+        Returns:
+            A function that ends the fault. Calling it more than once is harmless.
 
         Raises:
-            KeyError: there is no such kind.
+            KeyError: The kind is unknown.
         """
         values = self._imposed[kind]
         values.append(value)
@@ -84,13 +95,13 @@ class Link:
         return undo
 
     def clear(self) -> None:
-        """End everything that was imposed."""
+        """End all faults on this link."""
         for kind in IMPOSABLE:
             self._imposed[kind] = []
         self._settle()
 
     def calm(self) -> None:
-        """From now on it loses nothing by itself, and nothing takes long by chance."""
+        """Disable the link's baseline loss and tail latency."""
         self.settings = msgspec.structs.replace(self.settings, loss=0.0, tail=0.0)
         self._settle()
 
@@ -98,11 +109,11 @@ class Link:
         return bool(self._imposed[kind])
 
     def bit(self, kind: str, times: int = 1) -> None:
-        """A fault of this kind did something."""
+        """Record that a fault of this kind took effect."""
         self.evidence[kind] = self.evidence.get(kind, 0) + times
 
     def hold(self) -> None:
-        """A segment could not pass; the fault that it was is noted."""
+        """Record that the active cut or clog blocked a segment."""
         for kind in BLOCKING:
             if self._imposed[kind]:
                 self.bit(kind)
@@ -122,11 +133,11 @@ class Link:
                 direction.link_opened(burst=burst)
 
     def least_delay_us(self) -> int:
-        """How long something small takes when nothing goes wrong by chance: no draw is made for it."""
+        """Return the minimum delay of a small segment, without consuming random numbers."""
         return self._at_least(self.settings.delay_us[0]) + self._extra_us
 
     def transit(self, size: int) -> tuple[int, int]:
-        """How long a segment of so many bytes takes, in µs, and where it is cut in two (0: nowhere)."""
+        """Return a segment's delay in µs and the offset at which it is split in two, or 0 if it is not."""
         random, settings = self._random, self.settings
         now, tail, lost, split = random(), random(), random(), random()
         delay_us = self._travel_us(now, tail, size)
@@ -138,7 +149,7 @@ class Link:
         return delay_us, cut_at
 
     def datagram_transit(self, size: int) -> int | None:
-        """How long a datagram of so many bytes takes, in µs; None where it is lost, for nobody sends it again."""
+        """Return a datagram's delay in µs, or None if it is lost."""
         random = self._random
         now, tail, lost, _ = random(), random(), random(), random()
         if self.blocked:
@@ -152,7 +163,7 @@ class Link:
         return delay_us + self._queued_us(size) if self._bytes_a_second else delay_us
 
     def _travel_us(self, now: float, tail: float, size: int) -> int:
-        """By two draws: how long it takes, but for what is lost and what waits before it."""
+        """Return the delay for two random numbers, excluding retransmission and queueing."""
         low, high = self.settings.delay_us
         delay_us = low + int((high - low) * now)
         if tail < self.settings.tail:
@@ -170,7 +181,7 @@ class Link:
         return delay_us if self._local or delay_us > DELAY_US_MIN else DELAY_US_MIN
 
     def _sent_again_us(self, lost: float) -> int:
-        """One draw decides how often in a row it is lost: n times with probability loss^n."""
+        """Return the retransmission delay. One random number gives n consecutive losses with probability loss^n."""
         losses, probability = 1, self._loss * self._loss
         while lost < probability and losses < LOSSES_MAX:
             losses += 1

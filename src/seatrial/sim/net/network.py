@@ -1,4 +1,4 @@
-"""The simulated network: hosts, the directed links between them, and running it all.
+"""The simulated network of hosts and directed links, and the function that runs it.
 
     world = World(seed=7)
     network = SimNetwork(world, Network())
@@ -7,8 +7,7 @@
     asked = client.spawn(ask("server", 80))
     run(world, 10_000_000, until=asked)
 
-Rule: whatever is looked at in an order is looked at in the order in which it was made.
-Knows nothing of programs, and nothing of the faults' names beyond what a link can do.
+Invariant: every iteration follows creation order, so that runs are deterministic.
 """
 
 from __future__ import annotations
@@ -37,11 +36,20 @@ CALLBACKS_BETWEEN_COLLECTIONS: Final = 50_000
 
 
 class SimNetwork:
-    """Hosts and links of one world; made before the programs on it.
+    """The hosts and links of one world. Create it before any program that runs on it.
 
-    callbacks: how many ran on all hosts; collect_at: at how many of them the garbage is next collected.  numbers: for
-    tasks and futures.  trace: what happened, and its digest.  failures: what the spawned programs raised that failed.
-    graveyard: what crashed hosts were doing, so that none of it is freed while the world goes on.
+    Args:
+        world: The world that provides time and randomness.
+        settings: The baseline behaviour of every link.
+        trace: The trace to record into. A new one is created by default.
+
+    Attributes:
+        hosts: The hosts by name.
+        failures: The exceptions raised by spawned programs.
+        callbacks: The number of callbacks that have run on all hosts.
+        collect_at: The callback count at which garbage is next collected.
+        numbers: The counter that numbers tasks and futures.
+        graveyard: The state of crashed hosts, kept so that none of it is finalized while the world runs.
     """
 
     def __init__(self, world: World, settings: Network | None = None, *, trace: Trace | None = None) -> None:
@@ -53,7 +61,7 @@ class SimNetwork:
         self.failures: list[BaseException] = []
         self.graveyard: list[object] = []
         self.callbacks = 0
-        # Told of each segment that arrives: its link, when it was sent, its bytes.  Set before the first connection.
+        # Called with the link, send time and size of each delivered segment. Set it before the first connection.
         self.on_delivery: Callable[[str, int, int], None] | None = None
         self._links: dict[tuple[str, str], Link] = {}
         self._connections = 0
@@ -63,10 +71,18 @@ class SimNetwork:
     # Hosts
 
     def add_host(self, name: str, *, drift_ppm: int = 0, wall_offset_us: int = 0) -> SimHost:
-        """A machine that is up, known to all by its name; its clocks are off by so much.
+        """Create and boot a host.
+
+        Args:
+            name: The name by which all hosts can resolve it.
+            drift_ppm: The error of its clock rate, in parts per million.
+            wall_offset_us: The offset of its wall clock.
+
+        Returns:
+            The running host.
 
         Raises:
-            ValueError: there is one of that name.
+            ValueError: The name is already in use or is a loopback name.
         """
         if name in self.hosts or name in LOCAL_NAMES:
             raise ValueError(f"there is a host {name!r} already")
@@ -75,7 +91,7 @@ class SimNetwork:
         return host
 
     def resolve(self, name: str, asking: SimHost) -> str | None:
-        """The address of a host's name, or of an address; None if there is none."""
+        """Return the address for a host name or address, as seen from `asking`, or None if it is unknown."""
         if name in LOCAL_NAMES:
             return asking.address
         host = self.hosts.get(name) or self.at_address(name)
@@ -87,29 +103,29 @@ class SimNetwork:
     # Links and connections
 
     def link(self, source: str, target: str) -> Link:
-        """The directed link between two hosts, by their names."""
+        """Return the directed link from the host named `source` to the host named `target`."""
         link = self._links.get((source, target))
         if link is None:
             link = self._links[source, target] = Link(self.world, source, target, self.settings)
         return link
 
     def links(self) -> Iterable[Link]:
-        """Those that were used or asked for."""
+        """Return the links that have been used or requested so far."""
         return self._links.values()
 
     def clear(self) -> None:
-        """End everything that was imposed on any link."""
+        """End all faults on all links."""
         for link in list(self._links.values()):
             link.clear()
 
     def calm(self) -> None:
-        """Let every link, also those that come, lose nothing by itself, and nothing take long by chance."""
+        """Disable baseline loss and tail latency on all current and future links."""
         self.settings = msgspec.structs.replace(self.settings, loss=0.0, tail=0.0)
         for link in list(self._links.values()):
             link.calm()
 
     def reset(self, source: str, target: str) -> None:
-        """Break the connections that the first dialled to the second; both programs are told."""
+        """Reset the connections that `source` opened to `target`. Both programs get an error."""
         link = self.link(source, target)
         for direction in self._dialled(source, target):
             for way in (direction, direction.opposite):
@@ -121,7 +137,7 @@ class SimNetwork:
             link.bit("reset")
 
     def half_open(self, source: str, target: str) -> None:
-        """The second forgets the connections that the first dialled to it, and what the first sends is lost."""
+        """Make `target` forget the connections that `source` opened to it. Data from `source` is silently lost."""
         for direction in self._dialled(source, target):
             receiver = direction.receiver
             direction.swallowed = direction.opposite.swallowed = True
@@ -133,11 +149,11 @@ class SimNetwork:
         return [way for way in self.link(source, target).directions if way.connection.dialling is way]
 
     def directions_to(self, host: SimHost) -> list[Direction]:
-        """Of every open connection that this host is an end of, the one towards it."""
+        """Return the incoming direction of each of the host's open connections."""
         return [way for link in self._links.values() for way in link.directions if way.target is host]
 
     def target_is_back(self, host: SimHost) -> None:
-        """What waited for a host without power is sent again."""
+        """Retransmit the segments that were waiting for a host to regain power."""
         for direction in self.directions_to(host):
             direction.link_opened(burst=False)
 
@@ -152,16 +168,16 @@ class SimNetwork:
         return self._connections
 
     def collect(self) -> None:
-        """Garbage is collected after a fixed number of callbacks: when it is decides which finalizers run when."""
+        """Collect garbage. This runs after a fixed number of callbacks, so that finalizers run deterministically."""
         self.collect_at += CALLBACKS_BETWEEN_COLLECTIONS
         gc.collect()
 
 
 class _AsyncGenerators:
-    """Which loop each asynchronous generator runs on: one pair of hooks for all hosts, for setting them is dear."""
+    """Tracks the loop of each async generator. All hosts share one pair of hooks, because setting them is slow."""
 
     def __init__(self) -> None:
-        self._loops: dict[int, ReferenceType[SimLoop]] = {}  # by id: a dropped one is no longer found in a weak dict
+        self._loops: dict[int, ReferenceType[SimLoop]] = {}  # by id, since a weak dict loses a dropped generator
 
     def begun(self, generator: Any) -> None:
         if isinstance(current.host, SimHost):
@@ -180,11 +196,19 @@ _generators: Final = _AsyncGenerators()
 
 
 def run(world: World, until_us: int, *, until: asyncio.Future[Any] | None = None) -> bool:
-    """Run the world up to that time, or until the future is done; whether it was (True without a future).
+    """Run the world until a given time or until a future is done.
+
+    Args:
+        world: The world to run.
+        until_us: The virtual time at which to stop.
+        until: An optional future whose completion stops the run early.
+
+    Returns:
+        Whether `until` is done, or True if it was not given.
 
     Raises:
-        SimEscape: simulated code tried to leave the simulation, even if it caught the error.
-        EventStorm: too many events.
+        SimEscape: Simulated code tried to leave the simulation, even if it caught the error.
+        EventStorm: The run exceeded the limit on events.
     """
     if until is not None and until.done():
         return True

@@ -1,9 +1,10 @@
-"""One host's network stack: names, dialling, listening, datagrams; what the network methods of a loop do.
+"""One host's network stack, which implements a loop's name resolution, connections, servers and datagrams.
 
-Dialling takes a handshake over both directions' links.  A lost SYN is sent again after 1, 3, 7 … seconds, as Linux
-does, so a link that is cut makes the dialler wait; a port where nobody listens refuses; a host that is not powered
-says nothing.
-Rule: everything another host learns of this one, it learns through links.
+Connecting performs a handshake over the links in both directions. As on Linux, a lost SYN is retransmitted after 1, 3,
+7 … seconds, so a cut link makes the client wait. A port without a listener refuses the connection, and a host without
+power does not respond.
+
+Invariant: hosts learn about each other only through links.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ ANY_ADDRESS: Final = frozenset({"", "0.0.0.0", "::"})
 
 
 class Stack:
-    """Made anew each time the host starts."""
+    """The network stack of one incarnation of a host."""
 
     def __init__(self, host: SimHost) -> None:
         self.host = host
@@ -97,7 +98,7 @@ class Stack:
         return server
 
     def _check_own(self, name: str | None) -> None:
-        """Raises OSError where it is no name or address of this host."""
+        """Raise OSError unless `name` is a name or address of this host."""
         ours = name is None or name in ANY_ADDRESS or self._network.resolve(name, self.host) == self.host.address
         if not ours:
             raise OSError(errno.EADDRNOTAVAIL, f"{name!r} is not an address of {self.host.name}")
@@ -107,13 +108,13 @@ class Stack:
             del self._listening[server.port]
 
     def listener(self, port: int, client: SimHost) -> SimServer | None:
-        """Who would take a connection from that host."""
+        """Return the server that would accept a connection from `client` on this port, if any."""
         server = self._listening.get(port)
         if server is None or not server.is_serving() or (server.only_local and client is not self.host):
             return None
         return server
 
-    # Dialling
+    # Connecting
 
     async def create_connection(
         self,
@@ -143,12 +144,14 @@ class Stack:
         return transport, protocol
 
     async def sock_connect(self, sock: socket.socket, address: Any) -> None:
-        """The socket becomes a token for a simulated connection, to be given to `create_connection` (aiohttp does)."""
+        """Connect, and use `sock` as a token that `create_connection` exchanges for the connection, as aiohttp
+        needs.
+        """
         infos = await self.getaddrinfo(address[0], address[1])
         self._adopted[sock] = await self._dial(infos[0][4])
 
     async def _dial(self, address: Address) -> Connection:
-        """Raises OSError as the kernel would: refused, no such host, no answer."""
+        """Perform the handshake. Raises OSError as the kernel would if it is refused or times out."""
         name, port = address
         target = self.host if name in LOCAL_NAMES or name in ANY_ADDRESS else self._network.at_address(name)
         dialling = Dialling(self, self._loop(), target, (name, port), (self.host.address, self._ephemeral_port()))
@@ -197,7 +200,7 @@ class Stack:
         local = name in LOCAL_NAMES or name in ANY_ADDRESS
         target = self.host if local else self._network.hosts.get(name) or self._network.at_address(name)
         if target is None:
-            return  # as on a real network, nobody says anything
+            return  # dropped silently, as on a real network
         delay_us = self._network.link(self.host.name, target.name).datagram_transit(len(data))
         self._network.trace.line(f"{self._world.now_us} udp {self.host.name}>{target.name} {len(data)}")
         if delay_us is not None:
@@ -231,7 +234,7 @@ class Stack:
 
 
 class Dialling:
-    """One handshake."""
+    """One connection attempt."""
 
     def __init__(self, stack: Stack, loop: SimLoop, target: SimHost | None, address: Address, own: Address) -> None:
         self._host, self._target, self._address, self._own = stack.host, target, address, own
@@ -244,7 +247,7 @@ class Dialling:
         self._send()
 
     def abandon(self) -> None:
-        """The program does not want it any more; a connection that was made already is reset."""
+        """Cancel the attempt, resetting the connection if it has been established."""
         if self._connection is not None:
             self._reset(self._connection)
 
@@ -258,13 +261,13 @@ class Dialling:
         self._again_us *= 2
 
     def _arrived(self, _syn: None = None) -> None:
-        """The SYN is at the target; what the target's kernel does with it."""
+        """Handle the SYN at the target, as its kernel would."""
         target = self._target
         assert target is not None
         way, back = self._network.link(self._host.name, target.name), self._network.link(target.name, self._host.name)
         if self.answer.done() or self._connection is not None:
             return
-        if not target.powered or way.blocked or back.blocked:  # either the SYN is lost, or what answers it
+        if not target.powered or way.blocked or back.blocked:  # the SYN or its response is lost
             way.hold()
             back.hold()
             return

@@ -1,12 +1,11 @@
-"""Simulated TCP: bytes of a living connection arrive in order, once, or not at all.
+"""Simulated TCP connections.
 
-A segment travels as long as its link says.  If the link is blocked when it arrives, or the target is without power,
-it and all behind it wait: after a cut TCP sends again, which is some time later, and the later the longer the cut; a
-clogged link lets everything go at once.  What waits longer than USER_TIMEOUT_US breaks the connection (ETIMEDOUT).
-A killed process's connections are reset; a power cut tells nobody.
+A segment's latency comes from its link. If the link is blocked or the target has no power when it arrives, it and all
+later segments wait. After a cut they are retransmitted with a delay that grows with the length of the cut, and after a
+clog they are delivered at once. A wait longer than USER_TIMEOUT_US breaks the connection (ETIMEDOUT). The connections
+of a killed process are reset, but a power loss notifies no peer.
 
-Rule: nothing is reordered or lost in a connection that lives, whatever the faults.
-Knows nothing of asyncio (`transports`) or of what the bytes mean.
+Invariant: a live connection never reorders, duplicates or loses bytes, whatever the faults.
 """
 
 from __future__ import annotations
@@ -22,10 +21,10 @@ if TYPE_CHECKING:
     from seatrial.sim.net.network import SimNetwork
     from seatrial.sim.net.transports import SimTransport
 
-USER_TIMEOUT_US: Final = 20_000_000  # Linux waits for a quarter of an hour by default; servers set less
-RETRANSMIT_US_MAX: Final = 1_000_000  # Linux goes up to two minutes; a trial is short
-WINDOW_BYTES: Final = 256 << 10  # sent, and not yet read by the receiving program
-PIECES_MAX: Final = 2_000  # of one segment; the rest of it arrives whole
+USER_TIMEOUT_US: Final = 20_000_000  # Linux defaults to about 15 minutes, but servers set less
+RETRANSMIT_US_MAX: Final = 1_000_000  # Linux goes up to two minutes, but runs are short
+WINDOW_BYTES: Final = 256 << 10  # the limit on bytes sent but not yet read by the receiver
+PIECES_MAX: Final = 2_000  # per segment; the remainder arrives whole
 
 
 class Control:
@@ -52,7 +51,7 @@ def timed_out() -> OSError:
 
 
 class Connection:
-    """Two directions; the first is that of the host that dialled."""
+    """A TCP connection with two directions: `dialling` from the client and `serving` from the server."""
 
     __slots__ = ("dialling", "number", "serving")
 
@@ -65,16 +64,16 @@ class Connection:
         self.dialling.opposite, self.serving.opposite = self.serving, self.dialling
 
     def forget(self) -> None:
-        """Neither side has it any more."""
+        """Unregister the connection once both ends are closed."""
         for direction in (self.dialling, self.serving):
             direction.link.directions.pop(direction, None)
 
 
 class Direction:
-    """What goes from one host to the other, and where it is.
+    """One direction of a connection, with its data in transit.
 
-    sender, receiver: the transports; None before they are made, and after the program is done with the connection.
-    inflight: bytes that were sent and not yet read.
+    `sender` and `receiver` are the transports, or None before they are created and after they are closed. `inflight` is
+    the number of bytes sent but not yet read.
     """
 
     __slots__ = (
@@ -106,19 +105,19 @@ class Direction:
     ) -> None:
         self._network, self._world = network, network.world
         self.connection, self.source, self.target = connection, source, target
-        self.address = address  # of the source
+        self.address = address  # the source address
         self.link: Link = network.link(source.name, target.name)
         self.link.directions[self] = None
         self.sender: SimTransport | None = None
         self.receiver: SimTransport | None = None
-        self.gone = False  # the target's end is closed: what arrives is answered by a reset
-        self.swallowed = False  # half-open: what arrives is answered by nothing
+        self.gone = False  # the target's end is closed, so arriving data triggers a reset
+        self.swallowed = False  # half-open, so arriving data gets no response
         self.arrived: deque[Segment] = deque()
         self.inflight = 0
         self._held: deque[Segment] | None = None
         self._last_us = 0
         self._release_us = 0
-        self._sent_us: deque[int] = deque()  # when what is under way was sent, while somebody wants to know
+        self._sent_us: deque[int] = deque()  # send times of in-flight segments, if `on_delivery` is set
         self._stalled_us: int | None = None
         self._uncredited = 0
 
@@ -162,13 +161,13 @@ class Direction:
         self._world.at(arrival_us, self._arrive, segment)
 
     def not_before(self, delay_us: int) -> None:
-        """Nothing arrives earlier than so much from now: the handshake's answer goes first."""
+        """Deliver nothing for `delay_us`, so that the handshake's response arrives first."""
         self._last_us = self._world.now_us + delay_us
 
     # Arriving
 
     def close(self) -> None:
-        """The target's end is closed: nobody reads any more."""
+        """Close the target's end and discard its unread data."""
         self.gone = True
         self.receiver = None
         self.arrived.clear()
@@ -190,7 +189,7 @@ class Direction:
             self.link.hold()
         if self.swallowed:
             self.link.bit("half-open")
-        if segment is not RST and self._held is not None:  # nobody sends a reset again
+        if segment is not RST and self._held is not None:  # a reset is never retransmitted
             self._held.append(segment)
 
     def _deliver(self, segment: Segment) -> None:
@@ -216,7 +215,7 @@ class Direction:
     # Waiting
 
     def _stall(self) -> None:
-        """Nothing is acknowledged from now on; give the connection up if that goes on."""
+        """Start the timeout that breaks the connection if nothing is acknowledged."""
         if self._stalled_us is None:
             self._stalled_us = self._world.now_us
             self._world.after(USER_TIMEOUT_US, self._give_up, self._stalled_us)
@@ -227,7 +226,7 @@ class Direction:
             self.sender.broken(timed_out())
 
     def link_opened(self, *, burst: bool) -> None:
-        """This direction's link, or its target, is there again."""
+        """Resume delivery now that this direction's link or target is available again."""
         if self._held is not None:
             wait_us = 0 if burst else self._until_sent_again_us()
             self._release_us = self._world.now_us + wait_us
@@ -238,7 +237,7 @@ class Direction:
         other.acknowledge(0)
 
     def _until_sent_again_us(self) -> int:
-        """TCP sends again after 0.2 s, 0.4 s, 0.8 s …: the first such time that is still to come."""
+        """Return the time until the next retransmission, with intervals of 0.2 s, 0.4 s, 0.8 s and so on."""
         waited_us = self._world.now_us - (self._world.now_us if self._stalled_us is None else self._stalled_us)
         interval_us, at_us = RETRANSMIT_US, RETRANSMIT_US
         while at_us <= waited_us:
@@ -260,7 +259,7 @@ class Direction:
     # Reading
 
     def acknowledge(self, size: int) -> None:
-        """The receiving program has read so many bytes: there is room for more, once the sender hears of it."""
+        """Reopen the window by `size` bytes that the receiver has read, once the acknowledgement reaches the sender."""
         self._uncredited += size
         if self.opposite.link.blocked or not self._uncredited:
             return

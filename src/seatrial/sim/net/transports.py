@@ -1,9 +1,8 @@
-"""asyncio's transports and servers over simulated TCP.
+"""asyncio transports and servers over simulated TCP.
 
-Rule: protocols see what they see on a socket: `connection_made` first, each reading in one callback of its own, nothing
-after `connection_lost`, `pause_writing` above the high-water mark.  What arrived together is read together, as one
-`recv` would, unless the link cuts segments in pieces.
-Knows nothing of links and faults (`tcp`, `links`).
+Protocols see the same sequence as on a real socket: `connection_made` first, one callback per read, `pause_writing`
+above the high-water mark, and nothing after `connection_lost`. Data that arrived together is read together, as by one
+`recv`, unless the link splits segments.
 """
 
 from __future__ import annotations
@@ -21,12 +20,12 @@ if TYPE_CHECKING:
     from seatrial.sim.loop import SimLoop
     from seatrial.sim.net.stack import Stack
 
-READ_BYTES_MAX: Final = 256 << 10  # asyncio's own, of one recv
+READ_BYTES_MAX: Final = 256 << 10  # asyncio's limit for one recv
 HIGH_WATER_BYTES: Final = 64 << 10
 
 
 class SimSocket:
-    """What `get_extra_info("socket")` gives: names and options, and nothing that could leave the simulation."""
+    """The result of `get_extra_info("socket")`, which has addresses and options but no real descriptor."""
 
     family = socket.AF_INET
     type = socket.SOCK_STREAM
@@ -79,7 +78,7 @@ class SimTransport(asyncio.Transport):
         self._protocol_paused = False
         self._reading = True
         self._reading_is_due = False
-        self._unread = b""  # of what one read gave, where the program paused in the middle of it
+        self._unread = b""  # the remainder of a read during which the program paused reading
         self._closing = self._lost = False
         self._eof_wanted = self._eof_sent = False
         self.set_protocol(protocol)
@@ -88,7 +87,7 @@ class SimTransport(asyncio.Transport):
     def __repr__(self) -> str:
         return f"<SimTransport {self._outgoing.link.name} {self._outgoing.connection.number}>"
 
-    # What programs call
+    # Called by programs
 
     def set_protocol(self, protocol: asyncio.BaseProtocol) -> None:
         self._protocol: Any = protocol
@@ -166,24 +165,24 @@ class SimTransport(asyncio.Transport):
         self._outgoing.send(RST)
         self._break(None)
 
-    # What the connection tells
+    # Called by the connection
 
     def is_waiting_for_room(self) -> bool:
         return bool(self._unsent)
 
     def room(self) -> None:
-        """The peer's program has read: there is room in the window."""
+        """Resume sending, because the peer has read data and the window has room."""
         if self._unsent and not self._lost:
             self._loop.call_soon(self._send_more)
 
     def arrival(self) -> None:
-        """Something may be read."""
+        """Schedule a read if data is available."""
         if self._reading and not self._reading_is_due and (self._unread or self._incoming.arrived):
             self._reading_is_due = True
             self._loop.call_soon(self._read)
 
     def broken(self, error: OSError) -> None:
-        """The connection is no more; the program is told next."""
+        """Break the connection and schedule `connection_lost` with `error`."""
         if not self._lost:
             self._drop_unsent()
             self._break(error)
@@ -198,7 +197,7 @@ class SimTransport(asyncio.Transport):
             self._pause_protocol()
 
     def _send_what_fits(self, data: bytes | memoryview) -> bytes | memoryview:
-        """Send as much as there is room for in the window; the rest, which is not copied for each window."""
+        """Send what fits in the window and return the rest as a view, to avoid copying it for each window."""
         room = WINDOW_BYTES - self._outgoing.inflight
         if room >= len(data):
             self._outgoing.send(bytes(data))
@@ -261,7 +260,7 @@ class SimTransport(asyncio.Transport):
             self.arrival()
 
     def _taken(self) -> bytes:
-        """What one recv gives: all that arrived, or one piece."""
+        """Return the data of one recv: everything that has arrived, or one piece if the link splits segments."""
         arrived = self._incoming.arrived
         first = arrived.popleft()
         assert isinstance(first, bytes)
@@ -290,7 +289,7 @@ class SimTransport(asyncio.Transport):
         while len(buffer) < size:
             count = len(buffer)
             buffer[:] = data[:count]
-            del buffer  # as in asyncio, where nobody holds it any more: a protocol may resize what lies under it
+            del buffer  # release it as asyncio does, so that the protocol may resize its buffer
             protocol.buffer_updated(count)
             data = data[count:]
             size -= count
@@ -305,10 +304,10 @@ class SimTransport(asyncio.Transport):
         if not self._closing and not self._protocol.eof_received():
             self.close()
 
-    # The end
+    # Closing
 
     def _finish(self) -> None:
-        """Everything is sent: say goodbye, and be closed."""
+        """Send FIN and close, now that all data has been sent."""
         self._eof_wanted = True
         self._send_eof()
         self._break(None)
@@ -319,7 +318,7 @@ class SimTransport(asyncio.Transport):
         self._loop.call_soon(self._connection_lost, error)
 
     def detach(self) -> None:
-        """The program has no part in the connection any more; what arrives is answered by a reset."""
+        """Detach from the connection. Data that arrives later triggers a reset."""
         self._outgoing.sender = self._incoming.receiver = None
         self._incoming.close()
 
@@ -365,12 +364,12 @@ class SimServer(asyncio.AbstractServer):
         return
 
     def established(self, connection: Connection) -> None:
-        """The kernel has taken a connection; the program is given it in its next turn."""
+        """Schedule the acceptance of a connection that the kernel has established."""
         self._loop.call_soon(self._accept, connection)
 
     def _accept(self, connection: Connection) -> None:
         direction = connection.serving
-        if direction.opposite.gone:  # a fault was faster
+        if direction.opposite.gone:  # a fault closed it first
             return
         if not self._serving:
             direction.opposite.close()

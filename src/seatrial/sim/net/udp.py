@@ -1,10 +1,9 @@
-"""UDP between simulated hosts: asyncio's datagram endpoints.
+"""asyncio datagram endpoints over simulated UDP.
 
-A datagram arrives whole, late, out of order or not at all: a link's loss loses it, a link that is cut or clogged drops
-it, and so does a receiver that does not read (its buffer is as large as Linux's).  Where nobody listens a connected
-sender is told (`ConnectionRefusedError`), as by ICMP; others are told nothing.
-Rule: nothing is sent again, and nothing is told but by way of a link.
-Knows nothing of broadcast and multicast: they are refused.
+A datagram arrives whole or not at all, and may be late or out of order. It is dropped by link loss, by a cut or clogged
+link, and by a full receive buffer, which has Linux's default size. Nothing is retransmitted. If the port has no
+listener, a connected sender gets `ConnectionRefusedError` over the return link, as with ICMP, and other senders get
+nothing. Broadcast and multicast raise SimEscape.
 """
 
 from __future__ import annotations
@@ -29,14 +28,14 @@ RECEIVE_BYTES_MAX: Final = 212_992  # Linux's net.core.rmem_default
 
 
 class SimDatagramSocket(SimSocket):
-    """What `get_extra_info("socket")` gives."""
+    """The result of `get_extra_info("socket")` for a datagram endpoint."""
 
     type = socket.SOCK_DGRAM
     proto = socket.IPPROTO_UDP
 
 
 class SimDatagramTransport(asyncio.DatagramTransport):
-    """One bound port.  peer: the only one it sends to and hears, where it is connected."""
+    """One bound port. If it is connected, `peer` is the only address that it sends to and receives from."""
 
     def __init__(
         self,
@@ -55,7 +54,7 @@ class SimDatagramTransport(asyncio.DatagramTransport):
         self._arrived_bytes = 0
         self._closing = False
 
-    # What programs call
+    # Called by programs
 
     def sendto(self, data: bytes | bytearray | memoryview, addr: Any = None) -> None:
         if not isinstance(data, bytes | bytearray | memoryview):
@@ -94,7 +93,7 @@ class SimDatagramTransport(asyncio.DatagramTransport):
         assert isinstance(protocol, asyncio.DatagramProtocol)
         self._protocol = protocol
 
-    # What the network tells
+    # Called by the network
 
     def hears(self, sender: SimHost, source: Address) -> bool:
         if self.only_local and sender is not self._stack.host:
@@ -109,7 +108,7 @@ class SimDatagramTransport(asyncio.DatagramTransport):
         self._loop.call_soon(self._read)
 
     def refused(self) -> None:
-        """Nobody listens where it was sent to."""
+        """Report that the destination port has no listener."""
         if not self._closing:
             refused = ConnectionRefusedError(errno.ECONNREFUSED, "Connection refused")
             self._loop.call_soon(self._protocol.error_received, refused)
@@ -126,7 +125,7 @@ class SimDatagramTransport(asyncio.DatagramTransport):
 
 
 def refuse_many(name: str) -> None:
-    """Raises SimEscape where the address stands for more than one host."""
+    """Raise SimEscape for a broadcast or multicast address."""
     first, _, rest = name.partition(".")
     if name == "255.255.255.255" or (rest and first.isdecimal() and 224 <= int(first) <= 239):
         raise escape(f"broadcast and multicast are not simulated ({name}); send to each host by its name")
