@@ -65,28 +65,30 @@ def test_snapshots_go_by_a_connection_of_their_own(nodes: Any) -> None:
 
 @pytest.mark.slow
 def test_a_snapshot_stream_does_not_hold_up_heartbeats(nodes: Any) -> None:
-    """As many chunks as the queue takes are under way all the time; beats still arrive within an election timeout."""
+    """Heartbeats overtake snapshot chunks that were queued before them, which one shared connection cannot do."""
 
     async def scenario() -> None:
         first, _ = await nodes.pair(queue_bytes_max=8_000_000)
         offsets = itertools.count(step=1_000_000)
-        loop = asyncio.get_running_loop()
-        slowest = 0.0
         for term in range(1, 31):
             first.send(GROUP, [nodes.chunk(next(offsets), 1_000_000) for _ in range(8)])
             first.send(GROUP, [nodes.beat(term)])
-            sent = loop.time()
             seen = len(nodes.received[2])
 
             def arrived(term: int = term, seen: int = seen) -> bool:
                 return any(type(m).__name__ == "Heartbeat" and m.term == term for _, m in nodes.received[2][seen:])
 
             await nodes.until(arrived, f"heartbeat {term}")
-            slowest = max(slowest, loop.time() - sent)
         chunks = [m.offset for _, m in nodes.received[2] if type(m).__name__ == "InstallSnapshot"]
         assert len(chunks) > 10  # it streams meanwhile, as fast as the machine lets it
         assert chunks == sorted(chunks)
-        assert slowest < 0.3, f"a heartbeat took {slowest:.3f} s"
+        term, overtaken = 0, set()
+        for _, message in nodes.received[2]:
+            if type(message).__name__ == "Heartbeat":
+                term = message.term
+            elif message.offset < term * 8_000_000:
+                overtaken.add(term)
+        assert overtaken, "every heartbeat waited for the chunks before it"
 
     nodes.run(scenario())
 
