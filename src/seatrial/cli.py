@@ -17,7 +17,7 @@ import click
 
 from seatrial import __version__
 from seatrial.exit_status import complain, ended, explain
-from seatrial.harness.trial.model import BadTrial, Trial, parse_duration, words
+from seatrial.harness.trial.model import BadTrial, Trial, parse_duration, parse_duration_range, words
 from seatrial.inputs.click_commands import Argument, Option, command_of
 
 USAGE_ERROR = 64
@@ -92,6 +92,9 @@ def run(
         str | None, Option(help="leader, or followers: where the workload log reads (leader).")
     ] = None,
     faults: Annotated[str | None, Option(help="Comma-separated: see `seatrial list faults`; or all, or none.")] = None,
+    fault_duration: Annotated[
+        str | None, Option(help="The range of fault durations, e.g. 2s-20s. By default it follows the failover time.")
+    ] = None,
     plan: Annotated[
         Path | None, Option(help="A TOML or JSON file of faults, each at its time, beside --faults.")
     ] = None,
@@ -131,6 +134,7 @@ def run(
         "client": client,
         "read_from": read_from,
         "faults": None if faults is None else words(faults),
+        "fault_duration_s": None if fault_duration is None else parse_duration_range(fault_duration),
         "plan": None if plan is None else read_plan(plan),
         "checkers": None if checker is None else words(checker),
         "duration_s": None if duration is None else parse_duration(duration),

@@ -129,6 +129,10 @@ class Driver(Protocol):
         """Workload -> a client for it, where the harness has none; the first is tried where no workload is named."""
 
     @property
+    def failover_time(self) -> float | None:
+        """Seconds until a silent leader is replaced; None if a fault of under two seconds is enough."""
+
+    @property
     def start_timeout(self) -> float | None:
         """Seconds for a node to take requests after its start; None: as the cluster's specification says."""
 

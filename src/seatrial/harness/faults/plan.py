@@ -9,7 +9,7 @@ Rule: the same kinds, nodes, duration and seed give the same plan; a plan can be
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass, field, replace
 from typing import Any, Self
 
 import msgspec
@@ -17,7 +17,7 @@ import msgspec
 from seatrial.env import Rng
 from seatrial.harness.faults.base import Fault
 from seatrial.harness.faults.registry import FAULTS, by_name
-from seatrial.harness.faults.targets import LEAVE_NO_MAJORITY, NEED_LEADER, Target
+from seatrial.harness.faults.targets import LEAVE_NO_MAJORITY, NEED_LEADER, Target, budget_of
 from seatrial.inputs import plugins
 from seatrial.inputs.fault_names import fault_name
 from seatrial.inputs.suggestions import unknown
@@ -91,13 +91,21 @@ class FaultPlan:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Pace:
-    """How long faults last and how long it is calm between them: (least, most) in microseconds."""
+    """The ranges of fault durations and of the pauses between faults, in microseconds.
+
+    A wide pace is meant for a system that needs seconds to fail over. Its outages are either long (in the upper half
+    of the range) or log-uniform over the whole range, and a pause grows with the outage before it. Outages overlap if
+    the cluster has a node to spare, and some crashes take down every node.
+    """
 
     on_us: tuple[int, int]
     calm_us: tuple[int, int]
+    wide: bool = False
 
     def quickened(self, share: float) -> Pace:
-        """With this share of the times."""
+        """Return the pace with its times scaled by this share. A wide pace stays within its range."""
+        if self.wide:
+            return replace(self, on_us=(self.on_us[0], max(self.on_us[0], int(self.on_us[1] * share))))
         on, calm = self.on_us, self.calm_us
         return Pace(
             on_us=(int(on[0] * share), int(on[1] * share)), calm_us=(int(calm[0] * share), int(calm[1] * share))
@@ -108,6 +116,7 @@ STEADY = Pace(on_us=(1_200_000, 1_800_000), calm_us=(600_000, 1_000_000))
 # Crashes alone, about one a second: what it takes to hit a bug between two writes to a disk.
 RAPID = Pace(on_us=(200_000, 500_000), calm_us=(500_000, 800_000))
 FIRST_AT_US = (500_000, 1_000_000)
+LONG_FIRST_KINDS_MAX = 4  # with at most this many kinds, the first outage of each kind is a long one
 QUICKEST = 40  # percent of a pace's times: what is shorter hardly shows
 
 
@@ -146,6 +155,11 @@ def parse_kinds(text: str) -> tuple[Choice, ...]:
     return tuple(choices)
 
 
+def wide_pace(shortest_s: float, longest_s: float) -> Pace:
+    """Return the wide pace for this range of fault durations."""
+    return Pace(on_us=(round(shortest_s * SECOND_US), round(longest_s * SECOND_US)), calm_us=STEADY.calm_us, wide=True)
+
+
 def pace_of(choices: Sequence[Choice]) -> Pace:
     """Rapid where all there is are crashes, else steady."""
     return RAPID if choices and all(by_name(choice.kind).crash for choice in choices) else STEADY
@@ -159,6 +173,7 @@ def generate(
     seed: int,
     pace: Pace | None = None,
     tells_leader: bool = True,
+    may_quicken: bool = True,
 ) -> FaultPlan:
     """A plan for a run of this length: one fault after the other, every kind about equally often, in shuffled order.
 
@@ -182,17 +197,25 @@ def generate(
     pace = pace or pace_of(choices)
     kinds = {choice.kind for choice in choices}
     crashes = [choice for choice in choices if by_name(choice.kind).crash]
+    if not may_quicken:
+        return _generate(choices, crashes, nodes, duration_us, seed, pace, tells_leader)
     for percent in range(100, QUICKEST - 1, -5):
-        plan = _generate(choices, crashes, duration_us, seed, pace.quickened(percent / 100), tells_leader)
+        plan = _generate(choices, crashes, nodes, duration_us, seed, pace.quickened(percent / 100), tells_leader)
         if kinds <= {fault.kind for fault in plan.faults}:
             return plan
     # The crashes meanwhile take time too, and a place for every kind comes first.
-    plain = _generate(choices, (), duration_us, seed, pace.quickened(QUICKEST / 100), tells_leader)
+    plain = _generate(choices, (), nodes, duration_us, seed, pace.quickened(QUICKEST / 100), tells_leader)
     return plain if kinds <= {fault.kind for fault in plain.faults} else plan
 
 
 def _generate(
-    choices: Sequence[Choice], crashes: Sequence[Choice], duration_us: int, seed: int, pace: Pace, tells_leader: bool
+    choices: Sequence[Choice],
+    crashes: Sequence[Choice],
+    nodes: int,
+    duration_us: int,
+    seed: int,
+    pace: Pace,
+    tells_leader: bool,
 ) -> FaultPlan:
     rng = Rng(seed).child("plan")
     faults: list[PlannedFault] = []
@@ -204,6 +227,9 @@ def _generate(
             rng.shuffle(bag)
         fault = _plan_one(bag.pop(), at_us, pace, rng.child(f"fault/{len(faults)}"), tells_leader)
         struck = [fault]
+        if pace.wide:
+            struck = _widen(fault, faults, choices, nodes, pace, rng.child(f"wide/{len(faults)}"))
+            fault = struck[0]
         if crashes and not by_name(fault.kind).takes_out:
             meanwhile_us = at_us + rng.integer(fault.duration_us // 4, fault.duration_us)
             own = rng.child(f"fault/{len(faults) + 1}")
@@ -213,6 +239,35 @@ def _generate(
             return FaultPlan(tuple(faults))
         faults += struck
         at_us = end_us + rng.integer(*pace.calm_us)
+        if pace.wide:  # the system may still be failing over, or catching up
+            at_us += rng.integer(0, (end_us - fault.at_us) // 2)
+
+
+def _widen(
+    fault: PlannedFault, before: Sequence[PlannedFault], choices: Sequence[Choice], nodes: int, pace: Pace, rng: Rng
+) -> list[PlannedFault]:
+    """Return the fault with a duration of the wide pace, followed by an outage that overlaps it, if there is one."""
+    kind = by_name(fault.kind)
+    if kind.on_us is not None:
+        return [fault]
+    shortest, longest = pace.on_us
+    is_first = all(earlier.kind != fault.kind for earlier in before)
+    is_long = kind.takes_out and ((is_first and len(choices) <= LONG_FIRST_KINDS_MAX) or rng.choice((True, False)))
+    if is_long:
+        duration_us = rng.integer(max(shortest, longest // 2), longest)
+    else:
+        duration_us = round(shortest * (longest / shortest) ** (rng.integer(0, 1000) / 1000))
+    fault = replace(fault, duration_us=duration_us)
+    if is_first or not kind.takes_out or Choice(fault.kind) not in choices:  # a requested target is never changed
+        return [fault]
+    if fault.kind == "kill" and nodes > 1 and rng.integer(1, 4) == 1:
+        return [_plan_one(Choice("kill-all"), fault.at_us, replace(pace, on_us=(shortest, shortest)), rng, False)]
+    single_node = not fault.over_budget and fault.target in (Target.ONE, Target.LEADER)
+    partners = [choice.kind for choice in choices if choice in (Choice("kill"), Choice("pause"))]
+    if is_long and single_node and partners and budget_of(nodes) > 1:
+        at_us = fault.at_us + rng.integer(duration_us // 4, duration_us * 3 // 4)
+        return [fault, _plan_one(Choice(rng.choice(partners), Target.ONE), at_us, pace, rng, False)]
+    return [fault]
 
 
 def _plan_one(choice: Choice, at_us: int, pace: Pace, rng: Rng, tells_leader: bool) -> PlannedFault:

@@ -61,6 +61,7 @@ class EtcdDriver:
     tells_leader = True
     linked_ports = ("peer",)
     start_timeout = None
+    failover_time = None  # the default faults are long enough
     clients: Mapping[str, type] = {}
     gives_digests = True
     test_hooks = False

@@ -13,6 +13,7 @@ others reach this node.  Nodes that talk by a second port too, say `gossip`, are
     first_command = ["mystore", "--create", "--data", "{data_dir}"]   # optional: in place of it at a node's first start
     install = "apt-get install mystore"         # said when the program is not there
     start_timeout = "60s"         # optional: for a node to take requests after its start (20s)
+    failover_time = "8s"          # optional: until a silent leader is replaced; generated faults scale with it
 
     [ports]                       # `peer` is what the nodes talk to each other by
     peer = 7000
@@ -101,6 +102,7 @@ class TemplateDriver:
         self.tells_leader = "status" in self._description
         self.linked_ports = self._linked_ports()
         self.start_timeout = seconds(self._description.get("start_timeout", "0s")) or None
+        self.failover_time = seconds(self._description.get("failover_time", "0s")) or None
 
     def _linked_ports(self) -> tuple[str, ...]:
         """Those that the nodes reach each other by: all of them where one address is advertised for all."""

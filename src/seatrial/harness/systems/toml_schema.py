@@ -24,6 +24,7 @@ KEYS: Mapping[str, type] = {
     "endpoints": dict,
     "first_command": list,
     "start_timeout": str,
+    "failover_time": str,
     "files": dict,
 }
 TABLES: Mapping[str, Mapping[str, type]] = {  # the tables whose keys are ours to name
@@ -50,8 +51,9 @@ def load(file: Path) -> dict[str, Any]:
     # A number may stand in quotes or without them.
     if isinstance(ports := description.get("ports"), dict):
         description["ports"] = {name: int(port) if str(port).isdecimal() else port for name, port in ports.items()}
-    if isinstance(timeout := description.get("start_timeout"), int | float):
-        description["start_timeout"] = str(timeout)
+    for key in ("start_timeout", "failover_time"):
+        if isinstance(description.get(key), int | float):
+            description[key] = str(description[key])
     problem = _problem(description)
     if problem is not None:
         raise ValueError(f"{file}: {problem}")
@@ -87,11 +89,11 @@ def _problem(description: Mapping[str, Any]) -> str | None:
     for name, content in description.get("files", {}).items():
         if not isinstance(content, str) and not (isinstance(content, dict) and list(content) == ["template"]):
             return f'[files] {name!r} has to be text in quotes, or {{ template = "FILE" }}'
-    if "start_timeout" in description:
+    for key in ("start_timeout", "failover_time"):
         try:
-            seconds(description["start_timeout"])
+            seconds(description.get(key, "0s"))
         except ValueError as error:
-            return f"start_timeout: {error}"
+            return f"{key}: {error}"
     if "peer" not in description["ports"]:
         return "[ports] needs `peer`, the port that the nodes talk to each other by"
     if not all(isinstance(port, int) and 1024 <= port <= 65535 for port in description["ports"].values()):

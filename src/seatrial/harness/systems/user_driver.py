@@ -40,6 +40,8 @@ class Driver:
 
     client_ports: ClassVar[Sequence[str]] = ()  # of `ports`, those that clients alone use
     start_timeout: ClassVar[float | None] = None  # seconds for a node to be ready after its start; None: 20
+    # Seconds until a silent leader is replaced. Generated faults last up to three times as long; None: under 2 s.
+    failover_time: ClassVar[float | None] = None
     clients: ClassVar[Mapping[str, type]] = {}  # workload -> its client; the first is tried where none is named
 
     def __init__(self, version: str | None = None, options: Mapping[str, Any] | None = None) -> None:
@@ -109,6 +111,7 @@ class UserDriver:
         self.link_style = LinkStyle(brought.links)
         self.linked_ports = tuple(port for port in self.ports if port not in brought.client_ports)
         self.start_timeout = brought.start_timeout
+        self.failover_time = brought.failover_time
         self.clients = brought.clients
         self._packages = struct_of(dict(brought.packages()), Packages)
         self._found: Mapping[str, str] = {}

@@ -39,6 +39,12 @@ def parse_duration(text: str) -> float:
         raise BadTrial(str(error)) from error
 
 
+def parse_duration_range(text: str) -> tuple[float, float]:
+    """Parse "2s-20s", or "5s" for a range of one value, into seconds. Raises BadTrial."""
+    shortest, dash, longest = text.partition("-")
+    return parse_duration(shortest), parse_duration(longest if dash else shortest)
+
+
 def words(text: str) -> tuple[str, ...]:
     """ "log, kv" as its words."""
     return tuple(word.strip() for word in text.split(",") if word.strip())
@@ -49,6 +55,8 @@ def _as_typed(table: dict[str, Any]) -> dict[str, Any]:
     for key in ("duration_s", "unavailability_max_s"):
         if isinstance(table.get(key), str):
             table[key] = seconds(table[key])
+    if isinstance(table.get("fault_duration_s"), str):
+        table["fault_duration_s"] = parse_duration_range(table["fault_duration_s"])
     for key in ("workloads", "faults", "checkers"):
         if isinstance(table.get(key), str):
             table[key] = words(table[key])
@@ -86,12 +94,16 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     checkers: tuple[str, ...] = ()
     options: dict[str, str] = {}
     plan: tuple[dict[str, Any], ...] = ()
+    fault_duration_s: tuple[float, float] | None = None  # shortest and longest; None: under two seconds
 
     def __post_init__(self) -> None:
         if not 1 <= self.nodes <= 9:
             raise BadTrial(f"nodes = {self.nodes}: a cluster has 1 to 9 nodes")
         if not 0 < self.duration_s <= 24 * 3600:
             raise BadTrial(f"duration = {self.duration_s:g} s: between 0 and 24 h")
+        if self.fault_duration_s and not 0.001 <= self.fault_duration_s[0] <= self.fault_duration_s[1] <= 3600:
+            shortest, longest = self.fault_duration_s
+            raise BadTrial(f"fault duration {shortest:g}s-{longest:g}s: give an ascending range within 1ms-1h")
         if self.environment not in ENVIRONMENTS:
             raise BadTrial(f"environment: {none_of(self.environment, ENVIRONMENTS)}")
         if not self.workloads:
@@ -179,6 +191,8 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             command += ["--client", self.client]
         if self.faults:
             command += ["--faults", ",".join(self.faults)]
+        if self.fault_duration_s is not None:
+            command += ["--fault-duration", "-".join(f"{round(limit, 6)}s" for limit in self.fault_duration_s)]
         if self.checkers:
             command += ["--checker", ",".join(self.checkers)]
         command += ["--duration", f"{self.duration_s:g}s", "--seed", str(self.seed)]

@@ -20,7 +20,7 @@ from seatrial.harness.cluster.driver import client_ports
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.machine_faults import NEEDS, simulation_lacks
 from seatrial.harness.cluster.spec import ClusterSpec
-from seatrial.harness.faults.plan import FaultPlan, generate, parse_kinds
+from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.local.machine_faults import machine_lacks, needed_at_start
 from seatrial.harness.local.spawn import spawn_cluster
@@ -33,6 +33,7 @@ from seatrial.harness.trial.checking import judge, verdict_of_exits, workloads_o
 from seatrial.harness.trial.model import BadTrial, Trial
 from seatrial.harness.trial.online_check import looked_for
 from seatrial.harness.trial.phases import Collected, CouldNotRun, carry_out, files_of, prepare
+from seatrial.harness.trial.sizing import generated_plan
 from seatrial.harness.trial.verdict import write
 from seatrial.harness.workloads.base import Workload
 from seatrial.history import Json
@@ -106,15 +107,7 @@ def plan_of(
             by_model(name)
         names = ",".join(trial.workloads)
         workloads = workloads_named(names) if workloads_named else workloads_of(trial, driver)
-        choices = parse_kinds(",".join(trial.faults))
-        duration_us = int(trial.duration_s * 1_000_000)
-        drawn = generate(
-            choices,
-            nodes=trial.nodes,
-            duration_us=duration_us,
-            seed=trial.seed,
-            tells_leader=driver.tells_leader,
-        )
+        drawn = generated_plan(trial, tells_leader=driver.tells_leader)
         plan = FaultPlan.from_data([*drawn.to_data(), *trial.plan]) if trial.plan else drawn
         for fault in plan.faults:
             reason = lacks(trial, by_name(fault.kind).needs)

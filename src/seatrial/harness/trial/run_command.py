@@ -30,6 +30,7 @@ from seatrial.harness.trial.checking import nearly_full
 from seatrial.harness.trial.model import BadTrial, Trial
 from seatrial.harness.trial.phases import CouldNotRun
 from seatrial.harness.trial.run import lacks, run_trial
+from seatrial.harness.trial.sizing import sized
 from seatrial.history import Json
 from seatrial.inputs.files import text_of, toml_of
 
@@ -89,7 +90,14 @@ def run_command(
 
 def asked_trial(base: Trial | None, changes: dict[str, Json]) -> Trial:
     """A file's fields and the options that override them; a seed is drawn where neither has one.  Raises BadTrial."""
-    return build_trial(base, changes if base is not None else {"seed": fresh_seed()} | changes)
+    if base is not None:  # a stored trial keeps the plan that it had
+        return build_trial(base, changes)
+    trial = build_trial(None, {"seed": fresh_seed()} | changes)
+    try:
+        driver = systems.by_name(trial.system, trial.version, trial.options)
+        return sized(trial, driver, may_grow="duration_s" not in changes)
+    except ValueError as error:
+        raise BadTrial(str(error)) from error
 
 
 def require_place_for_junit(file: Path | None) -> None:

@@ -20,6 +20,7 @@ class Kafka(Driver):
     """Apache Kafka (4.3.0, or another version of Maven Central); each node is a broker and a controller."""
 
     ports = {"peer": 9093, "broker": 9094, "kafka": 9092}
+    failover_time = 10
     links = "per_destination"
     start_timeout = 90
 

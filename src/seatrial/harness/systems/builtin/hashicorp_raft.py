@@ -17,6 +17,7 @@ class HashicorpRaft(Driver):
     """Registers on the Go library hashicorp/raft 1.7.3; options are flags of its main.go: sync, election-timeout."""
 
     ports = {"peer": 7000, "forward": 7100, "http": 8000}
+    failover_time = 2
     client_ports = ("http",)
 
     def unavailable(self) -> str | None:

@@ -35,6 +35,7 @@ class Dict(Driver):
     """A replicated dict of the Python library PySyncObj. Each node runs this file as a program."""
 
     ports = {"peer": 4321, "client": 4320}
+    failover_time = 2
     links = "per_destination"
     clients = {"kv": Registers}
 

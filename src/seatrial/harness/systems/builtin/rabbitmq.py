@@ -87,6 +87,7 @@ class RabbitMq(Driver):
     """RabbitMQ with quorum queues (Debian's version); options are lines of its rabbitmq.conf, and wal_sync_method."""
 
     ports = {"peer": 25672, "client": 5672, "leader": 25673}
+    failover_time = 6
     client_ports = ("client", "leader")
     links = "per_destination"  # of a node's address Erlang knows its host alone: its port is the same for all
     clients = {"queue": Queue}

@@ -85,6 +85,7 @@ class Redis(Driver):
     """Redis with Sentinel, of Debian where it is not on the PATH; options: appendfsync, down_after_ms."""
 
     ports = {"peer": 6379, "sentinel": 26379}
+    failover_time = 2
     links = "per_destination"
     clients = {"kv": Registers, "txn": Lists, "queue": Queue, "stream": Stream}
 

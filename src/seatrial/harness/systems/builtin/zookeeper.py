@@ -93,6 +93,7 @@ class ZooKeeper(Driver):
     """Apache ZooKeeper (3.9.4, or another version of Maven Central); options are lines of its zoo.cfg."""
 
     ports = {"peer": 2888, "election": 3888, "client": 2181}
+    failover_time = 3
     client_ports = ("client",)
     clients = {"kv": Registers}
     start_timeout = 60

@@ -1,0 +1,86 @@
+"""Generated faults are scaled to the system's failover time, and stored trials keep their plans."""
+
+import itertools
+import shlex
+
+import pytest
+from msgspec.structs import replace
+
+from seatrial.harness.trial.model import BadTrial, Trial, parse_duration_range
+from seatrial.harness.trial.run_command import asked_trial
+from seatrial.harness.trial.sizing import generated_plan
+
+SECOND = 1_000_000
+
+
+@pytest.fixture
+def slow_system(tmp_path):
+    path = tmp_path / "slow.toml"
+    path.write_text('name = "slow"\ncommand = ["true"]\nfailover_time = 8\n[ports]\npeer = 7000\n')
+    return str(path)
+
+
+def faults_of(trial):
+    return generated_plan(trial, tells_leader=True).faults
+
+
+def long_plans(**fields):
+    return [faults_of(Trial(seed=seed, duration_s=300, fault_duration_s=(0.2, 24), **fields)) for seed in range(10)]
+
+
+def overlaps(plan):
+    return any(later.at_us < earlier.at_us + earlier.duration_us for earlier, later in itertools.pairwise(plan))
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_each_kind_outlasts_the_failover_and_the_run_grows_to_fit(slow_system, seed):
+    trial = asked_trial(None, {"system": slow_system, "faults": ("partition", "kill", "pause"), "seed": seed})
+    assert trial.duration_s > 30
+    assert {fault.kind for fault in faults_of(trial) if fault.duration_us >= 12 * SECOND} >= set(trial.faults)
+
+
+def test_every_kind_also_fits_with_the_later_seeds_of_a_repeated_trial(slow_system):
+    trial = asked_trial(None, {"system": slow_system, "faults": ("partition", "kill", "pause"), "seed": 1})
+    for seed in range(50):
+        assert {fault.kind for fault in faults_of(replace(trial, seed=seed))} >= set(trial.faults)
+
+
+def test_a_short_run_keeps_its_duration_and_gets_short_faults(slow_system):
+    trial = asked_trial(None, {"system": slow_system, "faults": ("kill",), "duration_s": 8.0})
+    assert (trial.duration_s, trial.fault_duration_s) == (8, None)
+    assert faults_of(trial)
+
+
+def test_a_stored_trial_without_a_range_keeps_its_plan(slow_system):
+    stored = Trial(system=slow_system, faults=("partition",), duration_s=600)
+    assert asked_trial(stored, {}) == stored
+    assert max(fault.duration_us for fault in faults_of(stored)) < 2 * SECOND
+
+
+def test_the_range_is_stored_and_is_part_of_the_replay_command(slow_system, tmp_path):
+    trial = asked_trial(None, {"system": slow_system, "faults": ("kill",)})
+    trial.save(tmp_path / "trial.toml")
+    assert Trial.load(tmp_path / "trial.toml") == trial
+    words = shlex.split(trial.command(tmp_path / "trial.toml"))
+    assert parse_duration_range(words[words.index("--fault-duration") + 1]) == trial.fault_duration_s == (0.2, 24)
+
+
+def test_durations_cover_the_range_and_stay_inside_it():
+    durations = [fault.duration_us / SECOND for plan in long_plans(faults=("isolate",)) for fault in plan]
+    assert 0.2 <= min(durations) < 0.5 and 20 < max(durations) <= 24
+
+
+def test_outages_overlap_only_if_the_cluster_can_spare_two_nodes():
+    assert any(map(overlaps, long_plans(faults=("kill", "pause"), nodes=5)))
+    assert not any(map(overlaps, long_plans(faults=("kill", "pause"), nodes=3)))
+
+
+def test_some_kills_take_down_every_node_unless_they_have_a_target():
+    assert "kill-all" in {fault.kind for plan in long_plans(faults=("kill",)) for fault in plan}
+    assert {fault.kind for plan in long_plans(faults=("kill:leader",)) for fault in plan} == {"kill"}
+
+
+@pytest.mark.parametrize("text", ["5s-1s", "0s", "-3s", "1s-", "soon", "1s-2h"])
+def test_an_invalid_range_is_rejected(text):
+    with pytest.raises(BadTrial):
+        Trial(fault_duration_s=parse_duration_range(text))
