@@ -1,4 +1,4 @@
-"""The core level of the simulator: Raft nodes on simulated disks, clocks and links, messages as objects."""
+"""The core simulation level: Raft nodes on simulated disks, clocks and links, with messages passed as objects."""
 
 from seatrial.simtest.core.adapter import ConsensusCore, CoreView, LogView
 from seatrial.simtest.core.cluster import CoreCluster, NotReached

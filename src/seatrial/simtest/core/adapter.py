@@ -1,16 +1,16 @@
-"""What the core level wants of a consensus core, so that any Raft with step, tick and ready can be put in.
+"""The interfaces that a consensus core must implement, so that any Raft with step, tick and ready can be tested.
 
     def make_core(config, disk, *, configuration, random, now_us):
         core = MyAdapter(MyRaft(...))
-        return core, core                      # what is driven, and what the checkers look at; often one object
+        return core, core                      # the ConsensusCore and the CoreView, often the same object
 
     run_case(case, make_core=make_core)        # or CoreCluster(case, make_core=make_core)
 
-Messages may be of any class that has `sender` and `to`; a Ready is `seatrial.server.raft.Ready`.
-Entries and hard states also come from that package, because the disk, the machine and the checkers read them.
-What a core cannot do (change members,
-hand over, read without the log) it refuses with a ProposalRefused, and cases that ask for it do no harm.
-Rule: the contract is that of `seatrial.server.raft.ready`; `seatrial.server.raft.RaftNode` is the reference.
+Messages may be of any class that has `sender` and `to`. Readys, entries and hard states must be the classes from
+`seatrial.server.raft`, because the disk, the state machine and the checkers read them. A core may reject an unsupported
+feature (membership changes, leadership transfer, ReadIndex) with ProposalRefused, and cases that use it still run.
+
+The driver contract is documented in `seatrial.server.raft.ready`, and `RaftNode` is the reference implementation.
 """
 
 from __future__ import annotations
@@ -28,41 +28,41 @@ from seatrial.simtest.core.disk import RecordDisk
 
 
 class ConsensusCore(Protocol):
-    """What is driven.  Times are in µs on the node's own clock."""
+    """The interface that the simulator drives. Times are in µs on the node's own clock."""
 
     @property
     def is_leader(self) -> bool: ...
 
     @property
     def configuration(self) -> Configuration:
-        """In effect: the latest in its log."""
+        """The latest configuration in the log, which is the one in effect."""
 
     @property
     def committed_configuration(self) -> Configuration: ...
 
     def configuration_at(self, index: Index) -> Configuration:
-        """What was in effect when `index` was the last entry: what a snapshot up to there carries."""
+        """Return the configuration in effect at `index`, which a snapshot up to that index must carry."""
 
     def step(self, message: Any, now_us: int) -> None: ...
 
     def tick(self, now_us: int) -> None: ...
 
     def next_deadline(self) -> int:
-        """When `tick` has something to do."""
+        """Return the time at which `tick` next has work to do."""
 
     def take_ready(self) -> Ready | None:
-        """What to do now, each effect once; None where there is nothing."""
+        """Return the next Ready, or None if there is nothing to do. Each effect is returned once."""
 
     def advance(self, ready: Ready, now_us: int) -> None: ...
 
     def forward(self, data: bytes, now_us: int) -> None:
-        """Propose here or at the leader.  Raises ProposalRefused."""
+        """Propose a command locally or forward it to the leader. Raises ProposalRefused."""
 
     def propose(self, data: bytes, now_us: int) -> Any:
-        """Propose here.  Raises ProposalRefused."""
+        """Propose a command on this node. Raises ProposalRefused."""
 
     def read_index(self, context: int, now_us: int) -> None:
-        """`ready.reads` answers with the context.  Raises NotLeader where no leader is known."""
+        """Request a read, whose result appears in `ready.reads`. Raises NotLeader if no leader is known."""
 
     def transfer_leadership(self, to: NodeId, now_us: int) -> None: ...
 
@@ -74,10 +74,10 @@ class ConsensusCore(Protocol):
 
 
 class LogView(Protocol):
-    """What the checkers look at of its log.  term: None where it is compacted or not there; 0 at index 0."""
+    """The log as the checkers see it. `term` returns 0 at index 0, and None for a compacted or missing entry."""
 
     commit_index: int
-    last_applied: int  # up to where it was handed out
+    last_applied: int  # the last entry handed to the driver
     last_index: int
 
     @property
@@ -87,7 +87,7 @@ class LogView(Protocol):
 
 
 class CoreView(Protocol):
-    """What the checkers look at.  role: one of `seatrial.server.raft.roles`."""
+    """The node as the checkers see it. `role` is a constant from `seatrial.server.raft.roles`."""
 
     role: int
     term: int
@@ -108,6 +108,6 @@ def make_raft_node(
     random: Callable[[], float],
     now_us: int,
 ) -> tuple[Any, Any]:
-    """Seatrial's own."""
+    """Create Seatrial's own Raft node and its view."""
     node = RaftNode(config, disk, configuration=configuration, random=random, now_us=now_us)
     return node, node._core

@@ -1,8 +1,7 @@
-"""What a node does with what Raft commits, for as long as it runs: apply, answer, and make snapshots.
+"""Apply committed entries, respond to clients and take snapshots, for one incarnation of a node.
 
-Rule: a request is answered by what applying its very command returned here, and a read after its index was applied; the
-ledger sees every entry that is applied and every snapshot.  A new life begins with a new one.
-Knows nothing of messages or of the disk.
+Invariant: a write is acknowledged with the result of applying its own command on this node, and a read only after its
+index is applied. The ledger sees every applied entry and every snapshot.
 """
 
 from __future__ import annotations
@@ -17,11 +16,13 @@ from seatrial.simtest.core.machine import Command, RegisterMachine
 
 
 class Request:
-    """One operation of a client at one node.
+    """One client operation at one node.
 
-    data: the command; b"" for a read.  answer: told (request, node id, result) of its end, if there is one; the result
-    is the version written or the value read, or None where it was refused and nothing happened.
-    once: the command has no session, so it must not be passed on: links repeat messages, and it would be written twice.
+    Attributes:
+        data: The command, or b"" for a read.
+        answer: Called with (request, node id, result) if the operation completes. The result is the version written,
+            the value read, or None if the request was rejected without effect.
+        once: The command has no session and must not be forwarded, because a duplicated message would apply it twice.
     """
 
     __slots__ = ("answer", "data", "key", "once")
@@ -36,7 +37,7 @@ class Request:
 
 
 class Service:
-    """The machine of one life of a node, and the requests that wait for it."""
+    """The state machine of one incarnation of a node, and its pending requests."""
 
     __slots__ = (
         "_applied_term",
@@ -60,15 +61,15 @@ class Service:
         self._reads: dict[int, Request] = {}
         self._next_context = 1
         self._applied_term = 0
-        self._snapshot_index = 0  # of the newest one made or installed
-        self.snapshot_pending = False  # one is made here, and not yet durable
+        self._snapshot_index = 0  # of the newest snapshot taken or installed
+        self.snapshot_pending = False  # a local snapshot is not yet durable
 
     def wait(self, request: Request) -> None:
-        """Its command was proposed or passed on."""
+        """Register a request whose command was proposed or forwarded."""
         self._waiting[request.data] = request
 
     def wait_to_read(self, request: Request) -> int:
-        """The context to ask Raft with."""
+        """Register a read and return the context for its read index request."""
         context = self._next_context
         self._next_context += 1
         self._reads[context] = request
@@ -79,7 +80,7 @@ class Service:
         request.answer(request, self._watch.node_id, None)
 
     def apply(self, committed: list[Entry]) -> bool:
-        """True where it is time for a snapshot."""
+        """Apply committed entries, and return whether a snapshot is due."""
         machine, waiting = self.machine, self._waiting
         entries, chains = self._ledger.entries, self._ledger.chains
         for entry in committed:
@@ -105,7 +106,7 @@ class Service:
         return not self.snapshot_pending and self.machine.applied_index > self._snapshot_index
 
     def make_snapshot(self, configuration: Configuration) -> Snapshot:
-        """Of the state as of now; `configuration` is the one in effect at the applied index."""
+        """Snapshot the current state. `configuration` is the one in effect at the applied index."""
         index = self.machine.applied_index
         meta = SnapshotMeta(Index(index), Term(self._applied_term), configuration)
         snapshot = Snapshot(meta, self.machine.snapshot())
@@ -115,7 +116,7 @@ class Service:
         return snapshot
 
     def restore(self, snapshot: Snapshot) -> None:
-        """Go on from a snapshot, the node's own at its start or its leader's."""
+        """Restore from a snapshot, either the node's own at startup or one from the leader."""
         self.machine.restore(snapshot.data[:])
         meta = snapshot.meta
         self._snapshot_index = meta.last_included_index

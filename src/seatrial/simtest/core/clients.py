@@ -1,8 +1,7 @@
-"""Clients: each runs one operation at a time, retries under a session, and records what it asked and was told.
+"""Simulated clients, which run one operation at a time, retry with sessions, and record the history.
 
-Rule: an operation is `ok` when a node answered it, `fail` when it surely never took effect, and otherwise `info`; a
-write that was sent under a session is sent again until its deadline, one without a session never is.  Each client
-draws from its own stream.  Knows nothing of Raft or of faults.
+An operation is `ok` if a node responded, `fail` if it definitely had no effect, and `info` otherwise. A write with a
+session is retried until its deadline, and one without a session is never retried. Each client has its own RNG stream.
 """
 
 from __future__ import annotations
@@ -17,20 +16,20 @@ from seatrial.simtest.core.apply import Request
 from seatrial.simtest.core.host import Host
 from seatrial.simtest.core.machine import Command
 
-RETRY_US: Final = 100_000  # an operation that was not answered by then is sent again, to another node
-DEADLINE_US: Final = 1_000_000  # by then it ends without an answer
-BACK_OFF_US: Final = 20_000  # after a node that knows no leader
-ANYWHERE: Final = 0.15  # share of operations that go to any node, and not to where the last one succeeded
-SESSIONLESS: Final = 0.1  # share of writes without a session
-VALUES_A_CLIENT: Final = 10_000_000  # so that every value is written once
+RETRY_US: Final = 100_000  # an operation is resent to another node after this time
+DEADLINE_US: Final = 1_000_000  # an operation times out after this time
+BACK_OFF_US: Final = 20_000  # backoff after a node that knows no leader
+ANYWHERE: Final = 0.15  # fraction of operations sent to a random node instead of the last successful one
+SESSIONLESS: Final = 0.1  # fraction of writes without a session
+VALUES_A_CLIENT: Final = 10_000_000  # keeps the written values unique
 
 
-# (time in µs, client, type, f, key, value, error, node): one line of the history, kept small until the end of the run.
+# One history event in a compact form: (time in µs, client, type, f, key, value, error, node).
 Event: TypeAlias = tuple[int, int, OpType, str, int, int | None, str | None, int | None]
 
 
 class Recorder:
-    """What all clients did; an operation that ended as `info` retires its client's number."""
+    """The history of all clients. A client number is retired after an `info` completion."""
 
     __slots__ = ("_next_number", "acknowledged", "counts", "events", "world")
 
@@ -42,7 +41,7 @@ class Recorder:
         self._next_number = 1
 
     def number(self) -> int:
-        """A client number that was never used."""
+        """Return an unused client number."""
         number = self._next_number
         self._next_number += 1
         return number
@@ -70,7 +69,7 @@ class Recorder:
 
 
 class Operation:
-    """One under way."""
+    """An operation in progress."""
 
     __slots__ = ("ended", "key", "reads", "repeatable", "request", "resend_us", "sent", "until_us", "value")
 
@@ -87,7 +86,7 @@ class Operation:
 
 
 class Client:
-    """Draws operations at its rate, one after the other, until it is stopped."""
+    """A client that issues random operations sequentially, at its rate, until it is stopped."""
 
     __slots__ = (
         "_asks",
@@ -140,7 +139,7 @@ class Client:
             self._come_back(int(self._next_us))
 
     def _turn(self, number: int) -> None:
-        """Begin the next operation, or see to the one under way; then come back when something is to be done."""
+        """Start the next operation, or retry or time out the current one, then schedule the next turn."""
         if number != self._turns:
             return
         now = self._world.now_us
@@ -164,7 +163,7 @@ class Client:
         self._come_back(due)
 
     def _come_back(self, time_us: int) -> None:
-        """Have the one turn that counts at that time."""
+        """Schedule the next turn, superseding any earlier one."""
         self._turns += 1
         self._world.at(time_us, self._turn, self._turns)
 
@@ -205,7 +204,7 @@ class Client:
         operation.resend_us = self._world.now_us + RETRY_US
         host = self._hosts[self._asks]
         if not host.up:
-            return  # nobody listens: that is known at once, and nothing was sent
+            return  # the node is down, so the connection is refused and nothing is sent
         operation.sent = True
         if operation.reads:
             host.read(request)
@@ -215,9 +214,9 @@ class Client:
     def _answered(self, request: Request, node_id: int, result: int | None) -> None:
         operation = self._operation
         if operation is None or operation.request is not request:
-            return  # an earlier operation, answered too late
+            return  # a late response to an earlier operation
         if result is None:
-            # Refused: nothing happened by this attempt, but an earlier one may be under way still.
+            # This attempt was rejected without effect, but an earlier one may still be in flight.
             operation.resend_us = self._world.now_us + BACK_OFF_US
             self._asks = self._any_node()
             if not operation.reads and not operation.repeatable:
@@ -230,7 +229,7 @@ class Client:
         self._operation = None
         operation.ended = True
         recorder = self._recorder
-        recorder.counts[type_._value_] += 1  # `value` is a call
+        recorder.counts[type_._value_] += 1  # `_value_` avoids the cost of the `value` property
         value = operation.value
         if result is not None:
             if operation.reads:
@@ -245,7 +244,7 @@ class Client:
             self._come_back(self._world.now_us)
 
     def stop(self) -> None:
-        """Begin nothing more; what is under way ends by its deadline."""
+        """Stop issuing operations. The current one ends by its deadline."""
         self.stopped = True
 
     @property

@@ -1,4 +1,4 @@
-"""A simulated cluster of Raft nodes that a test, a case or a person at a prompt can drive.
+"""A simulated cluster of Raft nodes, which can be driven by a test, by a case or interactively.
 
     cluster = CoreCluster(Case(level="core", seed=1, nodes=3))
     cluster.run_until_leader()
@@ -7,8 +7,8 @@
     cluster.run_for(1_000_000)
     cluster.check()
 
-Rule: what happens is decided by the case and by the calls made; every step is checked (`ledger`), and the first broken
-promise of Raft raises SafetyViolation out of whatever was running.
+The run is fully determined by the case and the calls made. Every step is checked (see `invariants`), and the first
+violation of a Raft invariant raises SafetyViolation from the current call.
 """
 
 from __future__ import annotations
@@ -39,11 +39,11 @@ Pair = tuple[int, int]
 
 
 class NotReached(AssertionError):
-    """A condition that was waited for did not come true in its time."""
+    """A condition did not become true within its time limit."""
 
 
 class CoreCluster:
-    """`case.nodes` nodes and `case.spares` empty ones, their network, clocks and disks; without clients and faults."""
+    """`case.nodes` members and `case.spares` empty nodes, with network, clocks and disks, but no clients or faults."""
 
     def __init__(
         self, case: Case, *, trace: Callable[[str], None] | None = None, make_core: MakeCore = make_raft_node
@@ -111,11 +111,11 @@ class CoreCluster:
     # -- time --------------------------------------------------------------------------------------------------------
 
     def run_for(self, duration_us: int) -> None:
-        """Raises SafetyViolation, EventStorm, and whatever a node raises."""
+        """Advance the simulation. Raises SafetyViolation, EventStorm or any exception from a node."""
         self._run(self.world.now_us + duration_us)
 
     def _run(self, until_us: int) -> None:
-        # What a simulation throws away is in no cycles, and looking for cycles costs it a seventh of its time.
+        # The simulation's garbage has no cycles, and cycle collection would cost a seventh of its time.
         collecting = gc.isenabled()
         gc.disable()
         try:
@@ -125,7 +125,7 @@ class CoreCluster:
                 gc.enable()
 
     def run_until(self, condition: Callable[[], bool], *, within_us: int = 10_000_000, step_us: int = 10_000) -> None:
-        """Raises NotReached, which says how things stand."""
+        """Run until `condition` holds. On timeout, raise NotReached with a description of the cluster."""
         until = self.world.now_us + within_us
         while not condition():
             if self.world.now_us >= until:
@@ -138,10 +138,10 @@ class CoreCluster:
         assert leader is not None
         return leader
 
-    # -- looking -----------------------------------------------------------------------------------------------------
+    # -- inspection --------------------------------------------------------------------------------------------------
 
     def leader(self) -> Host | None:
-        """The running leader of the highest term."""
+        """Return the running leader with the highest term, if any."""
         leading = [host for host in self.hosts.values() if host.up and host.node.is_leader]
         return max(leading, key=lambda host: int(host.core.term), default=None)
 
@@ -159,12 +159,12 @@ class CoreCluster:
         )
 
     def say(self, text: str) -> None:
-        """A line of the trace."""
+        """Write a line to the trace."""
         if self.trace is not None:
             self.trace(f"{self.world.now_us:>10} {text}")
 
     def is_member_anywhere(self, node_id: int) -> bool:
-        """Does the committed configuration name the node, or one that may still be committed?"""
+        """Return whether the node is in the committed configuration or in one that may still be committed."""
         if is_member(self.ledger.configuration, node_id):
             return True
         beyond = self.ledger.configuration_index
@@ -176,17 +176,17 @@ class CoreCluster:
         )
 
     def check(self) -> None:
-        """Look at everything once more: every running node, and every leader's completeness."""
+        """Check the invariants again on every running node."""
         for host in self.hosts.values():
             if host.up:
                 self.ledger.stepped(host.watch, host.core)
 
-    # -- acting ------------------------------------------------------------------------------------------------------
+    # -- actions -----------------------------------------------------------------------------------------------------
 
     def propose(self, data: bytes | None = None, *, at: int | None = None) -> EntryId:
-        """Propose at the leader, or at node `at`; without `data`, a write of a value of its own to register 0.
+        """Propose a command at the leader, or at node `at`. Raises ProposalRefused.
 
-        Raises ProposalRefused.
+        Without `data`, the command writes a unique value to register 0.
         """
         host = self.hosts[at] if at is not None else self.leader()
         assert host is not None and host.up, f"nobody can take a proposal: {self.describe()}"
@@ -197,7 +197,7 @@ class CoreCluster:
         return result
 
     def add_clients(self) -> None:
-        """Start the clients of the case's load."""
+        """Start the clients of the case's workload."""
         for name in range(1, self.case.load.clients + 1):
             self.clients.append(
                 Client(self.world, name, self.hosts, self.case.load, self.recorder, self._take_operation)
@@ -208,17 +208,17 @@ class CoreCluster:
         return self._operations_left >= 0
 
     def add(self, kind: str, pairs: Iterable[Pair], value: float = 0) -> Effect:
-        """Let a network fault of this kind begin on the directed links; `remove` ends it."""
+        """Start a network fault on the directed links. `remove` ends it."""
         effect = Effect(kind, value)
         self.network.add(effect, list(pairs))
         return effect
 
     def filter(self, described: Filter) -> ActiveFilter:
-        """Let a message filter judge every message from now on: `cluster.filter(drop(AppendEntries, to=2))`."""
+        """Attach a message filter, as in `cluster.filter(drop(AppendEntries, to=2))`."""
         return self.filters.attach(described)
 
     def forget_messages(self, *node_ids: int) -> None:
-        """What is under way from these nodes and to them is lost, as when connections break; none named: from all."""
+        """Drop the in-flight messages to and from these nodes (all if none are given), as when connections break."""
 
         def is_theirs(_: object, argument: object) -> bool:
             ends = (getattr(argument, "sender", 0), getattr(argument, "to", 0))
@@ -233,20 +233,20 @@ class CoreCluster:
         self.network.remove(effect)
 
     def cut(self, *pairs: Pair) -> Effect:
-        """Nothing passes from the first to the second of each pair."""
+        """Drop all messages from the first to the second node of each pair."""
         return self.add("cut", pairs)
 
     def isolate(self, node_id: int) -> Effect:
-        """Cut the node off from all others, both ways."""
+        """Partition the node from all others, in both directions."""
         return self.add("cut", [pair for pair in self.network.links if node_id in pair])
 
     def heal(self) -> None:
-        """End every fault of the network."""
+        """End all network faults."""
         effects = {id(effect): effect for link in self.network.links.values() for effect in link.effects}
         for effect in effects.values():
             self.network.remove(effect)
 
 
 def is_member(configuration: Configuration, node_id: int) -> bool:
-    """Voter of either majority, or learner."""
+    """Return whether the node is an incoming voter, an outgoing voter or a learner."""
     return node_id in members(configuration) or node_id in configuration.learners_next

@@ -1,11 +1,11 @@
-"""One node's disk at the level of records: saves that take time, and what a crash leaves of those under way.
+"""A simulated disk that stores Raft records, with save latency and the loss of in-flight saves in a crash.
 
-    save ──► queue ──► sync under way (one for all that waited: group commit) ──► durable, `done` in order
+    save ──► queue ──► sync (one for all waiting saves: group commit) ──► durable, `done` in order
 
-Rule: `done` is called only when everything of the save is durable, and saves are done in the order in which they came.
-What recovery finds after a crash is the durable log and, of the saves under way, what `Disk.unsynced` says: a log is
-read up to its first hole, so also what survives out of order is a prefix of records; a snapshot is a file of its own.
-Knows nothing of Raft beyond its records.
+After a crash, recovery finds the durable log plus the part of the in-flight saves that `Disk.unsynced` allows. A log is
+read only up to its first hole, so the surviving records always form a prefix. A snapshot is a separate file.
+
+Invariant: `done` is called only when the whole save is durable, and saves complete in submission order.
 """
 
 from __future__ import annotations
@@ -24,11 +24,11 @@ _NO_STATE = HardState(Term(0), None, Index(0))
 
 
 class ReadFailed(Exception):
-    """A read gave EIO: the node has ended, and whatever it was doing with it."""
+    """A read failed with EIO, which stopped the node in the middle of its work."""
 
 
 class Records:
-    """A log, a hard state and a snapshot: as the node sees them, or as they are durable."""
+    """A log, a hard state and a snapshot, either as the node sees them or as they are durable."""
 
     __slots__ = ("entries", "first", "hard_state", "snapshot")
 
@@ -50,7 +50,7 @@ class Records:
         return None
 
     def write_entries(self, entries: list[Entry]) -> None:
-        """After the last one, or in the place of those from the first one's index on."""
+        """Append entries, replacing any existing ones from the first entry's index."""
         kept = self.entries
         at = entries[0].index - self.first
         if at != len(kept):
@@ -59,7 +59,7 @@ class Records:
         kept.extend(entries)
 
     def install(self, snapshot: Snapshot) -> None:
-        """A leader's snapshot takes the place of the log up to it, and of all of it where it does not fit."""
+        """Replace the log up to a leader's snapshot, or the whole log if it does not match the snapshot."""
         last = snapshot.meta.last_included_index
         fits = last >= self.first and self.term(last) == snapshot.meta.last_included_term
         self.entries = self.entries[last + 1 - self.first :] if fits else []
@@ -80,8 +80,8 @@ class Records:
         return other
 
 
-# One save under way: a hard state, entries, a snapshot, whether that is the node's own (which leaves the log alone),
-# and whom to tell when it is done.  A tuple, because one is made for every entry on every node.
+# An in-flight save: hard state, entries, snapshot, whether the snapshot is local (which leaves the log unchanged), and
+# the completion callback. It is a plain tuple because one is created for every entry on every node.
 Save: TypeAlias = tuple[HardState | None, list[Entry], Snapshot | None, bool, Callable[[], None]]
 
 
@@ -104,11 +104,12 @@ def _records_count(save: Save) -> int:
 
 
 class RecordDisk:
-    """A `StableLog` for the node, and a queue of saves.
+    """A node's `StableLog`, with a queue of saves.
 
-    failed: called, once, when an operation fails (EIO, ENOSPC), instead of `done`; the node cannot go on.
-    sync_more_us, stalled, fault: what is wrong with it now; see `faults.KINDS`.  fault is "", or what the next failing
-        operation is: "read", "write", "sync" or "full".
+    Attributes:
+        failed: Called once, instead of `done`, when an operation fails with EIO or ENOSPC. The node cannot continue.
+        sync_more_us, stalled: The active slowness and stall faults (see `faults.KINDS`).
+        fault: The next operation to fail ("read", "write", "sync" or "full"), or "".
     """
 
     __slots__ = (
@@ -145,7 +146,7 @@ class RecordDisk:
         self.durable = Records()
         self._seen = Records()
         self._queue: list[Save] = []
-        self._batch: list[Save] | None = None  # under sync
+        self._batch: list[Save] | None = None  # the saves being synced
         self._stalled_batch: list[Save] | None = None
         self.failed: Callable[[str], None] | None = None
         self.fault = ""
@@ -153,7 +154,7 @@ class RecordDisk:
         self.sync_more_us = 0
         self.syncs = self.held_syncs = self.slow_syncs = self.failures = self.lost_records = 0
 
-    # -- what the node reads -----------------------------------------------------------------------------------------
+    # -- reading -----------------------------------------------------------------------------------------------------
 
     @property
     def hard_state(self) -> HardState:
@@ -196,7 +197,7 @@ class RecordDisk:
         return [entry.index for entry in self.configurations()]
 
     def configurations(self) -> list[Entry]:
-        """The entries that change the configuration, in order."""
+        """Return the configuration entries in order."""
         return [entry for entry in self._seen.entries if entry.kind == CONFIGURATION]
 
     def read_snapshot(self) -> Snapshot | None:
@@ -208,7 +209,7 @@ class RecordDisk:
             self._fail("EIO")
             raise ReadFailed
 
-    # -- what it writes ----------------------------------------------------------------------------------------------
+    # -- writing -----------------------------------------------------------------------------------------------------
 
     def save(
         self,
@@ -217,7 +218,7 @@ class RecordDisk:
         snapshot: Snapshot | None,
         done: Callable[[], None],
     ) -> None:
-        """Queue it behind earlier saves; reads see it at once."""
+        """Queue a save after the earlier ones. Reads see it immediately."""
         seen = self._seen
         if hard_state is not None:
             seen.hard_state = hard_state
@@ -228,18 +229,18 @@ class RecordDisk:
         if self.fault:
             self._enqueue((hard_state, entries, snapshot, False, done))
             return
-        # As _enqueue, without the call: this is done for every entry on every node.
+        # This inlines _enqueue, because it runs for every entry on every node.
         if self._batch is None:
             self._begin_sync([(hard_state, entries, snapshot, False, done)])
         else:
             self._queue.append((hard_state, entries, snapshot, False, done))
 
     def save_snapshot(self, snapshot: Snapshot, done: Callable[[], None]) -> None:
-        """Keep a snapshot of the local state machine; read from when it is durable."""
+        """Save a snapshot of the local state machine. Reads see it once it is durable."""
         self._enqueue((None, [], snapshot, True, done))
 
     def compact(self, first_kept: int) -> None:
-        """Forget the entries before; the snapshot stands for them."""
+        """Discard the entries before `first_kept`, which the snapshot must cover."""
         snapshot = self.durable.snapshot
         covered = 0 if snapshot is None else snapshot.meta.last_included_index
         assert first_kept <= covered + 1, f"entries to {first_kept - 1} dropped, but the snapshot is at {covered}"
@@ -267,7 +268,7 @@ class RecordDisk:
 
     def _synced(self, batch: list[Save]) -> None:
         if batch is not self._batch:
-            return  # of a life that a crash has ended
+            return  # it belongs to an incarnation that has crashed
         if self.stalled:
             self.held_syncs += 1
             self._stalled_batch = batch
@@ -298,7 +299,7 @@ class RecordDisk:
             done()
 
     def resume(self) -> None:
-        """The stall is over."""
+        """End a stall."""
         self.stalled = False
         batch, self._stalled_batch = self._stalled_batch, None
         if batch is not None:
@@ -313,14 +314,14 @@ class RecordDisk:
     # -- crashes -----------------------------------------------------------------------------------------------------
 
     def unsynced(self) -> int:
-        """Records that are under way."""
+        """Return the number of records in flight."""
         return sum(_records_count(save) for save in self._under_way())
 
     def _under_way(self) -> list[Save]:
         return [*(self._batch or ()), *self._queue]
 
     def crash(self, mode: str) -> None:
-        """The node is gone; `mode` as `case.Disk.unsynced` (a killed process alone keeps what it wrote)."""
+        """Simulate a crash. `mode` is as in `case.Disk.unsynced`, and a killed process keeps all its writes."""
         saves = self._under_way()
         total = sum(_records_count(save) for save in saves)
         left = {"lost": 0, "kept": total}.get(mode)
@@ -343,7 +344,7 @@ class RecordDisk:
         self.fault = ""
 
     def _write_some(self, save: Save, most: int) -> int:
-        """The first records of a save, at most so many; how many it was.  A snapshot is whole or not there."""
+        """Persist at most the first `most` records of a save and return their number. A snapshot is atomic."""
         if most >= _records_count(save):
             _write(save, self.durable)
             return _records_count(save)
@@ -358,7 +359,7 @@ class RecordDisk:
         return written
 
     def wipe(self) -> None:
-        """Everything on it is lost."""
+        """Erase all data."""
         assert self._batch is None, "a disk is wiped while its node is down"
         self.durable = Records()
         self._seen = Records()

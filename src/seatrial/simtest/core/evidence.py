@@ -1,14 +1,14 @@
-"""The evidence that one fault did anything.  Rule: it starts without, and is set by what was counted."""
+"""The evidence that a fault took effect. It is false initially and is set only from observed counts."""
 
 from __future__ import annotations
 
 from typing import Final
 
-FOR_EVER_US: Final = 1 << 50  # a fault without a duration ends with the phase of faults
+FOR_EVER_US: Final = 1 << 50  # a fault without a duration lasts until the fault phase ends
 
 
 class Proof:
-    """Of one fault: its kind, and whether it bit."""
+    """One fault's kind, and whether it took effect."""
 
     __slots__ = ("bit", "kind")
 

@@ -1,8 +1,9 @@
-"""One simulated node: the pure Raft node with its clock, disk and machine, driven in the order that Raft demands.
+"""One simulated node, which drives a Raft core with its clock, disk and state machine.
 
-Rule (raft.ready): `messages` leave at once, the save is queued, what is committed is applied, reads are answered, and
-only when the save is durable do `messages_after_save` leave; several Readys may be on their way to the disk.  There is
-at most one timer under way for a node.  A crash leaves nothing behind but the disk.
+Invariant (see raft.ready): `messages` are sent, the save is queued, committed entries are applied and reads are
+completed. `messages_after_save` are sent only once the save is durable. Several Readys may be in flight.
+
+A node has at most one active timer. Only its disk survives a crash.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ from seatrial.simtest.core.trace import TIME_BITS, Digest, describe
 class Host:
     """A node that can crash, pause and restart."""
 
-    # A dictionary of so many names would be slow.
+    # An instance dict with this many attributes would be slow.
     __slots__ = (
         "_armed_us",
         "_backlog",
@@ -100,7 +101,7 @@ class Host:
         self.decoded = decoded
         self.filters = filters
         self.outbox = Outbox(Watch(self.node_id, disk), ledger, filters, {})
-        self.kept_down = 0  # how many faults keep it from starting again
+        self.kept_down = 0  # the number of faults that prevent a restart
         self.watch = Watch(self.node_id, disk)
         ledger.watches[self.node_id] = self.watch
         self.trace: Callable[[str], None] | None = None
@@ -108,10 +109,10 @@ class Host:
         self.keep_entries = 0
         self.crash_mode = "prefix"
         self.crash_point = ""
-        self.crashed_at: Callable[[str], None] | None = None  # told when a crash point was met
+        self.crashed_at: Callable[[str], None] | None = None  # called when a crash point is hit
         self.node: Any = None
         self.core: Any = None
-        self._raft: RaftNode | None = None  # the node, where it is Seatrial's own: calls are native in a compiled build
+        self._raft: RaftNode | None = None  # the node if it is Seatrial's own, for native calls in a compiled build
         self.service = Service(self.watch, ledger, decoded, 0)
         self.up = False
         self.paused = False
@@ -124,21 +125,21 @@ class Host:
         self._ticked_code = self._received_code | 1 << TIME_BITS + 8
         self._saved_code = self._received_code | 2 << TIME_BITS + 8
         self._out = True  # down or paused
-        self._now_us = 0  # on its own clock, when it was last called
+        self._now_us = 0  # its clock's reading at the last call
         self._random = world.stream(f"node {self.node_id}").random
         self._backlog: list[tuple[Callable[[Any], None], Any]] = []
-        self._saving: deque[Ready] = deque()  # on their way to the disk, and what waits behind them
-        self._timer = 0  # number of the one timer that counts
+        self._saving: deque[Ready] = deque()  # Readys being saved, and those queued behind them
+        self._timer = 0  # the number of the active timer
         self._armed_us: int | None = None  # on the node's own clock
 
     @property
     def machine(self) -> RegisterMachine:
         return self.service.machine
 
-    # -- life --------------------------------------------------------------------------------------------------------
+    # -- lifecycle ---------------------------------------------------------------------------------------------------
 
     def start(self) -> None:
-        """From what its disk holds."""
+        """Start the node from the state on its disk."""
         assert not self.up, f"node {self.node_id} runs"
         disk = self.disk
         disk.failed = self._disk_failed
@@ -161,7 +162,7 @@ class Host:
         self.drive()
 
     def crash(self, mode: str) -> None:
-        """`mode` as `case.Disk.unsynced`."""
+        """Crash the node. `mode` is as in `case.Disk.unsynced`."""
         if not self.up:
             return
         self._say(f"crashes, {self.disk.unsynced()} records unsynced ({mode})")
@@ -175,7 +176,7 @@ class Host:
         self.disk.crash(mode)
 
     def pause(self) -> None:
-        """Everything that comes waits, its clock does not."""
+        """Pause the node. Its input is queued while its clock keeps running."""
         if self.up and not self.paused:
             self._out = self.paused = True
             self._say("pauses")
@@ -190,19 +191,19 @@ class Host:
             self.world.after(0, callback, argument)
 
     def wipe(self) -> None:
-        """It loses its disk, and with it who it was."""
+        """Crash the node and erase its disk and configuration."""
         self.crash("lost")
         self.disk.wipe()
         self.watch.wiped()
         self.configuration = Configuration(())
 
     def condemn(self) -> None:
-        """Never run again: the run is over, and what is undone now must change nothing."""
+        """Stop the node permanently at the end of a run, so that undoing faults has no effect."""
         self.kept_down += 1 << 30
         self.crash("kept")
 
     def release(self) -> None:
-        """One fault fewer keeps it down; without any it starts again."""
+        """Remove one fault that keeps the node down, and restart it if none remain."""
         self.kept_down -= 1
         if not self.kept_down and not self.up:
             self.start()
@@ -215,10 +216,10 @@ class Host:
         if self.trace is not None:
             self.trace(f"{self.world.now_us:>10} node {self.node_id} {text}")
 
-    # -- what happens to it ------------------------------------------------------------------------------------------
+    # -- events ------------------------------------------------------------------------------------------------------
 
     def receive(self, message: Any, filtered: bool = False) -> None:
-        """A message arrives; filtered: and the filters have let it go on."""
+        """Handle an incoming message. `filtered` means that it has already passed the receive filters."""
         if self._out:
             self._receive_out(message)
             return
@@ -273,17 +274,17 @@ class Host:
         self._arm()
 
     def _arm(self) -> None:
-        """See to it that a timer fires at the node's deadline, or before; it is armed again then."""
+        """Ensure that a timer fires at or before the node's deadline. The timer rearms itself."""
         deadline = self.node.next_deadline()
         if self._armed_us is None or deadline < self._armed_us:
             self._armed_us = deadline
             self._timer += 1
             self.world.at(self.clock.world_time(deadline), self._timer_fired, self._timer)
 
-    # -- what is asked of it -----------------------------------------------------------------------------------------
+    # -- requests ----------------------------------------------------------------------------------------------------
 
     def submit(self, request: Request) -> None:
-        """Propose here, or pass it on to the leader; its outcome is known when it is applied here."""
+        """Propose or forward a command. Its outcome is known once it is applied on this node."""
         if not self._takes(self.submit, request):
             return
         self._now_us = now = self.clock.now_us()
@@ -299,7 +300,7 @@ class Host:
         self._drive_and_arm()
 
     def read(self, request: Request) -> None:
-        """A linearizable read, wherever this node stands."""
+        """Start a linearizable read, whatever this node's role is."""
         if not self._takes(self.read, request):
             return
         context = self.service.wait_to_read(request)
@@ -312,9 +313,9 @@ class Host:
         self._drive_and_arm()
 
     def call(self, action: Callable[[Any, int], Any]) -> Any:
-        """`action(node, now_us)` on a node that runs, then whatever follows from it; None where it does not run.
+        """Call `action(node, now_us)` and process its effects. Return None if the node is down or paused.
 
-        Raises ProposalRefused and whatever else the node refuses with.
+        ProposalRefused and any other exceptions from the node propagate.
         """
         if not self.up or self.paused:
             return None
@@ -324,7 +325,7 @@ class Host:
         return result
 
     def _drive_and_arm(self) -> None:
-        """After a call that may have brought the node's deadline nearer."""
+        """Process Readys and rearm the timer, after a call that may have brought the deadline forward."""
         try:
             self.drive()
         except ReadFailed:
@@ -340,10 +341,10 @@ class Host:
             return False
         return True
 
-    # -- the contract with the node ----------------------------------------------------------------------------------
+    # -- Ready processing --------------------------------------------------------------------------------------------
 
     def drive(self) -> None:
-        """Carry out every Ready, then have the ledger look."""
+        """Process all Readys, then check the invariants."""
         raft = self._raft
         if raft is None:
             self._drive_another()
@@ -351,7 +352,7 @@ class Host:
         own = raft._core
         watch, log = self.watch, own.log
         ready = raft.take_ready()
-        # A new commit enters the book before anyone can hear of it: this node may crash on the way.
+        # Record a new commit before any message can reveal it, because this node may crash partway through.
         commit = log.commit_index
         if commit != watch.commit:
             self.ledger.commit_seen(watch, own, commit, log.term(commit))
@@ -371,7 +372,7 @@ class Host:
             self.ledger.log_moved(watch, last, commit, applied)
 
     def _drive_another(self) -> None:
-        """As `drive`, of a core that is not Seatrial's."""
+        """Like `drive`, for a core that is not Seatrial's."""
         node, core, watch = self.node, self.core, self.watch
         while (ready := node.take_ready()) is not None:
             commit = core.log.commit_index
@@ -382,7 +383,7 @@ class Host:
         self.ledger.stepped(watch, core)
 
     def _carry_out(self, ready: Ready, role: int) -> bool:
-        """False where the node crashed over it."""
+        """Process one Ready. Return False if the node crashed while doing so."""
         finishes = False
         if self.trace is not None and (text := describe_ready(ready)):
             self._say(text)
@@ -393,7 +394,7 @@ class Host:
             if self.crash_point and self._crash_here("before-save"):
                 return False
             if ready.snapshot is not None:
-                self.watch.saved_index = 0  # what comes next stands behind the snapshot
+                self.watch.saved_index = 0  # the next entries follow the snapshot
             if ready.entries:
                 self.ledger.saved(self.watch, self.core, ready.entries)
             self.disk.save(ready.hard_state, ready.entries, ready.snapshot, self._saved)
@@ -423,10 +424,10 @@ class Host:
         return True
 
     def _saved(self, _: Any = None) -> None:
-        """The oldest save is durable: finish it, and what waited behind it without a save of its own."""
+        """Finish the oldest save, which is now durable, and the Readys without a save that were queued behind it."""
         saving = self._saving
         if not saving:
-            return  # it crashed while the disk reported
+            return  # the node crashed while the disk was reporting completions
         if self.paused:
             self._backlog.append((self._saved, None))
             return
@@ -444,7 +445,7 @@ class Host:
             return
 
     def _finish(self, ready: Ready) -> None:
-        """It is durable, and so is everything before it."""
+        """Finish a Ready now that it and all earlier ones are durable."""
         if ready.messages_after_save:
             if self.crash_point and self._crash_here("before-send"):
                 return
@@ -460,7 +461,7 @@ class Host:
     # -- snapshots ---------------------------------------------------------------------------------------------------
 
     def make_snapshot(self) -> bool:
-        """Save the machine's state as of now, then forget the log behind it; False where there is nothing to do."""
+        """Snapshot the state machine and then compact the log. Return False if no snapshot can be taken."""
         service = self.service
         if not self.up or not service.can_snapshot() or (self._raft is not None and self._raft.is_installing):
             return False
@@ -474,7 +475,7 @@ class Host:
 
     def _snapshot_saved(self, service: Service, index: int) -> None:
         if service is not self.service or not self.up:
-            return  # a life has ended meanwhile
+            return  # the node has crashed in the meantime
         service.snapshot_pending = False
         first_kept = index + 1 - self.keep_entries
         if first_kept > self.disk.first_index:

@@ -1,10 +1,11 @@
-"""The checkers of every step: what Raft promises of terms, votes, logs and commits, kept as one book for all nodes.
+"""Check Raft's invariants after every step, using one ledger for all nodes.
 
     election safety · vote once a term · leader append-only · log matching · leader completeness · state-machine safety
     committed on a quorum of durable logs · committed immutable · monotonic term, commit and applied
-    snapshot ≤ applied ≤ committed ≤ last · what is promised in a message is durable · replicas equal at equal index
+    snapshot ≤ applied ≤ committed ≤ last · acknowledged state is durable · replicas equal at equal index
 
-Rule: after each step only the node that moved is looked at, and only at what moved.  Looking changes nothing.
+Each check examines only the node that took the step, and only the state that changed. Checks have no side effects.
+
 Sources: Raft figure 3, §5.2 to §5.4, §7; dissertation §4.1 (the configuration in effect is the latest in the log).
 """
 
@@ -32,11 +33,11 @@ from seatrial.sim.world import World
 from seatrial.simtest.core.disk import RecordDisk
 
 PROMISES: Final = frozenset({AppendEntriesResponse, InstallSnapshotResponse, RequestVoteResponse, RequestVote})
-_INDEX_BITS: Final = 40  # (term, index) as one number
+_INDEX_BITS: Final = 40  # packs (term, index) into one integer
 
 
 class SafetyViolation(Exception):
-    """A promise of Raft was broken; ends the run."""
+    """A Raft invariant was violated, which ends the run."""
 
     def __init__(self, violation: Violation) -> None:
         super().__init__(f"{violation.name}: {violation.message}")
@@ -44,7 +45,7 @@ class SafetyViolation(Exception):
 
 
 class Watch:
-    """What was last seen of one node.  votes: by term, for as long as its disk lives."""
+    """The last observed state of one node. `votes` maps terms to candidates, and lasts as long as the node's disk."""
 
     __slots__ = (
         "applied",
@@ -68,24 +69,24 @@ class Watch:
         self.forget_volatile()
 
     def forget_volatile(self) -> None:
-        """It starts (again): only what is durable must hold."""
+        """Reset the volatile observations when the node starts, because only durable state must be preserved."""
         self.term = 0
         self.role = 0
         self.voted_for: int | None = None
         self.commit = 0
-        self.settled = 0  # the commit index when its last step was over
+        self.settled = 0  # the commit index at the end of its last step
         self.applied = 0
         self.last = 0
-        self.saved_index = 0  # of the entry saved last, and its term
+        self.saved_index = 0  # the index of the last saved entry; its term is below
         self.saved_term = 0
 
     def wiped(self) -> None:
-        """Its disk is gone, by a fault that makes it a new node."""
+        """Forget the votes after a disk wipe, which makes this a new node."""
         self.votes = {}
 
 
 class Ledger:
-    """The book: who led which term, and what is committed.  Index 0 of the lists is the position before the first."""
+    """The global record of each term's leader and of all committed entries. List index 0 precedes the first entry."""
 
     __slots__ = (
         "_by_id",
@@ -103,20 +104,20 @@ class Ledger:
 
     def __init__(self, world: World, configuration: Configuration) -> None:
         self._world = world
-        self.configuration = configuration  # the newest that was applied anywhere
+        self.configuration = configuration  # the newest applied on any node
         self.configuration_index = 0
         self.watches: dict[int, Watch] = {}
         self.leaders: dict[int, int] = {}  # term -> node
         self.terms: list[int] = [0]  # of the committed entries
-        self.commit_terms: list[int] = [0]  # in which leader's term each was committed
+        self.commit_terms: list[int] = [0]  # the leader's term when each was committed
         self.entries: list[Entry | None] = [None]  # as first applied
-        self.chains: list[int] = [0]  # the machine's checksum after applying each
+        self.chains: list[int] = [0]  # the state machine's checksum after each
         self.snapshots: dict[int, tuple[int, int]] = {}  # index -> checksum and size of the machine's state
-        self._by_id: dict[int, tuple[Entry, int | None]] = {}  # every entry that was ever saved, and the term before it
+        self._by_id: dict[int, tuple[Entry, int | None]] = {}  # every entry ever saved, with the preceding entry's term
 
     @property
     def committed(self) -> int:
-        """The highest index that was ever committed anywhere."""
+        """The highest index ever committed on any node."""
         return len(self.terms) - 1
 
     def broken(self, name: str, message: str, **detail: Any) -> SafetyViolation:
@@ -129,7 +130,7 @@ class Ledger:
     # -- after every step --------------------------------------------------------------------------------------------
 
     def stepped(self, watch: Watch, core: Any) -> None:
-        """The node was called and its effects were carried out."""
+        """Check a node after a call and its effects have been processed."""
         log = core.log
         commit = log.commit_index
         if commit != watch.commit:
@@ -139,7 +140,7 @@ class Ledger:
         self.log_moved(watch, log.last_index, commit, log.last_applied)
 
     def log_moved(self, watch: Watch, last: int, commit: int, applied: int) -> None:
-        """As `stepped`, of a node whose commit index was seen, and whose term, role and vote are those of the watch."""
+        """Check the log indexes. This is the part of `stepped` that follows the commit and role checks."""
         if not watch.applied <= applied <= commit <= last:
             raise self.broken(
                 "index-order",
@@ -154,7 +155,7 @@ class Ledger:
         watch.settled = commit
 
     def role_moved(self, watch: Watch, core: Any) -> None:
-        """Its term, role or vote is another."""
+        """Check a change of term, role or vote."""
         term = core.term
         node_id = watch.node_id
         if term < watch.term:
@@ -179,7 +180,7 @@ class Ledger:
         self.check_complete(node_id, core, "leader-completeness", term)
 
     def check_complete(self, node_id: int, core: Any, name: str, term: int) -> None:
-        """Does its log hold everything that was committed in terms before `term`?"""
+        """Check that the node's log has every entry committed in a term before `term`."""
         log = core.log
         first = log.first_index
         index = len(self.terms) - 1
@@ -193,7 +194,7 @@ class Ledger:
             index -= 1
 
     def commit_seen(self, watch: Watch, core: Any, commit: int, term: int | None) -> None:
-        """A node's commit index has moved, to `commit`, where its log has `term`; entered before it is applied."""
+        """Check and record a new commit index before it is applied. `term` is the node's term at that index."""
         node_id = watch.node_id
         if commit < watch.commit:
             raise self.broken("commit-went-back", f"node {node_id} went from {watch.commit} to {commit}")
@@ -212,7 +213,7 @@ class Ledger:
         node_id = watch.node_id
         log = core.log
         configuration = core.configuration
-        # A leader that removes itself commits that and steps down in one step.
+        # A leader that removes itself commits the removal and steps down in the same step.
         leads = core.role == LEADER or (watch.role == LEADER and watch.term == core.term)
         if not leads or not self._is_on_quorum(configuration, commit, term):
             raise self.broken(
@@ -252,10 +253,10 @@ class Ledger:
     def _holders(self, index: int) -> str:
         return ", ".join(f"node {n} has {w.disk.durable.term(index)}/{index}" for n, w in self.watches.items())
 
-    # -- what is saved and sent --------------------------------------------------------------------------------------
+    # -- saves and messages ------------------------------------------------------------------------------------------
 
     def saved(self, watch: Watch, core: Any, entries: list[Entry]) -> None:
-        """A node hands these entries to its disk."""
+        """Check the entries that a node is about to save."""
         first = entries[0].index
         if first <= watch.settled:
             raise self.broken(
@@ -276,7 +277,7 @@ class Ledger:
         watch.saved_term = entry.term
 
     def _check_same(self, watch: Watch, entry: Entry, before: int | None, known: tuple[Entry, int | None]) -> None:
-        """Equal (index, term): equal entries, behind entries of equal terms; a compacted one's term is not known."""
+        """Check log matching: equal (index, term) implies equal entries and, unless compacted, equal previous terms."""
         if known[0] != entry or (before is not None and known[1] is not None and known[1] != before):
             raise self.broken(
                 "log-matching",
@@ -285,14 +286,14 @@ class Ledger:
             )
 
     def promised(self, watch: Watch, message: Message) -> None:
-        """A node sends a message that promises something: it must be durable now."""
+        """Check that the state promised by an outgoing vote or acknowledgement is durable."""
         if isinstance(message, AppendEntriesResponse):
             if message.success:
                 self.acknowledged(watch, message.match_index, message.term)
         elif isinstance(message, InstallSnapshotResponse):
             index = message.last_included_index
             known = self.snapshots.get(index)
-            if known is not None and message.next_offset >= known[1]:  # it says that it has all of it
+            if known is not None and message.next_offset >= known[1]:  # it acknowledges the whole snapshot
                 self.acknowledged(watch, index, message.term)
         elif isinstance(message, RequestVoteResponse):
             if message.vote_granted:
@@ -301,9 +302,10 @@ class Ledger:
             self._check_vote(watch, message.term, watch.node_id)
 
     def acknowledged(self, watch: Watch, index: int, term: int) -> None:
-        """In this term it says that it has everything up to the index.
+        """Check that the entries up to `index`, which the node acknowledges in `term`, are durable.
 
-        Once a later term is durable here, its leader may have replaced that in the very sync that made it durable.
+        If a later term is already durable, its leader may have replaced those entries in the same sync, so they are not
+        checked.
         """
         durable = watch.disk.durable
         last = durable.first + len(durable.entries) - 1
@@ -331,10 +333,10 @@ class Ledger:
                 f"node {watch.node_id} votes for {candidate} in term {term}; durable is {durable}",
             )
 
-    # -- what is applied ---------------------------------------------------------------------------------------------
+    # -- applied state -----------------------------------------------------------------------------------------------
 
     def applied(self, watch: Watch, entry: Entry, chain: int) -> None:
-        """A machine has applied the entry, and its checksum is `chain` now."""
+        """Check an applied entry and the state machine's resulting checksum."""
         index = entry.index
         known = self.entries[index]
         if known is None:
@@ -356,7 +358,7 @@ class Ledger:
             raise self.broken("replicas-differ", f"node {watch.node_id} has another state after entry {index}")
 
     def restored(self, watch: Watch, index: int, chain: int) -> None:
-        """A machine was restored from a snapshot."""
+        """Check a state machine that was restored from a snapshot."""
         if index > self.committed:
             raise self.broken(
                 "index-order", f"node {watch.node_id}: its snapshot is at {index}, which nobody committed"

@@ -1,8 +1,9 @@
-"""The state machine of the core level: integer registers, and sessions that make a retry harmless.
+"""The core level's state machine: integer registers, with sessions that make retries idempotent.
 
-It has the duties of `machines.kv`, which costs ten times as much to apply: a digest of everything applied, answers
-that are remembered for each session and are part of the snapshot, and a snapshot that is equal on equal replicas.
-Rule: `apply` depends on the state and the entry alone.  Knows nothing of who asks.
+It provides the same guarantees as `state.kv` at a tenth of the cost: a digest of all applied entries, per-session
+results that are included in snapshots, and equal snapshots on equal replicas.
+
+Invariant: `apply` depends only on the state and the entry.
 """
 
 from __future__ import annotations
@@ -17,11 +18,11 @@ _COMMAND: Final = Struct(">IIIq")  # client, sequence (0: no session), key, valu
 _HEAD: Final = Struct(">QII")  # index, chain, number of keys
 _REGISTER: Final = Struct(">Iqq")  # key, value, version
 _SESSION: Final = Struct(">IIq")  # client, sequence, version
-NO_VALUE: Final = 0  # of a register that was never written
+NO_VALUE: Final = 0  # the value of a register that was never written
 
 
 class Command:
-    """A write.  With `sequence` 0 it has no session, and is applied whenever it comes."""
+    """A write. With `sequence` 0 it has no session and is applied every time it appears in the log."""
 
     __slots__ = ("client", "key", "sequence", "value")
 
@@ -32,7 +33,7 @@ class Command:
         self.value = value
 
     def encode(self, size: int) -> bytes:
-        """At least `size` bytes; the rest is filled up."""
+        """Encode the command, padded to at least `size` bytes."""
         return _COMMAND.pack(self.client, self.sequence, self.key, self.value).ljust(size, b".")
 
 
@@ -42,10 +43,10 @@ def decode(data: bytes) -> Command:
 
 
 class RegisterMachine:
-    """Registers by key; a register's version is the index of its last write.
+    """Registers by key. A register's version is the index of its last write.
 
-    chain: a checksum over every entry applied since the beginning, in their order.
-    decoded: commands by their bytes, shared by the replicas of one simulation, which all apply the very same bytes.
+    `chain` is a running checksum of all applied entries. `decoded` caches commands by their bytes, and is shared by all
+    replicas of one simulation.
     """
 
     __slots__ = ("_decoded", "_registers", "_sessions", "applied_index", "chain")
@@ -62,9 +63,9 @@ class RegisterMachine:
         return NO_VALUE if register is None else register[0]
 
     def apply(self, entry: Entry) -> int:
-        """The next committed entry; gives the version that it wrote, or had written when it came before.
+        """Apply the next committed entry and return the version that it wrote, or originally wrote if it is a retry.
 
-        0 for one that is no command, or is repeated so late that its answer is forgotten.
+        Return 0 if it is not a command, or is a retry so late that its result has been discarded.
         """
         index: int = entry.index
         assert index == self.applied_index + 1, f"{entry} was handed out after {self.applied_index}"
@@ -92,7 +93,7 @@ class RegisterMachine:
         return b"".join(parts)
 
     def restore(self, data: bytes) -> None:
-        """Replace the state by a snapshot's.  Raises struct.error where it is none."""
+        """Replace the state with a snapshot. Raises struct.error for invalid data."""
         self.applied_index, self.chain, count = _HEAD.unpack_from(data)
         registers_end = _HEAD.size + count * _REGISTER.size
         registers = _REGISTER.iter_unpack(data[_HEAD.size : registers_end])

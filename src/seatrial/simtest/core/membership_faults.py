@@ -1,7 +1,7 @@
-"""Changes of members and wiped nodes, as an operator would carry them out: ask the leader until it is done.
+"""Membership changes and disk wipes, performed as an operator would, by retrying at the leader until they succeed.
 
-Rule: a node's disk is wiped only after its removal is committed, for a node that forgot its votes must not count in any
-quorum that remembers them; it comes back as a learner, and is promoted when it has caught up.
+Invariant: a node's disk is wiped only after its removal is committed, because a node that has lost its votes must not
+count in any quorum that relies on them. It returns as a learner and is promoted once it has caught up.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ RETRY_US: Final = 50_000
 
 
 def change_members(cluster: CoreCluster, fault: Fault, proof: Proof) -> Steps:
-    """`fault.mode` is one of `faults.MEMBERSHIP_CHANGES`; tried until it is done, or until the fault ends."""
+    """Perform the change in `fault.mode` (see `faults.MEMBERSHIP_CHANGES`), retrying until the fault ends."""
     until = cluster.world.now_us + (fault.duration_us or FOR_EVER_US)
     for step in _PLANS[fault.mode](cluster, [NodeId(node_id) for node_id in fault.nodes]):
         while not step(cluster):
@@ -33,7 +33,7 @@ def change_members(cluster: CoreCluster, fault: Fault, proof: Proof) -> Steps:
 
 
 def wipe(cluster: CoreCluster, fault: Fault, proof: Proof) -> Steps:
-    """Remove the node, wipe it, and let it come back as a new one."""
+    """Remove a node, wipe its disk, and add it back as a new member."""
     until = cluster.world.now_us + (fault.duration_us or FOR_EVER_US)
     node_id, host = NodeId(fault.nodes[0]), cluster.hosts[fault.nodes[0]]
     while cluster.is_member_anywhere(node_id):
@@ -57,18 +57,20 @@ def wipe(cluster: CoreCluster, fault: Fault, proof: Proof) -> Steps:
 
 
 def once_more(cluster: CoreCluster) -> list[Step]:
-    """Out of joint consensus, whoever entered it and did not ask to leave; then a node that there is not comes and goes
-    as a learner: a cluster that has changed its members can change them again."""
+    """Return steps that verify that the membership can still be changed.
+
+    They leave any explicit joint consensus, then add and remove a nonexistent node as a learner.
+    """
     stranger = [NodeId(max(cluster.hosts) + 1)]
     return [_not_joint, *_add_learner(cluster, stranger), *_remove(cluster, stranger)]
 
 
 def leaves_by_itself(configuration: Configuration) -> bool:
-    """It is joint, and a leader that commits it must leave it unasked."""
+    """Return whether the configuration is joint and the leader must leave it automatically."""
     return bool(configuration.voters_outgoing) and configuration.auto_leave
 
 
-# -- steps: each says whether it is done, and asks for it where it is not ----------------------------------------------
+# -- steps: each returns whether it is done, and otherwise requests its change -----------------------------------------
 
 Step: TypeAlias = Callable[[CoreCluster], bool]
 
@@ -95,13 +97,13 @@ def _leave(cluster: CoreCluster) -> None:
 
 
 def _committed(cluster: CoreCluster) -> Configuration | None:
-    """What the leader knows to be committed; None while nobody leads."""
+    """Return the leader's committed configuration, or None if there is no leader."""
     leader = cluster.leader()
     return None if leader is None else leader.node.committed_configuration
 
 
 def _not_joint(cluster: CoreCluster) -> bool:
-    """Asks to leave only what nobody leaves unasked."""
+    """Return whether joint consensus has ended, and request that if it does not end automatically."""
     configuration = _committed(cluster)
     if configuration is None:
         return False
@@ -111,7 +113,7 @@ def _not_joint(cluster: CoreCluster) -> bool:
 
 
 def _until(holds: Callable[[Configuration], bool], changes: Sequence[tuple[int, NodeId]]) -> Step:
-    """Ask for the changes until the committed configuration is as wanted, and not joint."""
+    """Return a step that requests `changes` until the committed configuration satisfies `holds` and is not joint."""
 
     def step(cluster: CoreCluster) -> bool:
         configuration = _committed(cluster)
@@ -145,14 +147,14 @@ def _remove(cluster: CoreCluster, nodes: Sequence[NodeId]) -> list[Step]:
 
 
 def _replace(cluster: CoreCluster, nodes: Sequence[NodeId]) -> list[Step]:
-    """The first by the second, in one joint change."""
+    """Replace the first node with the second in one joint change."""
     old, new = nodes[0], nodes[1]
     swap = _until(lambda c: new in c.voters and old not in c.voters, [(REMOVE, old), (ADD_VOTER, new)])
     return [*_add_learner(cluster, [new]), swap]
 
 
 def _joint_explicit(cluster: CoreCluster, nodes: Sequence[NodeId]) -> list[Step]:
-    """Into joint consensus with the node added as a learner, or removed where it is a member; then out, when asked."""
+    """Enter joint consensus by removing the node or, if it is not a member, adding it as a learner. Then leave it."""
     node = nodes[0]
 
     def enter(cluster: CoreCluster) -> bool:

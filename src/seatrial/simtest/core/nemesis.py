@@ -1,7 +1,7 @@
-"""The faults of a case, carried out on a cluster: each is a generator that does it, waits, and undoes it.
+"""Inject a case's faults into a core cluster. Each fault is a generator that applies it, waits and undoes it.
 
-Rule: ending a generator undoes its fault, whenever that is; what a fault did is counted as its evidence; chance that a
-fault has of its own comes from a stream named after the fault.  Membership and wiping are in `reconfiguring`.
+Closing a generator at any time undoes its fault. Observed effects are counted as the fault's evidence, and its
+randomness comes from a stream named after it. Membership changes and wipes are in `membership_faults`.
 """
 
 from __future__ import annotations
@@ -165,7 +165,7 @@ def _failing_disk(cluster: CoreCluster, fault: Fault, proof: Proof) -> Steps:
     hosts = _hosts(cluster, fault)
     seen = sum(host.disk.failures for host in hosts)
     for host in hosts:
-        host.kept_down += 1  # once it has ended
+        host.kept_down += 1  # keeps it down once the failure has stopped it
         if host.up:
             host.disk.fault = "full" if fault.kind == "disk-full" else fault.mode or "write"
     try:
@@ -209,7 +209,7 @@ def _clock_jump(cluster: CoreCluster, fault: Fault, proof: Proof) -> Steps:
             host.clock.jump_wall(-int(fault.value))
 
 
-# -- the cluster's own operations --------------------------------------------------------------------------------------
+# -- cluster operations ------------------------------------------------------------------------------------------------
 
 
 def _transfer(cluster: CoreCluster, fault: Fault, proof: Proof) -> Steps:
@@ -261,7 +261,7 @@ CARRIED_OUT: Final[Mapping[str, Callable[[CoreCluster, Fault, Proof], Steps]]] =
 
 
 class Nemesis:
-    """Carries out a case's faults, each at its time, until `end`."""
+    """Injects each of a case's faults at its scheduled time, until `end` is called."""
 
     def __init__(self, cluster: CoreCluster) -> None:
         self._cluster = cluster
@@ -293,14 +293,14 @@ class Nemesis:
             self._cluster.world.after(wait_us, self._step, number)
 
     def end(self) -> None:
-        """Undo whatever lasts, in the order in which it began."""
+        """Undo all active faults in the order of the case."""
         running, self._running = self._running, {}
         for number in sorted(running):
             steps: Any = running[number]
             steps.close()
 
     def bit(self) -> dict[str, tuple[int, int]]:
-        """For each kind: how often it was carried out, how often there is evidence."""
+        """Return (times injected, times with evidence of an effect) for each fault kind."""
         counts: dict[str, tuple[int, int]] = {}
         for number in sorted(self._proofs):
             proof = self._proofs[number]

@@ -1,8 +1,7 @@
-"""The network between nodes: one directed link for each pair, each with a stream of its own.
+"""The core level's network, with one directed link and RNG stream for each pair of nodes.
 
-Rule: a link keeps the order of what is sent over it, as a connection does, unless a fault says otherwise; whatever a
-fault does to a message is counted as its evidence.
-Knows nothing of what the messages mean.
+Like a connection, a link preserves message order unless a fault changes that. Every effect of a fault on a message is
+counted as its evidence.
 """
 
 from __future__ import annotations
@@ -15,15 +14,15 @@ from seatrial.server.raft.messages import AppendEntries, ForwardProposal, Instal
 from seatrial.sim.case import Network
 from seatrial.sim.world import World
 
-MESSAGE_BYTES: Final = 40  # of a message without its payload, on a slow link
-_TAIL_TIMES: Final = 10  # a delay of the tail is so many times as long, and up to
-_TAIL_TIMES_MORE: Final = 40  # so many times more
+MESSAGE_BYTES: Final = 40  # the size of a message without payload, for bandwidth limits
+_TAIL_TIMES: Final = 10  # a tail delay is multiplied by this, plus up to
+_TAIL_TIMES_MORE: Final = 40  # this much more
 
 Receive = Callable[[Any], None]
 
 
 class Effect:
-    """A fault on a link while it lasts.  hits: messages that it changed anything for."""
+    """An active fault on some links. `hits` counts the messages that it affected."""
 
     __slots__ = ("busy_until_us", "held", "hits", "kind", "value")
 
@@ -31,12 +30,12 @@ class Effect:
         self.kind = kind
         self.value = value
         self.hits = 0
-        self.held: list[tuple[Link, Any]] = []  # of a clog
-        self.busy_until_us = 0  # of a slow link
+        self.held: list[tuple[Link, Any]] = []  # messages held by a clog
+        self.busy_until_us = 0  # for a bandwidth limit
 
 
 class Link:
-    """Everything that node `sender` sends to node `to`."""
+    """The directed link from node `sender` to node `to`."""
 
     __slots__ = (
         "_arrival_us",
@@ -65,14 +64,14 @@ class Link:
         self._duplicate_below = settings.loss + settings.duplicate
         self._tail_below = settings.loss + settings.duplicate + settings.tail
         self._spread = (high - low) / (1 - self._tail_below) if self._tail_below < 1 else 0.0
-        self._arrival_us = 0  # of the message sent last
+        self._arrival_us = 0  # of the last message sent
         self.effects: list[Effect] = []
 
     def send(self, message: Any) -> None:
         if self.effects:
             self._send_through_faults(message)
             return
-        # One draw decides the message's fate and, where that is the usual one, its delay as well.
+        # One random number decides the message's fate and, in the common case, its delay too.
         draw = self._random()
         if draw < self._tail_below:
             self._send_unusual(message, draw, 0)
@@ -87,7 +86,7 @@ class Link:
         heappush(world.queue, (arrival, number, self._receive, message))
 
     def _send(self, message: Any, late_us: int) -> None:
-        """As `send`, through no fault of the case, but so much later."""
+        """Like `send`, but bypassing the active faults and adding a delay of `late_us`."""
         draw = self._random()
         if draw < self._tail_below:
             self._send_unusual(message, draw, late_us)
@@ -95,7 +94,7 @@ class Link:
             self._send_in_order(message, self._low + int((draw - self._tail_below) * self._spread) + late_us)
 
     def _send_unusual(self, message: Any, draw: float, late_us: int) -> None:
-        """Lost, sent twice, or in the tail."""
+        """Lose or duplicate a message, or give it a tail delay."""
         if draw < self._loss_below:
             return
         delay = self._low + int(self._random() * self._spread)
@@ -110,11 +109,11 @@ class Link:
         self._world.at(self._arrival_us, self._receive, message)
 
     def forget(self) -> None:
-        """What comes next is behind nothing: all that was under way is lost, or is to be overtaken."""
+        """Stop ordering new messages after those in flight, which are lost or may be overtaken."""
         self._arrival_us = 0
 
     def calm(self) -> None:
-        """From now on it loses and repeats nothing, and nothing takes long."""
+        """Disable the link's baseline loss, duplication and tail latency."""
         self._spread *= 1 - self._tail_below
         self._loss_below = self._duplicate_below = self._tail_below = 0.0
 
@@ -154,7 +153,7 @@ class Link:
             self._send(message, late_us)
 
     def _queue_behind(self, effect: Effect, message: Any) -> int:
-        """How long it takes until the last byte of the message is on its way over the slow link."""
+        """Return the time until the message's last byte has left the rate-limited link."""
         now = self._world.now_us
         starts = max(now, effect.busy_until_us)
         effect.busy_until_us = starts + int(size_of(message) * 1_000_000 / max(effect.value, 1.0))
@@ -162,7 +161,7 @@ class Link:
 
 
 def size_of(message: Any) -> int:
-    """About how many bytes it has on the wire."""
+    """Return the approximate size of a message on the wire."""
     if isinstance(message, AppendEntries):
         return MESSAGE_BYTES + sum(len(entry.data) + 16 for entry in message.entries)
     if isinstance(message, InstallSnapshot | ForwardProposal):
@@ -171,7 +170,7 @@ def size_of(message: Any) -> int:
 
 
 class CoreNetwork:
-    """All links.  `links[sender, to]`."""
+    """All links, indexed as `links[sender, to]`."""
 
     __slots__ = ("links",)
 
@@ -184,7 +183,7 @@ class CoreNetwork:
         }
 
     def calm(self) -> None:
-        """What the case says of loss, repetition and long delays is over; faults that last are not touched."""
+        """Disable baseline loss, duplication and tail latency on all links. Active faults are unaffected."""
         for link in self.links.values():
             link.calm()
 
@@ -193,7 +192,7 @@ class CoreNetwork:
             self.links[tuple(pair)].effects.append(effect)
 
     def remove(self, effect: Effect) -> None:
-        """End it everywhere; what it held is released in one burst."""
+        """End a fault on all links, and release its held messages in one burst."""
         for link in self.links.values():
             if effect in link.effects:
                 link.effects.remove(effect)

@@ -1,6 +1,6 @@
-"""Where a node's messages leave: what they promise is checked, filters judge them, links carry them.
+"""A node's outgoing path, which checks messages, passes them through the filters and puts them on the links.
 
-Rule: a promise is looked at in the moment in which it is sent.  Knows nothing of why messages are sent.
+Votes and acknowledgements are checked for durability at the moment that they are sent.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from seatrial.simtest.core.network import Link
 
 
 class Outbox:
-    """Of one node.  all_links: by (sender, receiver); a filter may let messages of other nodes go on."""
+    """One node's outbox. It needs `all_links`, by (sender, receiver), because a filter may release others' messages."""
 
     __slots__ = ("_all_links", "_filters", "_ledger", "_links", "_watch")
 
@@ -29,7 +29,7 @@ class Outbox:
         self._links = {to: link for (sender, to), link in all_links.items() if sender == watch.node_id}
 
     def send(self, messages: list[Any], leads: bool) -> None:
-        """leads: a leader promises nothing but its commits, which the ledger sees otherwise."""
+        """Send messages. A leader's are not checked, because the ledger checks its commits separately."""
         if not leads:
             for message in messages:
                 if type(message) is AppendEntriesResponse:
@@ -48,7 +48,7 @@ class Outbox:
                 link.send(message)
 
     def _pass_on(self, _: int, message: Any) -> None:
-        """A filter let it go on: over the link of whoever it says it is from."""
+        """Put a filter's output on the link of the message's sender."""
         link = self._all_links.get((message.sender, message.to))
         if link is not None:
             link.send(message)

@@ -1,7 +1,8 @@
-"""After the faults: heal a connected core, and it must elect, converge and serve; then all; then after a power cut.
+"""The liveness checks after the faults: the cluster must elect a leader, converge and serve requests.
 
-Rule: everything waits for a condition with a limit in virtual time, and says what it last saw.  What is left at the end
-is compared: replicas at an equal index, and every write that was acknowledged.
+This is checked for a minimal connected quorum, then for all nodes, and again after a total power loss. Every wait has a
+limit in virtual time and reports the last state that it saw. Finally, replicas are compared at equal indexes and every
+acknowledged write is looked up.
 """
 
 from __future__ import annotations
@@ -19,20 +20,20 @@ from seatrial.simtest.core.host import Host
 from seatrial.simtest.core.machine import Command, decode
 
 PROBE_RETRY_US = 50_000
-_PROBE_SESSION = 1_000_000  # the first session of a probe; clients have small numbers
+_PROBE_SESSION = 1_000_000  # the first session id for probes; clients use small ids
 
 
 def patience_us(cluster: CoreCluster) -> int:
-    """How long recovery may take: generous, for it is the proof of liveness and not of speed."""
+    """Return the time allowed for recovery. It is generous, because this tests liveness and not speed."""
     case = cluster.case
     return 20_000_000 + 60 * case.raft.election_timeout_us + 500 * case.disk.sync_us[1] + 500 * case.network.delay_us[1]
 
 
-# -- who must recover --------------------------------------------------------------------------------------------------
+# -- the nodes that must recover ---------------------------------------------------------------------------------------
 
 
 def connected_core(cluster: CoreCluster) -> list[int]:
-    """A random set of nodes, as small as it can be, that has a majority of every configuration that any node holds."""
+    """Return a small random set of nodes that contains a majority of every running node's configuration."""
     order = sorted(cluster.hosts)
     cluster.world.stream("core").shuffle(order)
     groups: list[Sequence[int]] = []
@@ -57,13 +58,13 @@ def _has_majority(nodes: Iterable[int], group: Sequence[int]) -> bool:
 
 
 def leader_among(cluster: CoreCluster, nodes: Iterable[int]) -> Host | None:
-    """The one of the highest term.  One that is cut off from these nodes may not know yet that it leads no more."""
+    """Return the leader with the highest term among `nodes`. A partitioned leader elsewhere may be stale."""
     leading = [host for host in (cluster.hosts[node_id] for node_id in nodes) if host.up and host.node.is_leader]
     return max(leading, key=lambda host: int(host.core.term), default=None)
 
 
 def members_in(cluster: CoreCluster, nodes: Iterable[int]) -> list[Host]:
-    """Those of the nodes that their leader's configuration names; all others need not follow."""
+    """Return those of `nodes` that are in their leader's configuration. The others need not follow it."""
     leader = leader_among(cluster, nodes)
     if leader is None:
         return []
@@ -73,7 +74,7 @@ def members_in(cluster: CoreCluster, nodes: Iterable[int]) -> list[Host]:
 
 
 def has_converged(cluster: CoreCluster, nodes: Iterable[int]) -> bool:
-    """One of the nodes leads, and all members among them have applied its whole log."""
+    """Return whether one of the nodes is leader and all members among them have applied its whole log."""
     leader = leader_among(cluster, nodes)
     if leader is None or leader.core.log.commit_index != leader.core.log.last_index:
         return False
@@ -83,7 +84,7 @@ def has_converged(cluster: CoreCluster, nodes: Iterable[int]) -> bool:
 
 
 def recover(cluster: CoreCluster, nodes: Sequence[int]) -> None:
-    """Wait until these nodes elect, converge and serve.  Raises NotReached."""
+    """Wait until these nodes elect a leader, converge and serve requests. Raises NotReached."""
     within = patience_us(cluster)
     cluster.run_until(lambda: all(client.is_idle for client in cluster.clients), within_us=within)
     cluster.run_until(lambda: has_converged(cluster, nodes), within_us=within, step_us=20_000)
@@ -97,7 +98,7 @@ def recover(cluster: CoreCluster, nodes: Sequence[int]) -> None:
 
 
 def await_end_of_changes(cluster: CoreCluster) -> None:
-    """A change of members that is to complete by itself does, whichever leader began it.  Raises NotReached."""
+    """Wait until an automatic joint change completes, whichever leader started it. Raises NotReached."""
 
     def is_over() -> bool:
         leader = cluster.leader()
@@ -110,7 +111,7 @@ def await_end_of_changes(cluster: CoreCluster) -> None:
 
 
 def change_members_again(cluster: CoreCluster) -> None:
-    """Where members were changed they can be changed again, and nobody stays in joint consensus.  Raises NotReached."""
+    """If the membership was changed, verify that it can be changed again. Raises NotReached."""
     if not cluster.ledger.configuration_index:
         return
     try:
@@ -121,7 +122,7 @@ def change_members_again(cluster: CoreCluster) -> None:
 
 
 class Probe:
-    """One write or read at one of the nodes, asked again until it is answered; part of the history."""
+    """One write or read that is retried until it succeeds, and is recorded in the history."""
 
     __slots__ = ("_client", "_cluster", "_host", "_nodes", "_request", "_value", "done", "key", "writes")
 
@@ -161,7 +162,7 @@ class Probe:
         if result is None:
             self._host = (
                 leader_among(self._cluster, self._nodes) or self._host
-            )  # where it is not served, the leader must
+            )  # if this node rejects it, the leader must serve it
             return
         self.done = True
         recorder = self._cluster.recorder
@@ -172,11 +173,11 @@ class Probe:
         recorder.add(self._client, OpType.OK, self._name, self.key, value, None, node_id)
 
 
-# -- what must be equal, and what must still be there ------------------------------------------------------------------
+# -- final state checks ------------------------------------------------------------------------------------------------
 
 
 def compare_replicas(cluster: CoreCluster) -> None:
-    """Equal states at an equal index.  Raises SafetyViolation."""
+    """Check that replicas at the same index have the same state. Raises SafetyViolation."""
     states: dict[int, tuple[int, bytes]] = {}
     for host in cluster.hosts.values():
         if not host.up or not host.machine.applied_index:
@@ -191,7 +192,7 @@ def compare_replicas(cluster: CoreCluster) -> None:
 
 
 def find_acknowledged(cluster: CoreCluster) -> None:
-    """Every acknowledged write stands in the log at the index that its client was told.  Raises SafetyViolation."""
+    """Check that every acknowledged write is in the log at its reported index. Raises SafetyViolation."""
     ledger = cluster.ledger
     for index, key, value in cluster.recorder.acknowledged:
         entry = ledger.entries[index] if index <= ledger.committed else None

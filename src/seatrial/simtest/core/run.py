@@ -1,7 +1,9 @@
-"""Runs one case at the core level: faults and load, then recovery, then a power cut of everything, then the verdict.
+"""Run one case at the core level: faults and load, recovery, a total power loss, and the final checks.
 
-Rule: the outcome is a function of the case alone.  The first broken promise ends the run; an exception in a node is one
-("crash"), as is a run without end ("event-storm") and a cluster that does not recover ("liveness").
+The first violation ends the run. An exception in a node ("crash"), a run that does not end ("event-storm") and a
+cluster that does not recover ("liveness") are violations too.
+
+Invariant: the outcome depends only on the case.
 """
 
 from __future__ import annotations
@@ -35,12 +37,16 @@ def run_case(
     make_core: MakeCore = make_raft_node,
     events_max: int = EVENTS_MAX,
 ) -> Outcome:
-    """Run it, and judge it.  `trace` gets one line for each message, timer, save and fault.
+    """Run a case and check it.
 
-    make_core: makes the nodes' consensus cores; another than Seatrial's own is put in as `adapter` says.
-    events_max: a run that has more is a message storm.
+    Args:
+        case: A case of the core level.
+        trace: Called with one line for each message, timer, save and fault.
+        make_core: Creates each node's consensus core. See `adapter` for using another implementation.
+        events_max: The number of events above which the run counts as a message storm.
 
-    Raises ValueError for a case that is not of this level, or has a fault that this level does not know.
+    Raises:
+        ValueError: The case is of another level or contains a fault that this level does not support.
     """
     if case.level != "core":
         raise ValueError(f"this is a case of the level {case.level!r}; run it with seatrial.sim.{case.level}")
@@ -52,7 +58,7 @@ def run_case(
     if violation is not None:
         cluster.say(f"VIOLATION {violation.name}: {violation.message}")
     counts = cluster.recorder.counts
-    # Not the violation's words: they may hold addresses, and paths of this machine.
+    # The violation's message is excluded, because it may contain addresses and local paths.
     broken = "" if violation is None else f"{violation.name} at {violation.at_us}"
     cluster.digest.text(f"{cluster.describe()} {sorted(counts.items())} {broken}")
     reached = marks.taken()
@@ -72,7 +78,7 @@ def run_case(
 
 
 def _violation_of(cluster: CoreCluster, nemesis: Nemesis) -> Violation | None:
-    """Live through the whole case; the first broken promise."""
+    """Run all phases of the case and return the first violation, if any."""
     name = "crash"
     try:
         cluster.add_clients()
@@ -87,7 +93,7 @@ def _violation_of(cluster: CoreCluster, nemesis: Nemesis) -> Violation | None:
         name, message = "liveness", str(late)
     except Exception as error:
         message = f"{type(error).__name__}: {error}"
-        # Frames and not line numbers of this module: the detail is for people, the digest leaves it out.
+        # The traceback is only for the reader and is excluded from the digest.
         detail = {"traceback": traceback.format_exc()}
         return Violation(name=name, message=message, at_us=cluster.world.now_us, detail=detail)
     else:
@@ -100,7 +106,7 @@ def _recover_all(cluster: CoreCluster) -> None:
         client.stop()
     cluster.say("the faults are over: a connected core must recover")
     cluster.network.calm()
-    cluster.forget_messages()  # or a configuration under way could need more nodes than the core has
+    cluster.forget_messages()  # otherwise an in-flight configuration could need nodes outside the core
     core = connected_core(cluster)
     others = [node_id for node_id in cluster.hosts if node_id not in core]
     cut = cluster.cut(*(pair for pair in cluster.network.links if pair[0] in others or pair[1] in others))

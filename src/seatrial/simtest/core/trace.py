@@ -1,6 +1,6 @@
-"""The lines of a trace, and the digest of a run: every event that changes anything leaves a number in it.
+"""Trace lines and the digest of a core run, to which every state-changing event adds a number.
 
-Rule: the digest is a function of the case alone; printing a trace or not, and the process that runs it, change nothing.
+Invariant: the digest depends only on the case, not on the process or on whether a trace is printed.
 """
 
 from __future__ import annotations
@@ -18,15 +18,15 @@ _CHUNK: Final = 65_536
 
 
 def describe(message: Any) -> str:
-    """A message of any core as one line."""
+    """Format a message of any core as one line."""
     return describe_message(message) if isinstance(message, Message) else repr(message)
 
 
 class Digest:
-    """Takes numbers, each of a time and a code, and hashes them in large pieces: a tenth of the cost of hashing each.
+    """A hash of (time, code) numbers, computed in large chunks at a tenth of the cost of hashing each one.
 
-    numbers: what is not hashed yet; whoever has something of every event appends `now_us + (code << TIME_BITS)` to it
-    in place, and has `flush_if_large` called now and then.
+    `numbers` holds the values that are not yet hashed. Hot paths append `now_us + (code << TIME_BITS)` to it directly,
+    and must call `flush_if_large` periodically.
     """
 
     __slots__ = ("_hash", "_world", "numbers")
@@ -41,7 +41,7 @@ class Digest:
             self._flush()
 
     def text(self, text: str) -> None:
-        """Something that is said in words."""
+        """Add text to the digest."""
         self._flush()
         self._hash.update(text.encode())
 
