@@ -1,4 +1,4 @@
-"""The full level: the server as shipped and unmodified third-party clients, on simulated hosts, disks and network."""
+"""The full simulation level: the real server and unmodified third-party clients on simulated hosts and disks."""
 
 from seatrial.simtest.full.run import run_case
 

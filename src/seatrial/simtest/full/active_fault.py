@@ -1,8 +1,6 @@
-"""What carrying out a fault gives back: how to end it, and whether there is evidence that it did anything.
+"""The handle of an injected fault, which ends it and reports whether it took effect.
 
-Rule: nothing is undone twice, and evidence is asked for when the fault has ended or, of what has no end, when the run
-has.
-Knows nothing of any one fault.
+A fault is never undone twice. Its evidence is read when it ends or, if it has no end, when the run does.
 """
 
 from __future__ import annotations
@@ -16,14 +14,14 @@ from seatrial.simtest.full.cluster import Cluster
 
 
 def nothing() -> None:
-    """The end of what has none."""
+    """Do nothing. This is the `end` of a fault that cannot be undone."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Carried:
-    """bit: whether there is evidence that it did something.  end: undo it.
+    """An injected fault. `bit` returns whether there is evidence of an effect, and `end` undoes the fault.
 
-    late: what it does goes on after its end, so evidence is asked for when the run is over.
+    If `late` is set, the effect may occur after the fault ends, so the evidence is read at the end of the run.
     """
 
     bit: Callable[[], bool]

@@ -1,8 +1,7 @@
-"""Turns what a run recorded into violations: the checkers over its history and its nodes' statuses.
+"""Run the checkers over a run's history and status samples, and convert their verdicts into violations.
 
-Rule: INVALID is a violation, named by the first anomaly; UNKNOWN is one only for records that
-nobody was given by the end, and where a checker crashed.
-Knows nothing of how the run went.
+An INVALID verdict is a violation named after its first anomaly. An UNKNOWN verdict is a violation only if the checker
+crashed or if some records were never delivered to any reader.
 """
 
 from __future__ import annotations
@@ -35,7 +34,7 @@ OPERATIONS_SHOWN: int = 12
 def judge(
     history: History, samples: Sequence[StatusSample], *, duration_ns: int, retains: bool = False
 ) -> list[Violation]:
-    """Every broken promise that the records show.  retains: the topics have a retention time or size."""
+    """Return all violations that the records show. `retains` means that the topics have a retention time or size."""
     evidence = Evidence(history=history, statuses=samples, duration_ns=duration_ns)
     checkers: tuple[Checker, ...] = (
         ScopedChecker(Linearizability(), "kv", PREFIX),

@@ -1,7 +1,6 @@
-"""All simulated machines of one run: the nodes that run the server, and the hosts of the clients.
+"""All simulated hosts of one run: the server nodes and the client hosts.
 
-Rule: a node is found by its id, links by pairs of ids; what a node is asked to do it does as its own code, in its loop.
-Knows nothing of faults, loads and verdicts.
+Nodes are addressed by id and links by pairs of ids. An action on a node runs as that node's own code, on its loop.
 """
 
 from __future__ import annotations
@@ -23,12 +22,11 @@ LOG_LINES_SHOWN: Final = 12
 
 
 class Enough(Exception):
-    """A promise was broken, and nobody asks for more."""
+    """A violation was found, and the run is configured to stop at the first one."""
 
 
 class Cluster:
-    """The machines of a case.  nodes: by slot, spares included; those are not started before
-    somebody wants them."""
+    """The hosts of a case. `nodes` is keyed by slot and includes the spares, which start only when needed."""
 
     def __init__(self, case: Case, *, trace: Trace | None = None, unsafe: frozenset[str] = frozenset()) -> None:
         self.case = case
@@ -46,10 +44,10 @@ class Cluster:
         self.kafka_host: SimHost = self.network.add_host("client-kafka")
         self.kv_host: SimHost = self.network.add_host("client-kv")
         self.operator: SimHost = self.network.add_host("operator")
-        self.workload_hosts: dict[str, SimHost] = {}  # as `workload_load` names them
+        self.workload_hosts: dict[str, SimHost] = {}  # keyed by the names from `workload_load`
 
     def run(self, until_us: int, *, until: asyncio.Future[Any] | None = None) -> bool:
-        """As `network.run`.  Raises Enough where the observer is to stop at the first violation, and there is one."""
+        """Like `network.run`, but raises Enough if there is a violation and the observer stops at the first."""
         self._raise_if_enough()
         ended = run(self.world, until_us, until=until)
         self._raise_if_enough()
@@ -60,11 +58,11 @@ class Cluster:
             raise Enough
 
     def say(self, text: str) -> None:
-        """A line of the trace, with the time."""
+        """Write a timestamped line to the trace."""
         self.network.trace.line(f"{self.world.now_us} {text}")
 
     def remark(self, text: str) -> None:
-        """As `say`, of what the trace tells anyway: each message's bytes are in the line of its segment."""
+        """Like `say`, but excluded from the digest, for messages whose bytes the segment lines already cover."""
         self.network.trace.remark(f"{self.world.now_us} {text}")
 
     def start(self) -> None:
@@ -75,14 +73,14 @@ class Cluster:
         return self.network.link(host_name(source), host_name(target))
 
     def endpoints(self) -> list[Endpoint]:
-        """Where clients find the nodes."""
+        """Return the client endpoints of all nodes."""
         return [
             Endpoint(node=n, kafka=f"{host_name(n)}:{KAFKA_PORT}", http=f"http://{host_name(n)}:{HTTP_PORT}")
             for n in self.nodes
         ]
 
     def sample(self) -> None:
-        """Have the observer write down every node's status now."""
+        """Record every node's current status in the observer."""
         self.observer.sample(
             [
                 (server.node_id, server.node if server.host.is_up else None, server.host.incarnation)
@@ -91,5 +89,5 @@ class Cluster:
         )
 
     def logs(self) -> dict[str, list[str]]:
-        """The last that each node had to say."""
+        """Return the last log lines of each node."""
         return {host_name(n): server.last_log(LOG_LINES_SHOWN) for n, server in self.nodes.items()}

@@ -1,7 +1,6 @@
-"""The cluster's own operations as faults: handing the lead over, snapshots at odd times, and message filters.
+"""Cluster operations as faults: leadership transfers, snapshots at arbitrary times, and message filters.
 
-Rule: a node does them as its own code, as if its HTTP API had been asked; what is asked for and refused bit nothing.
-Knows nothing of the network.
+Each runs as the node's own code, as if requested through its HTTP API. A rejected request is not counted as an effect.
 """
 
 from __future__ import annotations
@@ -20,7 +19,7 @@ from seatrial.simtest.full.cluster import Cluster
 
 
 def _transfer(cluster: Cluster, fault: Fault) -> Carried:
-    """Every group that another node leads is asked for."""
+    """Transfer every group that another node leads to the target node."""
     asked: list[str] = []
     to = NodeId(cluster.nodes[fault.nodes[0]].node_id)
 
@@ -50,7 +49,7 @@ def _snapshot(cluster: Cluster, fault: Fault) -> Carried:
 
 
 def _filter(cluster: Cluster, fault: Fault) -> Carried:
-    """On the sending side of each link, in this life of its node and in those that begin while it lasts."""
+    """Attach a send filter for each link, also to incarnations that start while the fault is active."""
     attached: list[tuple[int, Node, ActiveFilter]] = []
     told: list[tuple[int, Callable[[Node], None]]] = []
 

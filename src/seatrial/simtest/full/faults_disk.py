@@ -1,8 +1,7 @@
-"""Faults of disks: slow, stalled, failing, full; and damage, which only a case's fragile nodes suffer.
+"""Disk faults: slow, stalled, failing and full disks, and corruption, which targets only a case's fragile nodes.
 
-Rule: the disk's own counters are the evidence.  A node whose disk is damaged is known to the observer from then on: it
-may refuse to serve, and nobody else may.
-Knows nothing of what is on the disks.
+The disk's counters are the evidence. The observer is notified of each corrupted node, because only those nodes may
+refuse to serve.
 """
 
 from __future__ import annotations
@@ -20,7 +19,7 @@ from seatrial.simtest.full.faults_process import servers
 
 
 def _more(disks: list[SimDisk], kind: str) -> Callable[[], bool]:
-    """Whether it was counted again since now."""
+    """Return a function that reports whether the counter has increased since this call."""
     before = sum(disk.counts[kind] for disk in disks)
     return lambda: sum(disk.counts[kind] for disk in disks) > before
 

@@ -1,12 +1,11 @@
-"""Changes of the cluster's members as faults: an operator asks over HTTP, of any node, until it is done or given up.
+"""Membership changes as faults. A simulated operator sends HTTP requests to random nodes until they succeed.
 
-    add-voter, add-learner, promote, remove, replace     as `seatrial members` does
-    joint-explicit                                       each partition's replicas move from one node to another
-    wipe                                                 a node loses its disk and comes back as another in its place
+    add-voter, add-learner, promote, remove, replace     the same as `seatrial members`
+    joint-explicit                                       move each partition's replica from one node to another
+    wipe                                                 a node loses its disk and is replaced by a new one
 
-Rule: what the cluster refuses is no failure; it is asked again, elsewhere, while the fault lasts.  An id that was
-removed never comes back, so a node without its disk gets a new one.
-Knows nothing of how the change is carried out.
+A rejection is not a failure, and the request is retried while the fault lasts. A removed id is never reused, so a wiped
+node gets a new one.
 """
 
 from __future__ import annotations
@@ -25,14 +24,14 @@ from seatrial.simtest.full.active_fault import Carried, Carriers
 from seatrial.simtest.full.cluster import Cluster
 
 ASK_AGAIN_S: Final = 0.25
-GIVE_UP_S: Final = 5.0  # for what has no duration
+GIVE_UP_S: Final = 5.0  # for faults without a duration
 WIPE_GIVE_UP_S: Final = 20.0
 
 Ask = tuple[str, str, Mapping[str, Any] | None]  # method, path, body
 
 
 class Request:
-    """Something asked for until every part of it was agreed to, once.  agreed: how many parts were."""
+    """A sequence of HTTP requests, each retried until it is accepted. `agreed` counts the accepted ones."""
 
     def __init__(self, cluster: Cluster, parts: Callable[[], list[Ask]]) -> None:
         self._cluster = cluster
@@ -69,7 +68,7 @@ class Request:
 
 
 def _urls(cluster: Cluster) -> tuple[str, ...]:
-    """Where a node that joins may ask: the founders."""
+    """Return the join URLs, which are those of the initial members."""
     return tuple(f"http://{host_name(n)}:{HTTP_PORT}" for n in range(1, cluster.case.nodes + 1))
 
 
@@ -92,7 +91,7 @@ def _membership(cluster: Cluster, fault: Fault) -> Carried:
 
 
 def _parts(cluster: Cluster, mode: str, leaves: int, comes: int) -> list[Ask]:
-    """What is asked for, in order; nodes are called what their servers call themselves now."""
+    """Return the requests for a change in order, using each server's current node id."""
     old, new = cluster.nodes[leaves].node_id, cluster.nodes[comes].node_id
     where = {"node_id": new, **cluster.nodes[comes].addresses()}
     match mode:

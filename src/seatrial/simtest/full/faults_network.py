@@ -1,7 +1,6 @@
-"""Faults of the network between nodes, carried out on simulated links.
+"""Network faults between nodes, injected into the simulated links.
 
-Rule: a link's own counters are the evidence: bytes that waited, segments that were late, connections that broke.
-Knows nothing of nodes but their names.
+The links' counters are the evidence: blocked data, delayed segments and broken connections.
 """
 
 from __future__ import annotations
@@ -22,7 +21,7 @@ def _counted(links: Sequence[Link], kind: str) -> int:
 
 
 def _more(links: Sequence[Link], kind: str) -> Callable[[], bool]:
-    """Whether it was counted again since now."""
+    """Return a function that reports whether the counter has increased since this call."""
     before = _counted(links, kind)
     return lambda: _counted(links, kind) > before
 
@@ -40,7 +39,7 @@ def _impose(cluster: Cluster, fault: Fault, *, kind: str) -> Carried:
 
 
 def _swizzle_clog(cluster: Cluster, fault: Fault) -> Carried:
-    """The nodes are clogged one after the other in the first third of the time, and unclogged in the last third."""
+    """Clog the nodes one by one in the first third of the duration, and unclog them in the last third."""
     world, nodes = cluster.world, list(fault.nodes)
     back = list(nodes)
     world.stream("swizzle").shuffle(back)

@@ -1,7 +1,6 @@
-"""Faults of processes and clocks: crashes at any time or at a named point, pauses, clocks that drift and jump.
+"""Process and clock faults: crashes at any time or at a named point, pauses, clock drift and clock jumps.
 
-Rule: a node that is down is down once for each fault that wants it so, and starts when the last of them ends.
-Knows nothing of disks beyond that a machine's crash is also its disk's.
+Several faults can keep a node down at once, and it restarts when the last of them ends.
 """
 
 from __future__ import annotations

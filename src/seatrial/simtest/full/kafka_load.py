@@ -1,9 +1,10 @@
-"""What Kafka clients do in a run: aiokafka, unmodified, appends unique numbers to every partition and polls them back.
+"""The Kafka workload, in which unmodified aiokafka appends unique numbers to every partition and reads them back.
 
-Every producer is idempotent: one that is not sends again after a lost answer, and a record that is there twice would be
-no bug.  After an error the producer is replaced: nobody can say what became of what it still holds.
-Rule: an operation is recorded before it begins and after it is known; whatever is not surely acknowledged is `info`.
-Knows nothing of faults and of what is made of the history.
+Every producer is idempotent, because otherwise a retry after a lost response could legitimately duplicate a record. A
+producer is replaced after an error, because the fate of its buffered records is unknown.
+
+Invariant: an operation is recorded before it starts and after its outcome is known. Any write that is not definitely
+acknowledged is `info`.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ from seatrial.sim.case import Load
 from seatrial.simtest.full.pipelined_load import PipelinedLoad
 
 WRITERS: Final = 4
-# What a server says of requests that are wrong in themselves, or that it does not understand, or fails over.
+# Errors that mean that a request was invalid or unsupported, or that the server failed on it.
 BLAMING: Final = (
     InvalidRequestError,
     MessageSizeTooLargeError,
@@ -45,15 +46,15 @@ BLAMING: Final = (
 REQUEST_MS: Final = 2_500
 BACKOFF_MS: Final = 60
 POLL_MS: Final = 250
-PAUSE_S: Final = 0.3  # at most, between two polls: a consumer does something with what it was given
-BURST_MAX: Final = 4  # records that a writer sends together, as a batch of several where the client makes it one
+PAUSE_S: Final = 0.3  # the maximum pause between polls, which models a consumer's processing time
+BURST_MAX: Final = 4  # records that a writer sends together, which the client may batch
 RETRY_S: Final = 0.2
 STOP_S: Final = 1.0
-TRY_S: Final = 4.0  # one attempt at something that has no time limit of its own
+TRY_S: Final = 4.0  # timeout for calls that have none of their own
 
 
 def settings(servers: Sequence[str], name: str) -> dict[str, Any]:
-    """What all aiokafka clients here are told."""
+    """Return the settings shared by all aiokafka clients."""
     return {
         "bootstrap_servers": list(servers),
         "client_id": name,
@@ -64,10 +65,10 @@ def settings(servers: Sequence[str], name: str) -> dict[str, Any]:
 
 
 class KafkaLoad:
-    """Topics, writers and readers of one run, on one client host.
+    """The topics, writers and readers of one run, on one client host.
 
-    stop: no operation begins after it is set.  ready: the topics are there.  blamed: answers that find fault with a
-    record, which were all right.
+    No operation starts after `stop` is set. `ready` is set once the topics exist. `blamed` collects the responses that
+    wrongly rejected a valid record.
     """
 
     def __init__(
@@ -93,13 +94,13 @@ class KafkaLoad:
         self._payload = payload
         self._replication = replication
         self._values = 0
-        self._ends = dict.fromkeys(self.keys, 0)  # behind the last record that was acknowledged
+        self._ends = dict.fromkeys(self.keys, 0)  # the offset after the last acknowledged record
         self._producer: AIOKafkaProducer | None = None
         self._starting: asyncio.Lock = asyncio.Lock()
         self._leaving: set[asyncio.Task[None]] = set()
 
     async def run(self) -> None:
-        """Create the topics, then load them until `stop`, then let what is in flight end."""
+        """Create the topics, generate load until `stop`, then wait for in-flight operations."""
         if not await self._create_topics():
             return
         self.ready.set()
@@ -119,7 +120,7 @@ class KafkaLoad:
     # ---- topics ----------------------------------------------------------------------------------------------------
 
     async def _create_topics(self) -> bool:
-        """As often as it takes; False if that was too late."""
+        """Create the topics with retries. Return False if the run stopped first."""
         configs = _retention(self._load)
         wanted = [
             NewTopic(f"t{topic}", self._load.partitions, self._replication, topic_configs=configs)
@@ -133,7 +134,7 @@ class KafkaLoad:
                     answer = await admin.create_topics(wanted)
                 wanted = self._not_created(wanted, answer)
             except (KafkaError, TimeoutError, OSError, AttributeError) as error:
-                # AttributeError is aiokafka's, where the nodes that it asked know no controller yet.
+                # aiokafka raises AttributeError if the nodes that it asked know no controller yet.
                 self.last_error = f"create topics: {error!r}"
             self._leave(admin.close())
             if wanted:
@@ -165,7 +166,7 @@ class KafkaLoad:
             clients = [self._record.new_client() if client in unknown else client for client in clients]
 
     async def append(self, clients: Sequence[int], key: str) -> set[int]:
-        """A record of each client, sent together, once; those clients of whose record nobody knows what became."""
+        """Send one record per client together, without retries. Return the clients whose outcome is unknown."""
         producer = await self._started_producer()
         if producer is None:
             return set()
@@ -182,7 +183,8 @@ class KafkaLoad:
                 for client, value in values.items():
                     written = self._payload.written(value)
                     sent[client] = await producer.send(topic, written, partition=int(partition))
-                    sent[client].add_done_callback(_heard)  # also of an error that comes when nobody waits any more
+                    # Also retrieves an error that arrives after the wait has ended.
+                    sent[client].add_done_callback(_heard)
                 await asyncio.wait(sent.values())
         except (KafkaError, TimeoutError, OSError, RuntimeError, AssertionError) as error:
             told = repr(error)
@@ -201,7 +203,7 @@ class KafkaLoad:
         return unknown
 
     async def _started_producer(self) -> AIOKafkaProducer | None:
-        """The one that is shared, started if need be; None where it could not be, after a pause."""
+        """Return the shared producer, starting it if necessary. If that fails, pause and return None."""
         async with self._starting:
             if self._producer is not None:
                 return self._producer
@@ -226,7 +228,7 @@ class KafkaLoad:
             self._leave(stopping.stop())
 
     def _leave(self, closing: Coroutine[Any, Any, Any]) -> None:
-        """Close something in the background, for as long as that is worth."""
+        """Close a client in the background, with a timeout."""
 
         async def closed() -> None:
             try:
@@ -242,7 +244,7 @@ class KafkaLoad:
     # ---- deleting --------------------------------------------------------------------------------------------------
 
     async def _delete(self) -> None:
-        """Ask now and then for some of a partition's records to be deleted."""
+        """Periodically delete a random prefix of a partition's records."""
         rng = self._rng.child("deletions")
         client = self._record.new_client()
         while not self.stop.is_set():
@@ -255,7 +257,7 @@ class KafkaLoad:
                 client = self._record.new_client()
 
     async def _delete_before(self, client: int, key: str, offset: int) -> bool:
-        """Once; False where nobody knows what became of it."""
+        """Send one DeleteRecords request. Return False if its outcome is unknown."""
         admin = AIOKafkaAdminClient(**settings(self._servers, "deleter"))
         completion = Completion(type=OpType.INFO, error="cut off: the run ended")
         self._record.invoke(client, Request(f="delete-records", key=key, value=offset))
@@ -275,7 +277,7 @@ class KafkaLoad:
     # ---- polling ---------------------------------------------------------------------------------------------------
 
     async def _poll(self) -> None:
-        """One consumer that reads all partitions in order, and begins anew after an error where it left off."""
+        """Read all partitions in order with one consumer, restarting from the last position after an error."""
         following = dict.fromkeys(self.keys, 0)
         while not self.stop.is_set():
             consumer = self._consumer("poller")
@@ -321,7 +323,7 @@ class KafkaLoad:
                         following[key] = pairs[-1][0] + 1
 
     async def read_whole(self, key: str, timeout_s: float) -> bool:
-        """Everything that the partition's leader has, as a final read; whether it was complete."""
+        """Read the whole partition from its leader as a final read, and return whether it was complete."""
         place = _place(key)
         client, teller = self._record.new_client(), self._record.new_client()
         consumer = self._consumer("final")
@@ -337,7 +339,7 @@ class KafkaLoad:
                 while await consumer.position(place) < end:
                     answer = await consumer.getmany(place, timeout_ms=POLL_MS)
                     pairs += self._pairs(answer.get(place, []))
-                # Asked last: what is read is all that was kept as long as the reading took.
+                # Query the log start last, so that everything from there on was retained throughout the read.
                 start = (await consumer.beginning_offsets([place]))[place]
             self._record.invoke(teller, Request(f="log-start", key=key))
             self._record.complete(teller, Completion(type=OpType.OK, value=start))
@@ -351,12 +353,12 @@ class KafkaLoad:
         return completion.type is OpType.OK
 
     def _pairs(self, records: Sequence[Any]) -> list[list[Any]]:
-        """[offset, value] of each."""
+        """Convert records to [offset, value] pairs."""
         return [[record.offset, self._payload.read(record.value or b"")] for record in records]
 
 
 def _retention(load: Load) -> dict[str, str]:
-    """The topics' settings."""
+    """Return the topic configuration for the workload's retention settings."""
     wanted = {"retention.bytes": load.retention_bytes, "retention.ms": load.retention_ms}
     return {name: str(value) for name, value in wanted.items() if value >= 0} | ANY_TIME
 
@@ -367,7 +369,7 @@ def _place(key: str) -> TopicPartition:
 
 
 def _heard(future: asyncio.Future[Any]) -> None:
-    """Or asyncio says that the exception was never retrieved."""
+    """Retrieve a future's exception, so that asyncio does not log that it was never retrieved."""
     if not future.cancelled():
         future.exception()
 
@@ -377,7 +379,7 @@ def _is_blamed(sent: asyncio.Future[Any]) -> bool:
 
 
 def _completion(value: int, sent: asyncio.Future[Any] | None, told: str) -> Completion:
-    """What became of a record: `sent` is the client library's word on it, and `told` what there is to say without."""
+    """Build a record's completion from the client's future, or from the error text `told` if it has no result."""
     if sent is None or not sent.done() or sent.cancelled():
         return Completion(type=OpType.INFO, error=told)
     if (error := sent.exception()) is not None:

@@ -1,7 +1,7 @@
-"""What key-value clients do in a run: read, write and compare-and-set over HTTP, each logical client in a closed loop.
+"""The key-value workload: reads, writes and compare-and-set over HTTP, with each client in a closed loop.
 
-Rule: as in `workloads.runner`: one operation at a time, recorded before it begins and after it is known.
-Knows nothing of faults.
+Invariant: as in `workloads.runner`, a client runs one operation at a time, which is recorded before it starts and after
+its outcome is known.
 """
 
 from __future__ import annotations
@@ -28,13 +28,13 @@ PER_KEY: Final = 150
 RETRY_S: Final = 0.1
 BLAMES: Final = re.compile(r"HTTP 4\d\d")
 HANG_UPS: Final = re.compile(r"RemoteProtocolError|ReadError")
-FRESH: Final = 40  # values of which the last write takes the longest
+FRESH: Final = 40  # the final write uses the largest of this many fresh values
 
 
 class KvLoad:
-    """The clients of one run, on one client host.
+    """The key-value clients of one run, on one client host.
 
-    stop: no operation begins after it is set.  blamed: answers that find fault with a request, which were all right.
+    No operation starts after `stop` is set. `blamed` collects the responses that wrongly rejected a valid request.
     """
 
     def __init__(self, load: Load, endpoints: Sequence[Endpoint], record: Recorder, rng: Rng, payload: Payload) -> None:
@@ -52,7 +52,7 @@ class KvLoad:
         )
 
     async def run(self) -> None:
-        """Load until `stop`, then let what is in flight end."""
+        """Generate load until `stop`, then wait for in-flight operations."""
         if self._load.rate > 0:
             await asyncio.gather(*(self._one(number) for number in range(self._load.clients)))
 
@@ -95,8 +95,10 @@ class KvLoad:
         return completion
 
     async def prove_served(self, nodes: Sequence[int], timeout_s: float) -> list[str]:
-        """A long value written through each of these nodes, then every register read from each of them, linearizably;
-        what could not be done in time."""
+        """Write a large value through each node, then read every register linearizably from each node.
+
+        Return the operations that did not succeed in time.
+        """
         missing: list[str] = []
         for proof in (self._write_through, self._read_from):
             await asyncio.gather(*(proof(node, timeout_s, missing) for node in nodes))
@@ -126,7 +128,10 @@ class KvLoad:
     async def _until_ok(
         self, client: KvClient, request: Callable[[], Request], deadline: float, missing: list[str]
     ) -> None:
-        """Nothing is broken any more, so that a node that hangs up on a request will do so again."""
+        """Retry a request until it succeeds.
+
+        A closed connection is not retried, because no fault is active any more.
+        """
         while True:
             asked = request()
             completion = await self._attempt(client, asked, self._record.new_client())

@@ -1,8 +1,7 @@
-"""Carries out a case's plan of faults on a cluster, and counts what was done and what of it there is evidence for.
+"""Inject a case's faults into a full cluster, and count how many were injected and how many took effect.
 
-Rule: each fault begins and ends at its own time; leaving one out moves none of the others.  When everything is healed
-no fault is under way, and no end of one comes later.
-Knows nothing of how any one kind is carried out.
+Invariant: each fault starts and ends at its own time, so removing one does not shift the others. After healing, no
+fault is active and no pending end has any effect.
 """
 
 from __future__ import annotations
@@ -21,11 +20,11 @@ from seatrial.simtest.full.cluster import Cluster
 
 
 def bears_damage(cluster: Cluster, slots: Iterable[int]) -> bool:
-    """May these machines lose durable data now, by the configurations that running nodes hold?
+    """Return whether these hosts can lose durable data without costing any known configuration its majority.
 
-    The members may be others than at first: a node that comes back without its disk has another id, and its predecessor
-    stays a voter until its last replica has moved, so that three wipes of one machine can make a dead majority.
-    No, too, when so few nodes run that the others may know of newer configurations.
+    The members may have changed since the start. A wiped node returns with a new id, and its predecessor remains a
+    voter until its last replica has moved, so three wipes of one host can create a dead majority. The result is also
+    False if so few nodes are running that the others may know newer configurations.
     """
     running = [server.node for server in cluster.nodes.values() if server.node is not None]
     if len(running) < majority_size(sum(server.enabled for server in cluster.nodes.values())):
@@ -51,7 +50,7 @@ CARRIERS: Final[Carriers] = {
 
 
 class UnderWay:
-    """One fault that was begun."""
+    """A fault that has been started."""
 
     __slots__ = ("carried", "fault", "over")
 
@@ -73,7 +72,7 @@ class Nemesis:
         self._within_budget = over_budget(cluster.case) is None
 
     def plan(self, faults: Iterable[Fault]) -> None:
-        """Have every fault happen at its time.  Raises KeyError for a kind that this level has not."""
+        """Schedule each fault at its time. Raises KeyError for a kind that this level does not support."""
         for fault in faults:
             if fault.kind not in CARRIERS:
                 raise KeyError(f"level full has no fault {fault.kind!r}; it has: {', '.join(sorted(CARRIERS))}")
@@ -83,7 +82,7 @@ class Nemesis:
         if self._healed:
             return
         if self._within_budget and KINDS[fault.kind].damaging and not bears_damage(self._cluster, fault.nodes):
-            return  # by now it would be more than Raft claims to survive, and a violation no bug
+            return  # it would now exceed what Raft tolerates, so a violation would not be a bug
         self._done[fault.kind] += 1
         self._cluster.say(f"fault begins: {describe_fault(fault)}")
         under_way = UnderWay(fault, CARRIERS[fault.kind](self._cluster, fault))
@@ -102,19 +101,19 @@ class Nemesis:
             self._bit[under_way.fault.kind] += under_way.carried.bit()
 
     def heal(self) -> None:
-        """End what lasts, and whatever else faults may have left behind; damage stays."""
+        """End all active faults and clear their residual effects. Corruption remains."""
         self._healed = True
         for under_way in [one for one in self._under_way if not one.over]:
             under_way.over = True
             under_way.carried.end()
         self._cluster.network.clear()
-        # A lost segment holds up all behind it until it is sent again: longer than some election timeouts.
+        # A lost segment blocks all later ones until it is retransmitted, which can exceed an election timeout.
         self._cluster.network.calm()
         for server in self._cluster.nodes.values():
             server.heal()
 
     def evidence(self) -> dict[str, tuple[int, int]]:
-        """For each kind: how often it was carried out, and how often there is evidence that it did something."""
+        """Return (times injected, times with evidence of an effect) for each fault kind."""
         for under_way in self._under_way:
             self._bit[under_way.fault.kind] += under_way.carried.bit()
         self._under_way.clear()
@@ -122,7 +121,7 @@ class Nemesis:
 
 
 def describe_fault(fault: Fault) -> str:
-    """`cut link 1>2 2>1`, `slow-sync 20000 node 3`: for the trace."""
+    """Format a fault for the trace, for example `cut link 1>2 2>1` or `slow-sync 20000 node 3`."""
     links = " ".join(f"{one}>{other}" for one, other in fault.links)
     nodes = " ".join(f"node {node}" for node in fault.nodes)
     number = f"{fault.value:g}" if fault.value else ""

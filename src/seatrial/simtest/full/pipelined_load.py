@@ -1,10 +1,10 @@
-"""A producer without idempotence that sends batch after batch and waits for no answer, as librdkafka's does by default.
+"""A non-idempotent producer that pipelines batches without waiting for responses, as librdkafka does by default.
 
-It sends what is refused again, behind all that was taken meanwhile.  So where a batch is refused for want of room, and
-one that came behind it is taken, the records change their order on a cluster that is well.
-Rule: each batch is sent once, so that what is found is in the answers alone.  Other refusals are not judged: a leader
-may change, and a slow network may bring a batch after its client could have known.
-Knows nothing of faults and of what is made of the history.
+A real producer retries a rejected batch after those that were accepted in the meantime. If the server rejects a batch
+for lack of room and accepts a later one, records are therefore reordered on a healthy cluster.
+
+This producer sends each batch once, so that the responses alone reveal that. Other rejections are not checked, because
+the leader may change, and a slow network may deliver a batch after the client could have seen the error.
 """
 
 from __future__ import annotations
@@ -24,23 +24,23 @@ from seatrial.harness.workloads.payload import Payload
 from seatrial.harness.workloads.recorder import Recorder
 from seatrial.history import OpType
 
-VALUES_FROM: Final = 1_000_000_000  # the numbers of its records: the other producers' are lower
-BATCHES_MAX: Final = 24  # sent in one go
-PAUSE_S: Final = 0.8  # at most, between two goes
-ANSWERS_S: Final = 20.0  # longer than a window stays full while its leader leads
-UNKNOWN: Final = frozenset({-1, 7, 20})  # codes that leave open whether the records were written
+VALUES_FROM: Final = 1_000_000_000  # this producer's record numbers start here, above all others
+BATCHES_MAX: Final = 24  # per burst
+PAUSE_S: Final = 0.8  # the maximum pause between bursts
+ANSWERS_S: Final = 20.0  # longer than a stable leader's window stays full
+UNKNOWN: Final = frozenset({-1, 7, 20})  # error codes after which the records may or may not have been written
 MAGIC: Final = 2
 
 
 class Answer(NamedTuple):
-    """To one batch.  code: Kafka's error code; None: there was no answer."""
+    """The response to one batch. `code` is Kafka's error code, or None if there was no response."""
 
     code: int | None
     offset: int = -1
 
 
 def sizes(rng: Rng, largest: int, others: Callable[[int], int]) -> Callable[[int], int]:
-    """The size of each number's value: of this producer's, anything up to `largest`."""
+    """Return a function that gives each number's value size, which is up to `largest` for this producer."""
 
     def size_of(number: int) -> int:
         if number < VALUES_FROM:
@@ -51,7 +51,7 @@ def sizes(rng: Rng, largest: int, others: Callable[[int], int]) -> Callable[[int
 
 
 def misordered(answers: Sequence[Answer]) -> str | None:
-    """What is wrong with the answers to batches that were all sent before the first one came."""
+    """Describe any reordering in the responses to a burst that was sent before the first response arrived."""
     refused = None
     last = -1
     for number, (code, offset) in enumerate(answers):
@@ -71,7 +71,7 @@ def misordered(answers: Sequence[Answer]) -> str | None:
 
 
 class PipelinedLoad:
-    """misordered: what was found; one sentence each."""
+    """The pipelined producer. `misordered` collects one message for each reordering found."""
 
     def __init__(
         self, keys: Sequence[str], servers: Sequence[str], record: Recorder, rng: Rng, payload: Payload
@@ -85,7 +85,7 @@ class PipelinedLoad:
         self._values = VALUES_FROM
 
     async def run(self, stop: asyncio.Event) -> None:
-        """One go after the other until `stop`, each at the node that is thought to lead."""
+        """Send bursts to the presumed leader until `stop`."""
         rng, server = self._rng, 0
         while not stop.is_set():
             await asyncio.sleep(PAUSE_S * rng.random())
@@ -112,7 +112,7 @@ class PipelinedLoad:
         for client, value in zip(clients, values, strict=True):
             self._record.invoke(client, Request(f="append", key=key, value=value))
             sent.append(asyncio.ensure_future(self._answer(connection, key, value)))
-            await asyncio.sleep(0)  # it is written before the next one
+            await asyncio.sleep(0)  # ensures that it is written before the next one
         answers = await asyncio.gather(*sent)
         for client, value, answer in zip(clients, values, answers, strict=True):
             self._record.complete(client, _completion(value, answer))

@@ -1,9 +1,11 @@
-"""The end of a run: healed, the cluster converges, and goes on without one of its nodes; then every machine loses power
-at once and starts again, and the cluster must elect, converge and serve.
+"""The liveness checks at the end of a run.
 
-Rule: everything waits for a condition with a deadline in virtual time, and a deadline that passes is a violation that
-says what was last seen.  A node whose disk was damaged on purpose may refuse to serve; the others are enough.
-Knows nothing of how promises are judged: it makes the final reads that the checkers want.
+After healing, the cluster must converge and then keep working without one of its nodes. Then every host loses power at
+once and restarts, and the cluster must elect leaders, converge and serve requests. This phase also performs the final
+reads that the checkers need.
+
+Every wait has a deadline in virtual time, and a missed deadline is a violation that reports the last state seen. A node
+whose disk was deliberately corrupted may refuse to serve, because the others suffice.
 """
 
 from __future__ import annotations
@@ -24,17 +26,17 @@ from seatrial.simtest.full.kafka_load import KafkaLoad
 from seatrial.simtest.full.kv_load import KvLoad
 from seatrial.simtest.full.workload_load import WorkloadLoad
 
-FLUSH_US: Final = 4_500_000  # for operations in flight: more than any client's own time limit
+FLUSH_US: Final = 4_500_000  # wait for in-flight operations, longer than any client's timeout
 POWER_OFF_US: Final = 20_000
 POLL_US: Final = 50_000
 RECOVER_US: Final = 15_000_000
-TIMEOUTS: Final = 30  # further time to recover, in election timeouts
+TIMEOUTS: Final = 30  # additional recovery time, in election timeouts
 SERVE_S: Final = 20.0
 JOINED: Final = frozenset({NodeState.VOTER, NodeState.JOINING, NodeState.LEARNER})
 
 
 class RecoveryCheck:
-    """What comes after the faults."""
+    """The recovery phase of one run."""
 
     def __init__(
         self,
@@ -65,7 +67,7 @@ class RecoveryCheck:
             self._cluster.sample()
 
     def _becomes(self, complaint: Callable[[], str | None], otherwise: str) -> bool:
-        """Wait until there is nothing to complain of; else it is a violation."""
+        """Run until `complaint` returns None. On timeout, report a liveness violation and return False."""
         deadline_us = self._world.now_us + RECOVER_US + TIMEOUTS * self._case.raft.election_timeout_us
         while (missing := complaint()) is not None:
             if self._world.now_us >= deadline_us:
@@ -76,7 +78,7 @@ class RecoveryCheck:
         return True
 
     def _lose_one(self) -> bool:
-        """Where nothing is damaged: converge without any restart, then do without one node; False where it cannot."""
+        """If no disk is corrupted, converge without a restart and then survive one crash. Return False on failure."""
         expected = self._expected()
         if self._cluster.observer.damaged or len(expected) < 3:
             return True
@@ -90,7 +92,7 @@ class RecoveryCheck:
         return led
 
     def _not_led(self) -> str | None:
-        """A group that has no leader, although a majority of its voters is there."""
+        """Describe a group that has no leader although a majority of its voters is running, or return None."""
         for name, replicas in sorted(self._groups().items()):
             voters = next(iter(replicas.values())).node.configuration.voters
             present = sum(voter in replicas for voter in voters)
@@ -99,7 +101,7 @@ class RecoveryCheck:
         return None
 
     def _end_load(self) -> None:
-        """Let operations in flight end while the nodes are as the faults left them."""
+        """Wait for in-flight operations, with the nodes in the state that the faults left them in."""
         deadline_us = self._world.now_us + FLUSH_US
         while self._world.now_us < deadline_us and not all(load.done() for load in self._loads):
             self._cluster.run(self._world.now_us + POLL_US)
@@ -119,7 +121,7 @@ class RecoveryCheck:
     # ---- converging ------------------------------------------------------------------------------------------------
 
     def _expected(self) -> list[int]:
-        """Slots of the nodes that have no excuse: members, as far as anybody knows, whose disks nothing damaged."""
+        """Return the slots of the nodes that must recover: the members whose disks were not corrupted."""
         members = self._members()
         nodes = self._cluster.nodes
         return [
@@ -129,7 +131,9 @@ class RecoveryCheck:
         ]
 
     def _members(self) -> set[int]:
-        """As the node knows them that has applied most of the metadata; at first, the founders."""
+        """Return the members according to the node with the newest metadata, or the initial members if no node has
+        any.
+        """
         brokers = [server.node.broker for server in self._cluster.nodes.values() if server.node is not None]
         known = [broker for broker in brokers if broker.metadata.nodes]
         if not known:
@@ -138,7 +142,7 @@ class RecoveryCheck:
         return {int(n) for n, node in metadata.nodes.items() if node.state in JOINED}
 
     def _not_converged(self) -> str | None:
-        """What is still missing, in words; None when every group has one leader and equal replicas."""
+        """Describe what has not converged, or return None if every group has one leader and equal replicas."""
         for slot in self._expected():
             complaint = self._not_well(self._cluster.nodes[slot])
             if complaint is not None:
@@ -164,7 +168,7 @@ class RecoveryCheck:
         return None
 
     def _not_equal(self, name: str, replicas: dict[int, Replica]) -> str | None:
-        """Of the replicas that the group's leader counts among its members."""
+        """Describe any difference between the replicas in the leader's configuration, or return None."""
         leaders = [n for n, replica in replicas.items() if replica.node.is_leader]
         if len(leaders) != 1:
             return f"{name} has no single leader: {_told(replicas)}"
@@ -193,7 +197,7 @@ class RecoveryCheck:
         return groups
 
     def _keeps_too_little(self) -> str | None:
-        """Of a partition with a retention size: what is deleted must leave that much."""
+        """Describe a partition that retains less than its retention size after deletion, or return None."""
         least = self._case.load.retention_bytes
         for name, replicas in sorted(self._groups().items()):
             for node_id, replica in sorted(replicas.items()):
@@ -217,7 +221,7 @@ class RecoveryCheck:
                 self._within(host, load.read_rest(SERVE_S), who, partial(getattr, load, "last_error"))
 
     async def _probe(self) -> list[str]:
-        """One append to every partition, then all of it read: what could not be done in time."""
+        """Append to every partition and then read each in full. Return the operations that did not succeed in time."""
         loop, missing = asyncio.get_running_loop(), list[str]()
         deadline = loop.time() + SERVE_S
         client = self._kafka.new_client()

@@ -1,9 +1,8 @@
-"""Runs one case at the full level: safety under faults and load, then everything heals and it must recover.
+"""Run one case at the full level, checking safety under faults and load, and then recovery after healing.
 
-    boot ─ load and faults ─ duration ─ heal, power cut of everything, restart ─ converge ─ serve ─ final reads ─ judge
+    boot ─ load and faults ─ heal ─ total power loss and restart ─ converge ─ serve ─ final reads ─ check
 
-Rule: what comes out is a function of the case alone, in any process that was launched for replay (`sim.launch`).
-Knows nothing of how faults are carried out (`nemesis`) or promises judged (`judge`).
+Invariant: the outcome depends only on the case, in any process that was pinned for replay (`sim.launch`).
 """
 
 from __future__ import annotations
@@ -33,11 +32,11 @@ from seatrial.simtest.full.workload_load import WorkloadLoad, workloads_of
 
 SAMPLE_US: Final = 200_000
 LARGE_ONE_IN: Final = 20
-EVENTS_A_SECOND_MAX: Final = 400_000  # of virtual time: more is a storm
+EVENTS_A_SECOND_MAX: Final = 400_000  # per second of virtual time; more counts as a storm
 
 
 class WorldClock:
-    """The world's own time, for the history: it never goes back, whichever host writes."""
+    """The world clock for the history, which never goes backwards whichever host reads it."""
 
     def __init__(self, world: World) -> None:
         self._world = world
@@ -153,12 +152,17 @@ def run_case(
     unsafe: frozenset[str] = frozenset(),
     stops_at_first: bool = False,
 ) -> Outcome:
-    """Run a case and say what became of it.
+    """Run a case and return its outcome.
 
-    trace: given the run's events, line by line; it changes nothing.  unsafe: the server's own planted bugs
-    (`seatrial serve --unsafe`), which a run must find.  stops_at_first: end when a promise was broken at a step; the
-    first violation is the same, and whatever else would have been found or counted is not.
-    Raises ValueError for a case of another level.
+    Args:
+        case: A case of the full level.
+        trace: Receives the run's events as lines. It does not affect the run.
+        unsafe: The server's deliberate bugs to enable (`seatrial serve --unsafe`), which the run should detect.
+        stops_at_first: Stop as soon as a step violates an invariant. The first violation is the same, but later
+            findings and counts are missing.
+
+    Raises:
+        ValueError: The case is of another level.
     """
     if case.level != "full":
         raise ValueError(f"this is a case of level {case.level!r}; run it with seatrial.sim.{case.level}")

@@ -1,8 +1,7 @@
-"""Whole workloads in a run, each on a host of its own: of groups, transactions and compaction, where a case has them.
+"""Run the group, transaction and compaction workloads in a simulation, each on its own host.
 
-Their clients do what they do in a trial, and in the end what they left is read.  A case without them has not even the
-hosts.
-Rule: as in `workloads.runner`.  Knows nothing of faults and of what is made of the history.
+Their clients behave as in a real trial, including the final reads. The hosts exist only if the case enables the
+workload.
 """
 
 from __future__ import annotations
@@ -26,7 +25,7 @@ SETUP_S: Final = 5.0
 
 
 def workloads_of(load: Load, replication: int) -> Mapping[str, Workload]:
-    """Those of a case, by the name of their streams of chance and of their hosts."""
+    """Return a case's workloads, keyed by the name used for their RNG streams and hosts."""
     found: dict[str, Workload] = {}
     if load.members:
         found["group"] = GroupsWorkload(
@@ -61,7 +60,7 @@ def workloads_of(load: Load, replication: int) -> Mapping[str, Workload]:
 
 
 class WorkloadLoad:
-    """The clients of one workload.  stop: no operation begins after it is set.  ready: their topics are there."""
+    """The clients of one workload. No operation starts after `stop` is set. `ready` is set once its topics exist."""
 
     def __init__(self, workload: Workload, endpoints: Sequence[Endpoint], record: Recorder, rng: Rng) -> None:
         self.stop = asyncio.Event()
@@ -74,7 +73,7 @@ class WorkloadLoad:
         self._rng = rng
 
     async def run(self) -> None:
-        """Create the topics, as often as it takes; then load until `stop`, and let what is in flight end."""
+        """Create the topics with retries, generate load until `stop`, then wait for in-flight operations."""
         while not self.ready.is_set() and not self.stop.is_set():
             try:
                 await self._workload.setup(self._endpoints, timeout=SETUP_S)
@@ -86,7 +85,7 @@ class WorkloadLoad:
             await run_workload(self._workload, self._endpoints, record=self._record, rng=rng, stop=self.stop)
 
     async def read_rest(self, timeout_s: float) -> list[str]:
-        """Read what was left; what could not be done in time."""
+        """Perform the final reads, and return those that did not succeed in time."""
         rng = self._rng.child("final")
         outcome = await run_final(self._workload, self._endpoints, record=self._record, rng=rng, timeout=timeout_s)
         for _, error in outcome.missing:
