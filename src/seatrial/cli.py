@@ -23,6 +23,7 @@ from seatrial.inputs.click_commands import Argument, Option, command_of
 USAGE_ERROR = 64
 
 Json = Annotated[bool, Option("--json", help="Print one JSON object on stdout and nothing else there.")]
+AllowCode = Annotated[bool, Option("--allow-code", help="Load the Python code that the run directory names.")]
 
 
 def main() -> NoReturn:
@@ -53,7 +54,7 @@ def run_arguments(arguments: list[str]) -> int:
 
 
 def _complain(message: str, status: int) -> int:
-    print(f"seatrial: {message}", file=sys.stderr)
+    complain(message)
     return status
 
 
@@ -262,6 +263,9 @@ def up(
     ] = None,
     control: Annotated[str, Option(help="Where the control API listens.")] = "127.0.0.1:8475",
     control_token: Annotated[str, Option(help="What its callers have to send.", envvar="SEATRIAL_CONTROL_TOKEN")] = "",
+    allow_fault: Annotated[
+        list[str] | None, Option(help="FILE.py:NAME of a user-defined fault that the control API may use; repeatable.")
+    ] = None,
     json: Json = False,
 ) -> int:
     """Start a cluster any Kafka client can use, and an API that breaks it; until Ctrl-C, or the end of a command."""
@@ -279,6 +283,7 @@ def up(
         topics=dict(map(_topic, topic or [])),
         control=control,
         token=control_token,
+        user_faults=allow_fault or (),
         json=json,
         command=command or (),
     )
@@ -320,9 +325,19 @@ def check(
         str | None, Option(help="The same for the memory that the whole check may take, e.g. 2GB.")
     ] = None,
     model: Annotated[
-        str,
-        Option("--model", "--checker", help="What it must be: see `seatrial list checkers`; or FILE.py:NAME."),
-    ] = "kv",
+        str | None,
+        Option(
+            "--model",
+            "--checker",
+            help="The model: see `seatrial list checkers`; or FILE.py:NAME. The default is kv for a file, and the "
+            "run's own checkers for a run directory.",
+        ),
+    ] = None,
+    allow_code: AllowCode = False,
+    report: Annotated[
+        Path | None,
+        Option(help="Also write an HTML report, to this file or to check-report.html.", if_bare="check-report.html"),
+    ] = None,
     consistency: Annotated[
         str | None,
         Option(help="Of transactions: strict-serializable, serializable, snapshot-isolation, read-committed, …"),
@@ -335,6 +350,8 @@ def check(
     return check_command(
         history,
         model=model,
+        allow_code=allow_code,
+        report=report,
         json=json,
         consistency=consistency,
         time_limit_s=None if time_limit is None else parse_duration(time_limit),
@@ -342,11 +359,13 @@ def check(
     )
 
 
-def report(run_directory: Annotated[Path, Argument(help="A run directory, finished or not.")]) -> int:
-    """Write report.html of a run directory anew, and print its path."""
+def report(
+    run_directory: Annotated[Path, Argument(help="A run directory, finished or not.")], *, allow_code: AllowCode = False
+) -> int:
+    """Write the report.html of a run directory again, and print its path."""
     from seatrial.harness.trial.check_command import report_command
 
-    return report_command(run_directory)
+    return report_command(run_directory, allow_code=allow_code)
 
 
 def catalogue(

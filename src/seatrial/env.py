@@ -336,7 +336,8 @@ class RealFiles:
             return []
 
     def make_directory(self, path: str) -> None:
-        os.makedirs(path, exist_ok=True)  # noqa: PTH103
+        # Private, because the logs and snapshots of a node hold its users' credentials.
+        os.makedirs(path, mode=0o700, exist_ok=True)  # noqa: PTH103
 
     def replace(self, source: str, target: str) -> None:
         os.replace(source, target)  # noqa: PTH105

@@ -17,6 +17,8 @@ from collections.abc import Callable
 from types import FrameType
 from typing import Any, Final, TextIO
 
+from seatrial.inputs.terminal import printable
+
 UNKNOWN: Final = 2
 EXIT_STATUS: Final = {"INVALID": 1, "UNKNOWN": UNKNOWN, "VALID": 0}  # by verdict, the worst first
 READER_GONE: Final = 141  # 128 and the number of SIGPIPE, as shells have it
@@ -73,7 +75,7 @@ def leave_threads_behind(status: int) -> None:
 
 def complain(reason: str) -> int:
     """Say why there is no verdict; the exit status for that."""
-    print(f"seatrial: {reason}", file=sys.stderr, flush=True)
+    print(f"seatrial: {printable(reason)}", file=sys.stderr, flush=True)
     return UNKNOWN
 
 

@@ -20,6 +20,7 @@ SHARED = {"env", "marks", "inputs", "exit_status", "history", "former_names"}
 # Allowed imports, keyed by package. The longest matching key applies, and a package may always import itself.
 MAY_IMPORT = {
     **dict.fromkeys(SHARED, ""),
+    "exit_status": "inputs.terminal",
     "__main__": "launcher",
     "launcher": "cli server harness.proxy",
     "cli": "scenario simtest harness server",

@@ -7,6 +7,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import NamedTuple, Self
 
+from seatrial.inputs.addresses import parse_address
+
 
 class Address(NamedTuple):
     """A host and a port, written "host:port"."""
@@ -19,8 +21,7 @@ class Address(NamedTuple):
 
     @classmethod
     def of(cls, text: str) -> Self:
-        host, _, port = text.rpartition(":")
-        return cls(host.strip("[]"), int(port))
+        return cls(*parse_address(text, strict=False))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

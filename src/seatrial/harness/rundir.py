@@ -6,17 +6,19 @@ faults.jsonl     one line a fault event, with its evidence (history.FaultEvent)
 status.jsonl     each node's role, term and indexes over time (history.StatusSample)
 messages.jsonl   what nodes sent to each other (history.MessageSeen)
 harness.jsonl    when the harness itself stood still (history.Standstill), on real processes
+log-sizes.jsonl  the size of each node's log files over time, which puts log lines on the history's clock
 verdict.json     the merged verdict and each checker's
 report.html      one self-contained page
 log.txt          what the clients' libraries logged; only if they did
 client-ports     of `seatrial up --directory`: what was added to the system's own port numbers
-nodes/N/         data directory, stdout.log and stderr.log of node N
+nodes/N/         data directory, command.txt, stdout.log and stderr.log of node N
 proxy/           what the proxy between the nodes said, on real processes
 network/         what the network between the nodes said, in network namespaces
 """
 
 from __future__ import annotations
 
+import errno
 import logging
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -57,6 +59,10 @@ class RunDirectory:
         return self.root / "harness.jsonl"
 
     @property
+    def log_sizes(self) -> Path:
+        return self.root / "log-sizes.jsonl"
+
+    @property
     def verdict(self) -> Path:
         return self.root / "verdict.json"
 
@@ -74,6 +80,19 @@ class RunDirectory:
 
     def node(self, node: int) -> Path:
         return self.root / "nodes" / str(node)
+
+    def command_line(self, node: int) -> Path:
+        return self.node(node) / "command.txt"
+
+    def holds(self, path: Path) -> bool:
+        """Return whether `path` is a regular file inside this directory, after following symbolic links."""
+        return path.is_file() and path.resolve().is_relative_to(self.root.resolve())
+
+    def reject_outside_links(self) -> None:
+        """Raise PermissionError if a record is a link that leaves the directory, which may come from another user."""
+        for path in (self.trial, self.verdict, self.history, self.faults, self.status, self.messages, self.standstills):
+            if path.is_symlink() and not self.holds(path):
+                raise PermissionError(errno.EACCES, f"{path.name} is a link out of the run directory", str(path))
 
     def load_history(self) -> History:
         return History.load(self.history)
@@ -130,7 +149,9 @@ def write_whole(path: Path, text: str) -> None:
     """Write a file that whoever looks finds whole, or not at all, whenever we are ended."""
     new = path.with_name(f"{path.name}.tmp")
     try:
-        new.write_text(text, encoding="utf-8")
+        new.unlink(missing_ok=True)  # it may be a symbolic link to a file elsewhere
+        with new.open("x", encoding="utf-8", errors="backslashreplace") as file:
+            file.write(text)
         new.replace(path)
     finally:
         new.unlink(missing_ok=True)

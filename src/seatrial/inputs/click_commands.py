@@ -27,7 +27,9 @@ class Argument:
 class Option:
     """`--its-name`, or these names; a `bool` is a flag, a list may be given several times."""
 
-    def __init__(self, *names: str, help: str, envvar: str | None = None) -> None:
+    def __init__(self, *names: str, help: str, envvar: str | None = None, if_bare: str | None = None) -> None:
+        """`if_bare` makes the value optional: it is used when the option is given without one."""
+        self.if_bare = if_bare
         self.names = names
         self.help = help
         self.envvar = envvar
@@ -59,6 +61,8 @@ def _parameter(parameter: inspect.Parameter) -> click.Parameter:
     metavar, settings["type"] = _TYPES[get_args(kind)[0] if many else kind]
     if isinstance(told, Argument):
         return click.Argument([parameter.name], nargs=-1 if many else 1, **settings)
+    if told.if_bare is not None:
+        settings |= {"is_flag": False, "flag_value": told.if_bare}
     names = told.names or (f"--{parameter.name.replace('_', '-')}",)
     return click.Option(
         [parameter.name, *names],

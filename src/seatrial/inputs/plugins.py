@@ -11,18 +11,41 @@ import importlib.util
 import re
 import sys
 import traceback
+from collections.abc import Collection, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
 from pathlib import Path
 from types import ModuleType
 from typing import Final
 
+from seatrial.inputs.files import shipped
 from seatrial.inputs.suggestions import unknown
 
 _REFERENCE: Final = re.compile(r"(?P<source>.+?\.py|\w+(?:\.\w+)*):(?P<name>[A-Za-z_]\w*)(?::(?P<rest>.*))?")
 _loaded: dict[Path, ModuleType] = {}
+_restriction: ContextVar[tuple[Collection[str], str] | None] = ContextVar("restriction", default=None)
 
 
 class BadExtension(ValueError):
     """What was named cannot be had; the message says which file and line, and what there is instead."""
+
+
+class CodeNotAllowed(BadExtension):
+    """A request or a stored run names user code that the command line did not allow."""
+
+
+@contextmanager
+def restricted(to: Collection[str], hint: str) -> Iterator[None]:
+    """Make `find` reject every reference except those in `to` and the shipped examples.
+
+    Wrap any code that resolves names from a request or from another user's files. `hint` ends the error message, and
+    names the option that allows the code.
+    """
+    token = _restriction.set((to, hint))
+    try:
+        yield
+    finally:
+        _restriction.reset(token)
 
 
 def is_reference(text: str) -> bool:
@@ -44,6 +67,11 @@ def find(reference: str) -> object:
     if match is None or match["rest"]:
         raise BadExtension(f"{reference!r}: write file.py:Name or package.module:Name")
     source, name = match["source"], match["name"]
+    if (restriction := _restriction.get()) is not None:
+        allowed, hint = restriction
+        is_shipped = source.endswith(".py") and Path(source).parent == shipped("examples")
+        if reference not in allowed and not is_shipped:
+            raise CodeNotAllowed(f"{reference} is user code and was not loaded: {hint}")
     module = _file(Path(source)) if source.endswith(".py") else _module(source)
     if not hasattr(module, name):
         raise BadExtension(f"{source}: {unknown('name', name, _own_names(module))}")

@@ -295,6 +295,7 @@ class Node:
             self.config.http_token,
             MembersApi(self.broker),
             warnings=open_doors(self.config),
+            on_loopback=self.config.http_addr.is_loopback,
             known_callers=self._security.known_callers if self._security and self.config.http_users else None,
         )
         self._admin = AdminServer(api, self.logger, self.http)

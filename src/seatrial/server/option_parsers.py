@@ -9,6 +9,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, NamedTuple
 
 from seatrial.inputs import suggestions
+from seatrial.inputs.addresses import is_loopback, parse_address, show_address
 
 if TYPE_CHECKING:
     # Type only; importing its package would triple this module's import time.
@@ -27,19 +28,15 @@ class Address(NamedTuple):
     port: int
 
     def __str__(self) -> str:
-        host = f"[{self.host}]" if ":" in self.host else self.host
-        return f"{host}:{self.port}"
+        return show_address(self.host, self.port)
 
     @property
     def is_loopback(self) -> bool:
-        return self.host == "localhost" or self.host == "::1" or self.host.startswith("127.")
+        return is_loopback(self.host)
 
 
 def read_address(text: str) -> Address:
-    host, colon, port = text.rpartition(":")
-    if not colon or not port.isdigit() or int(port) > 65535:
-        raise ValueError(f"{text!r} is not host:port (for example 127.0.0.1:9092)")
-    return Address(host.strip("[]"), int(port))
+    return Address(*parse_address(text, strict=False))
 
 
 def read_integer(low: int, high: int) -> Callable[[str], int]:

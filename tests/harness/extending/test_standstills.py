@@ -12,7 +12,7 @@ import psutil
 import pytest
 
 from seatrial.harness.rundir import RunDirectory
-from seatrial.harness.trial.checking import judge_stored
+from seatrial.harness.trial.stored_run import check_run
 
 pytestmark = pytest.mark.slow
 STUBBORN = Path(__file__).with_name("stubborn.py")
@@ -72,6 +72,6 @@ def test_a_cluster_is_not_unavailable_because_the_harness_was_suspended(tmp_path
         time.sleep(6)
         psutil.Process(process.pid).resume()
         verdict = unknown(process)
-    for judged in (verdict, judge_stored(run)):
+    for judged in (verdict, check_run(run)):
         (found,) = (checker for checker in judged["checkers"] if checker["checker"] == "availability")
         assert "the harness itself was suspended" in found["reason"]

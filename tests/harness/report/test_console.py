@@ -6,7 +6,11 @@ import io
 import json
 from typing import Any
 
+import msgspec
+
+from seatrial.harness.report.client_errors import most_common_errors
 from seatrial.harness.report.console import Console, Progress
+from seatrial.history import Op, OpType
 
 
 class Terminal(io.StringIO):
@@ -90,3 +94,28 @@ def test_a_quiet_console_says_nothing(synthetic: Any) -> None:
     console.progress(progress(1.0))
     console.verdict({"validity": "VALID"})
     assert stream.getvalue() == ""
+
+
+def test_a_check_that_was_not_made_is_not_shown_as_valid():
+    stream = io.StringIO()
+    checkers = [
+        {"checker": "kv", "validity": "VALID", "examined": 1200, "ignored": 2, "unknown_operations": ["scan"]},
+        {"checker": "raft-invariants", "validity": "VALID", "not_checked": "no terms"},
+    ]
+    Console(stream).verdict({"validity": "VALID", "checkers": checkers})
+    text = " ".join(stream.getvalue().replace("│", " ").split())
+    assert "1 checker found no violation" in text
+    assert "- not checked raft-invariants no terms" in text
+    assert "1,200 operations examined, 2 ignored (unknown: scan)" in text
+
+
+def test_the_three_most_common_errors_are_listed_with_their_share():
+    errors = [f"node {n}: deadlock in process {n}" for n in range(79)] + ["mismatch"] * 9
+    errors += ["HTTP 503"] * 4 + ["HTTP 504"] * 3 + ["rare"]
+    history = [Op(index=0, time_ns=0, client=0, type=OpType.FAIL, f="cas", error=error) for error in errors]
+    stream = io.StringIO()
+    found = msgspec.to_builtins(most_common_errors(history))
+    Console(stream).verdict({"validity": "VALID", "stats": {"operations": 100}, "client_errors": found})
+    text = " ".join(stream.getvalue().replace("│", " ").split())
+    assert "79 79.0% deadlock in process 0 4 4.0% HTTP 503 3 3.0% HTTP 504" in text
+    assert "rare" not in text and "mismatch" not in text

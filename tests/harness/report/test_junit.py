@@ -24,3 +24,9 @@ def test_each_checker_is_a_test_case_and_only_valid_passes() -> None:
 def test_a_run_without_a_verdict_is_an_error() -> None:
     (case,) = ElementTree.fromstring(junit({"validity": "UNKNOWN", "reason": "could not run"}))
     assert (case[0].tag, case[0].get("message")) == ("error", "could not run")
+
+
+def test_a_check_that_was_not_made_is_skipped():
+    checkers = [{"checker": "raft-invariants", "validity": "VALID", "not_checked": "no terms"}]
+    suite = ElementTree.fromstring(junit({"checkers": checkers}))
+    assert (suite.get("skipped"), suite[0][0].tag) == ("1", "skipped")

@@ -78,7 +78,7 @@ def test_the_verdict_comes_first_with_its_reason_the_seed_and_the_replay_command
     run = synthetic(seconds=6.0, rate=60.0).write("INVALID")
     page = Page(render(run))
     verdict = json.loads(run.verdict.read_text())
-    reason = verdict["checkers"][0]["anomalies"][0]["message"]
+    reason = verdict["checkers"][1]["anomalies"][0]["message"]  # the earliest anomaly
     first = page.text.index("INVALID", page.text.index("Light / dark"))
     assert first < page.text.index(reason[1:]) < page.text.index(verdict["replay"]) < page.text.index("Timeline")
     assert "seed 7" in page.text
@@ -98,7 +98,7 @@ def test_the_page_counts_acknowledged_operations_as_the_run_does(synthetic: Synt
             file.write(to_json(op) + "\n")
     counted = run.history.read_text().count('"type":"ok"')
     page = Page(render(run))
-    assert f"found every promise kept in {counted:,} acknowledged operations" in page.text
+    assert f"found no violation in {counted:,} acknowledged operations" in page.text
 
 
 def test_every_anomaly_is_shown_with_its_message_and_each_of_its_operations(synthetic: Synthetic) -> None:
@@ -122,7 +122,7 @@ def test_many_anomalies_are_all_listed(synthetic: Synthetic) -> None:
     run.verdict.write_text(json.dumps(verdict))
     page = Page(render(run))
     assert all(f"value number {n} is gone" in page.text for n in range(300))
-    assert "And 300 more anomalies below." in page.text
+    assert "See 300 more anomalies below." in page.text
 
 
 def test_every_fault_is_shown_with_whether_it_bit_and_its_evidence(synthetic: Synthetic) -> None:
@@ -134,7 +134,7 @@ def test_every_fault_is_shown_with_whether_it_bit_and_its_evidence(synthetic: Sy
         assert event.description in page.text
         for name in event.evidence or {}:
             assert name.replace("_", " ") in page.text
-    assert "did not bite" in page.text
+    assert "had no effect" in page.text
     assert "the run was about to end" in page.text  # why the last fault was skipped
 
 

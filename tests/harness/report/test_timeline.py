@@ -115,7 +115,7 @@ def fault(number: int, begin_s: float, end_s: float | None, *, bit: bool | None 
 
 def test_a_fault_says_whether_it_bit() -> None:
     rows = fault_rows([fault(1, 0, 1), fault(2, 1, 2, bit=False), fault(3, 2, 3, bit=None), fault(4, 3, None)], 9 * S)
-    assert [row.outcome for row in rows] == ["bit", "did not bite", "not known", "not known"]
+    assert [row.outcome for row in rows] == ["took effect", "had no effect", "not known", "not known"]
     assert rows[0].evidence == (("exit_status", "-9"),)
     assert rows[0].description == "node 1"
     assert (rows[3].healed, rows[3].end_ns) == (False, 9 * S)
@@ -196,4 +196,6 @@ def test_operations_are_described_in_a_few_words() -> None:
     assert describe(operation(0, "final-read", value=None, answer=[[n, n] for n in range(1204)])) == (
         "final-read → 1,204 records"
     )
-    assert len(describe(operation(0, "write", value="x" * 500))) <= 60
+    assert describe(operation(0, "write", value="x" * 500)) == "write " + "x" * 500
+    huge = describe(operation(0, "write", value="x" * 50_000 + "end"))
+    assert len(huge) < 2100 and huge.endswith("end")

@@ -4,8 +4,8 @@ import pytest
 
 from seatrial.env import RealClock
 from seatrial.harness.rundir import RunDirectory
-from seatrial.harness.trial.checking import judge_stored
 from seatrial.harness.trial.model import Trial
+from seatrial.harness.trial.stored_run import check_run
 from seatrial.harness.workloads.base import Completion, Request
 from seatrial.harness.workloads.recorder import Recorder
 from seatrial.history import OpType, to_json
@@ -35,4 +35,4 @@ def test_a_stored_history_with_a_gap_is_judged_up_to_there(tmp_path, missing, va
         recorder.invoke(0, Request(f, "kv.1", value))
         recorder.complete(0, Completion(type=OpType.OK, value=value))
     run.history.write_text("".join(f"{to_json(op)}\n" for op in recorder.history if op.index != missing))
-    assert judge_stored(run)["validity"] == validity
+    assert check_run(run)["validity"] == validity

@@ -15,9 +15,10 @@ from seatrial.checkers.base import Validity
 from seatrial.harness.cluster.errors import DeadlineExceeded, NodeExited
 from seatrial.harness.report.console import Console
 from seatrial.harness.rundir import RunDirectory
-from seatrial.harness.trial.checking import judge_stored, verdict_of_exits
+from seatrial.harness.trial.checking import verdict_of_exits
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.phases import CouldNotRun, prepare
+from seatrial.harness.trial.stored_run import check_run
 from seatrial.history import FaultEvent, Op, OpType, to_json
 
 
@@ -62,7 +63,7 @@ def test_a_run_that_was_killed_is_judged_by_what_it_wrote(read: int | None, vali
     ]
     run.history.write_text("".join(to_json(op) + "\n" for op in ops) + '{"index":5,"time_')
     run.faults.write_text(to_json(FaultEvent(time_ns=2, type="inject", id=0, fault="kill", description="kill")) + "\n")
-    verdict = judge_stored(run)
+    verdict = check_run(run)
     assert verdict["validity"] == validity, json.dumps(verdict["checkers"], indent=1)
     assert "the run was cut short, or is still going on" in verdict["assumptions"][0]
 

@@ -53,6 +53,8 @@ def test_a_node_s_buttons_do_and_undo(page: Any, control: httpx.Client, button: 
     (begun,) = control.get("/faults").json()
     assert (begun["fault"], begun["targets"]) == (fault, [node])
     assert control.get("/nodes").json()[node - 1]["state"] == state
+    if fault == "isolate":
+        page.wait_for_selector("#network .isolated")
     page.click(f"#undo-{begun['id']}")
     page.wait_for_selector(button)
     assert control.get("/faults").json() == []
@@ -98,6 +100,7 @@ def test_everything_is_undone_at_once_and_told(page: Any, control: httpx.Client)
         assert control.post("/faults", json={"fault": "pause", "target": node}).status_code == 201
     page.wait_for_function("document.querySelectorAll('.undo').length === 2")
     page.click("#heal")
-    page.wait_for_function("document.querySelector('#summary').textContent === 'own: 3 of 3 nodes run, no fault'")
-    assert "undone: pause node 2" in page.inner_text("#events")
+    healthy = "own: 3 of 3 nodes running, no active faults"
+    page.wait_for_function(f"document.querySelector('#summary').textContent === '{healthy}'")
+    assert "healed: pause node 2" in page.inner_text("#events")
     assert "orders/0" in page.inner_text("#groups")

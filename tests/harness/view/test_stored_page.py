@@ -75,7 +75,7 @@ def test_the_slider_replays_a_run(old_run: Path) -> None:
         page.keyboard.press("Home")
         page.wait_for_function("document.querySelector('#clock').textContent.startsWith('0.0 s')")
         page.keyboard.press("End")
-        page.wait_for_function("document.querySelector('#summary').textContent.includes('3 of 3 nodes run, no fault')")
+        page.wait_for_function("document.querySelector('#summary').textContent.includes('3 nodes running, no active')")
         page.keyboard.press("Home")
         page.click("#play")
         page.wait_for_function("parseFloat(document.querySelector('#clock').textContent) > 1")

@@ -9,10 +9,12 @@ from __future__ import annotations
 
 import asyncio
 import os
+import shlex
 import shutil
 import signal
 import ssl
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from functools import cache
 from pathlib import Path
@@ -171,6 +173,8 @@ class Nodes(NodeGroup):
         logs = self.run.node(node)
         this.place.directory.mkdir(parents=True, exist_ok=True)
         await self._configured(node)
+        with suppress(OSError):  # only the report reads it
+            self.run.command_line(node).write_text(shlex.join(map(str, command.argv)) + "\n", errors="replace")
         argv, inherited = self._wrapped(node, command.argv)
         process = self.processes.spawn(
             f"node {node}",

@@ -42,6 +42,7 @@ from seatrial.harness.proxy.http_server import Request, Response
 from seatrial.harness.proxy.json_bodies import fields_of, read_string
 from seatrial.harness.proxy.registry import Registry
 from seatrial.harness.proxy.toxic import toxic_from_json
+from seatrial.inputs.http_guard import cross_site_error
 
 TOXIPROXY_VERSION = "2.12.0"
 TEXT = "text/plain; charset=utf-8"
@@ -60,6 +61,7 @@ class Api:
     def __init__(self, registry: Registry, *, runtime_metrics: bool = False) -> None:
         self._registry = registry
         self._requests = 0
+        self.on_loopback = False  # set once the server listens
         self._runtime_metrics = runtime_metrics
         # The path with each variable part as `*`, and what each method does there.
         self._routes: dict[tuple[str, ...], dict[str, Route]] = {
@@ -96,6 +98,9 @@ class Api:
     async def _answer(self, request: Request) -> Response:
         if request.headers.get("user-agent", "").startswith("Mozilla/"):
             return Response(status=403, body=b"User agent not allowed\n", content_type=TEXT)
+        host, origin = request.headers.get("host"), request.headers.get("origin")
+        if rejection := cross_site_error(request.method, host, origin, loopback_only=self.on_loopback):
+            return Response(status=403, body=f"{rejection}\n".encode(), content_type=TEXT)
         parts = [unquote(part) for part in request.target.partition("?")[0].split("/")[1:]]
         if "" in parts:
             return NOT_FOUND

@@ -14,6 +14,8 @@ from dataclasses import dataclass
 from typing import Any
 from urllib.parse import quote
 
+from seatrial.inputs.addresses import parse_address
+
 REQUEST_TIMEOUT_SECONDS = 30.0  # answers come within milliseconds; a machine may be too busy for that
 
 
@@ -44,10 +46,10 @@ class ProxyClient:
     def __init__(self, address: str, *, timeout: float = REQUEST_TIMEOUT_SECONDS) -> None:
         """`address` is `host:port`, with or without `http://`; `timeout` is for each request, in seconds."""
         self.address = address.removeprefix("http://").rstrip("/")
-        host, colon, port = self.address.rpartition(":")
-        if not colon or not port.isdigit():
-            raise ValueError(f"address of a proxy server must be host:port, not {address!r}")
-        self._host, self._port = host.strip("[]"), int(port)
+        try:
+            self._host, self._port = parse_address(self.address, strict=False)
+        except ValueError:
+            raise ValueError(f"address of a proxy server must be host:port, not {address!r}") from None
         self._timeout = timeout
         self._version: ServerVersion | None = None
 

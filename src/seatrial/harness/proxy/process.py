@@ -25,6 +25,7 @@ from seatrial.harness.proxy.errors import ApiError
 from seatrial.harness.proxy.events import EventLog
 from seatrial.harness.proxy.http_server import HttpConnection
 from seatrial.harness.proxy.registry import Registry
+from seatrial.inputs.addresses import is_loopback
 from seatrial.inputs.argparse_errors import explained
 from seatrial.inputs.files import text_of
 
@@ -116,6 +117,7 @@ async def serve(options: argparse.Namespace) -> int:
             await populate(registry, options.config)
         opened = listen(await resolve_listen(api_address(options)))
         address = bound_address(opened)
+        api.on_loopback = is_loopback(address.host)
         server = await loop.create_server(lambda: HttpConnection(api.handle), sock=opened)
     except ApiError as error:
         registry.close()

@@ -10,8 +10,9 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
+from seatrial.harness.report.client_errors import is_mismatch
 from seatrial.harness.report.loading import Operation
 from seatrial.history import OpType
 
@@ -53,6 +54,8 @@ class Bins:
     p50_ms: list[float | None]
     p99_ms: list[float | None]
     outcomes: dict[OpType, int] = field(default_factory=dict)
+    mismatches: int = 0  # compare-and-sets that found another value; they are counted as `ok`, not as errors
+    latencies: dict[str, list[list[float]]] = field(default_factory=dict)  # by strip and bin, sorted, in ms
 
     @property
     def count(self) -> int:
@@ -80,15 +83,24 @@ def sum_up(operations: Sequence[Operation], end_ns: int) -> Bins:
             continue  # a consumer's own bookkeeping: nothing is asked of the cluster
         ended = operation.completed or invoked
         place = min(ended.time_ns // width_ns, count - 1)
-        outcome = operation.outcome
+        outcome = OpType.OK if is_mismatch(ended) else operation.outcome
+        bins.mismatches += is_mismatch(ended)
         kind = "final read" if operation.is_final else invoked.f
-        _strip(bins, invoked.key, kind, count).add(outcome, place)
+        name = _strip_name(bins, invoked.key, kind, count)
+        bins.strips[name].add(outcome, place)
         if operation.is_final:
             continue
         outcomes[outcome] += 1
         bins.all.add(outcome, place)
         if outcome is OpType.OK and invoked.f not in WAITS_FOR_DATA:
-            latencies[place].append((ended.time_ns - invoked.time_ns) / 1e6)
+            latency_ms = (ended.time_ns - invoked.time_ns) / 1e6
+            latencies[place].append(latency_ms)
+            if name not in bins.latencies:
+                bins.latencies[name] = [[] for _ in range(count)]
+            bins.latencies[name][place].append(latency_ms)
+    for columns in bins.latencies.values():
+        for column in columns:
+            column.sort()
     for column in latencies:
         column.sort()
         bins.p50_ms.append(percentile(column, 0.50))
@@ -111,14 +123,14 @@ def group_of(key: str | None) -> str:
     return key[: max(cut, 0)]
 
 
-def _strip(bins: Bins, key: str | None, kind: str, count: int) -> Counts:
+def _strip_name(bins: Bins, key: str | None, kind: str, count: int) -> str:
+    """Return the name of the operation's strip, and create the strip if it is new."""
     name = f"{group_of(key)} {kind}".strip()
-    strip = bins.strips.get(name)
-    if strip is None:
-        if len(bins.strips) >= STRIPS_MAX:
-            name = "other"
-        strip = bins.strips.setdefault(name, Counts.of(count))
-    return strip
+    if name not in bins.strips and len(bins.strips) >= STRIPS_MAX:
+        name = "other"
+    if name not in bins.strips:
+        bins.strips[name] = Counts.of(count)
+    return name
 
 
 def nice_ceiling(value: float) -> float:
@@ -172,6 +184,15 @@ def draw_latency(bins: Bins, end_ns: int, height: float) -> Drawing:
     )
     ticks = tuple((_milliseconds(10.0**power), fraction(10.0**power)) for power in range(high, low - 1, -1))
     return Drawing(paths, ticks)
+
+
+def draw_latencies(bins: Bins, end_ns: int, height: float) -> list[tuple[str, Drawing]]:
+    """Draw a latency chart for each kind of operation."""
+    drawings = []
+    for name, columns in sorted(bins.latencies.items()):
+        p50, p99 = ([percentile(column, share) for column in columns] for share in (0.50, 0.99))
+        drawings.append((name, draw_latency(replace(bins, p50_ms=p50, p99_ms=p99), end_ns, height)))
+    return drawings
 
 
 def x_of(time_ns: float, end_ns: int) -> float:

@@ -1,7 +1,6 @@
-"""What a run says on the console: one line that follows it while it runs, and a block with the verdict at the end.
+"""Console output of a run: a progress line while it runs, and a summary with the verdict at the end.
 
-Rule: everything goes to the given console (stderr under `--json`), numbers come from the caller, and nothing is shown
-that the run directory does not hold as well.
+Invariant: all output goes to the given stream, and control characters in text from clients and nodes are escaped.
 """
 
 from __future__ import annotations
@@ -14,16 +13,23 @@ import msgspec
 import rich.console
 from rich.console import Group
 from rich.live import Live
-from rich.markup import escape
 from rich.panel import Panel
 from rich.table import Table
 from rich.text import Text
 
-from seatrial.harness.report.summary import RunSummary, one_sentence, ordered_checkers
+from seatrial.harness.report.summary import (
+    NOT_CHECKED,
+    CheckerSummary,
+    RunSummary,
+    one_sentence,
+    ordered_checkers,
+    plural,
+)
 from seatrial.history import Json
+from seatrial.inputs.terminal import printable, printable_line
 
-STYLES = {"VALID": "green", "INVALID": "red", "UNKNOWN": "yellow", "UNFINISHED": "blue"}
-GLYPHS = {"VALID": "✓", "INVALID": "✗", "UNKNOWN": "?", "UNFINISHED": "…"}
+STYLES = {"VALID": "green", "INVALID": "red", "UNKNOWN": "yellow", "UNFINISHED": "blue", NOT_CHECKED: "dim"}
+GLYPHS = {"VALID": "✓", "INVALID": "✗", "UNKNOWN": "?", "UNFINISHED": "…", NOT_CHECKED: "-"}
 ANOMALIES_SHOWN = 5
 LEADERS_SHOWN = 6
 PLAIN_LINE_EVERY_S = 5.0
@@ -53,21 +59,21 @@ def progress_line(progress: Progress, phase: str) -> Text:
     line.append("  ")
     line.append(f"{progress.info:,} info", style="yellow" if progress.info else "dim")
     if progress.leaders:
-        line.append(f"  leads: {_leaders(progress.leaders)}", style="cyan")
+        line.append(f"  leaders: {printable_line(_leaders(progress.leaders))}", style="cyan")
     for fault in progress.faults:
-        line.append(f"  ⚡ {fault}", style="bold magenta")
+        line.append(f"  ⚡ {printable_line(fault)}", style="bold magenta")
     return line
 
 
 def _leaders(leaders: Mapping[str, int | None]) -> str:
-    """Groups by leader: "1: metadata, kv · 2: log/0 · nobody: log/1"; only counts where there are many."""
+    """Groups by leader: "1: metadata, kv · 2: log/0 · none: log/1"; only counts where there are many."""
     by_node: dict[int | None, list[str]] = {}
     for group, node in leaders.items():
         by_node.setdefault(node, []).append(group)
     ordered = sorted(by_node.items(), key=lambda item: (item[0] is None, item[0] or 0))
     return " · ".join(
-        f"{'nobody' if node is None else node}: "
-        + (", ".join(groups) if len(leaders) <= LEADERS_SHOWN else f"{len(groups)} groups")
+        f"{'none' if node is None else node}: "
+        + (", ".join(groups) if len(leaders) <= LEADERS_SHOWN else plural(len(groups), "group"))
         for node, groups in ordered
     )
 
@@ -88,7 +94,7 @@ class Console:
 
     def begin(self, command: str) -> None:
         """Say first how the run is replayed, so that it is known even when the run never ends."""
-        self._rich.print(Text.assemble(("replay  ", "dim"), command), soft_wrap=True)
+        self._rich.print(Text.assemble(("replay  ", "dim"), printable(command)), soft_wrap=True)
 
     def phase(self, name: str) -> None:
         """What is being done from now on."""
@@ -131,39 +137,57 @@ def print_summary(console: rich.console.Console, summary: RunSummary, *, report:
     """The final block: verdict, why, each checker, the first anomalies, faults, how to replay, where the report is."""
     style = STYLES.get(summary.validity, "yellow")
     head = Text(f"{GLYPHS.get(summary.validity, '?')} {summary.validity}", style=f"bold {style}")
-    parts: list[Text | Table] = [head, Text(one_sentence(summary)), Text()]
+    parts: list[Text | Table] = [head, Text(printable(one_sentence(summary))), Text()]
     parts.append(_checkers(summary))
     parts += _anomalies(summary)
+    parts += _client_errors(summary)
     if summary.faults.injected:
         counts = (
             f"{kind} {summary.faults.bit.get(kind, 0)}/{injected}" for kind, injected in summary.faults.injected.items()
         )
-        parts += [Text(), Text(f"faults that bit: {', '.join(counts)}")]
+        parts += [Text(), Text(printable(f"faults that took effect: {', '.join(counts)}"))]
     console.print(Panel(Group(*parts), border_style=style, title="seatrial", title_align="left"))
     # Outside the frame and unbroken, so that they can be copied.
     if summary.replay:
-        console.print(Text.assemble(("replay  ", "dim"), summary.replay), soft_wrap=True)
+        console.print(Text.assemble(("replay  ", "dim"), printable(summary.replay)), soft_wrap=True)
     if report is not None:
-        console.print(Text.assemble(("report  ", "dim"), report), soft_wrap=True)
+        console.print(Text.assemble(("report  ", "dim"), printable(report)), soft_wrap=True)
 
 
 def _checkers(summary: RunSummary) -> Table:
     table = Table(box=None, show_header=False, padding=(0, 2, 0, 0))
+    table.add_column(no_wrap=True)
     for checker in ordered_checkers(summary):
-        style = STYLES.get(checker.validity, "yellow")
-        first = checker.reason.strip().splitlines()[-1] if checker.reason.strip() else ""
-        said = first or (f"{len(checker.anomalies):,} found" if checker.anomalies else "")
-        table.add_row(
-            f"[{style}]{GLYPHS.get(checker.validity, '?')} {checker.validity}[/]", escape(checker.checker), escape(said)
-        )
+        state = Text(f"{GLYPHS.get(checker.state, '?')} {checker.state}", style=STYLES.get(checker.state, "yellow"))
+        table.add_row(state, Text(printable_line(checker.checker)), Text(printable(_remark(checker))))
     return table
+
+
+def _remark(checker: CheckerSummary) -> str:
+    reason = checker.reason.strip().rpartition("\n")[2]  # the last line of a traceback
+    found = plural(len(checker.anomalies), "anomaly", "anomalies") + " listed" if checker.anomalies else ""
+    return "; ".join(filter(None, dict.fromkeys((found, checker.not_checked, reason, checker.coverage))))
+
+
+def _client_errors(summary: RunSummary) -> list[Text | Table]:
+    if not summary.client_errors:
+        return []
+    total = summary.stats.get("operations")
+    table = Table(box=None, show_header=False, padding=(0, 0, 0, 2))
+    table.add_column(justify="right", no_wrap=True)
+    table.add_column(justify="right", no_wrap=True)
+    table.add_column(overflow="fold")
+    for one in summary.client_errors:
+        share = f"{one.count / total:.1%}" if isinstance(total, int) and total else ""
+        table.add_row(f"{one.count:,}", share, Text(printable_line(one.error)))
+    return [Text(), Text("most common client errors:"), table]
 
 
 def _anomalies(summary: RunSummary) -> list[Text | Table]:
     found = summary.anomalies
     lines: list[Text | Table] = [Text()] if found else []
     for _, anomaly in found[:ANOMALIES_SHOWN]:
-        lines.append(Text.assemble((anomaly.name, "bold red"), f"  {anomaly.message}"))
+        lines.append(Text.assemble((printable_line(anomaly.name), "bold red"), f"  {printable(anomaly.message)}"))
     if len(found) > ANOMALIES_SHOWN:
         lines.append(Text(f"and {len(found) - ANOMALIES_SHOWN:,} more in the report", style="dim"))
     return lines

@@ -21,21 +21,32 @@ from seatrial.harness.report.charts import (
     WAITS_FOR_DATA,
     WIDTH,
     Bins,
-    draw_latency,
+    draw_latencies,
     draw_strip,
     draw_throughput,
     percentile,
     sum_up,
 )
+from seatrial.harness.report.cycles import cycle_graphs
+from seatrial.harness.report.incident import first_incident, setup_files
 from seatrial.harness.report.loading import Operation, RunRecords, load_run
 from seatrial.harness.report.spacetime import draw_messages
-from seatrial.harness.report.summary import AnomalySummary, CheckerSummary, RunSummary, one_sentence, ordered_checkers
+from seatrial.harness.report.summary import (
+    AnomalySummary,
+    CheckerSummary,
+    RunSummary,
+    one_sentence,
+    ordered_checkers,
+    plural,
+)
 from seatrial.harness.report.timeline import (
+    TOOK_EFFECT,
     FaultRow,
     NodeLanes,
     axis_ticks,
     fault_rows,
     group_names,
+    has_terms,
     leader_changes,
     levels,
     node_lanes,
@@ -46,6 +57,7 @@ from seatrial.harness.rundir import RunDirectory, write_whole
 from seatrial.history import Json, OpType
 
 CHART_HEIGHT = 150.0
+LATENCY_HEIGHT = 70.0
 STRIP_HEIGHT = 26.0
 WINDOWS_MAX = 40  # anomalies beyond are listed without a drawing
 LISTED_MAX = 2000
@@ -53,8 +65,8 @@ MESSAGES_OF_FAULTS = 10
 MESSAGES_NS, MESSAGES_BEFORE_NS = 1_000_000_000, 250_000_000
 
 
-def render(run: RunDirectory, verdict: Mapping[str, Json] | None = None) -> Path:
-    """Write report.html and return its path.  verdict: in the place of verdict.json.
+def render(run: RunDirectory, verdict: Mapping[str, Json] | None = None, *, to: Path | None = None) -> Path:
+    """Write the page to report.html, or to `to`, and return its path. `verdict` replaces verdict.json.
 
     Raises FileNotFoundError, MalformedRecord, MalformedVerdict.
     """
@@ -62,8 +74,8 @@ def render(run: RunDirectory, verdict: Mapping[str, Json] | None = None) -> Path
     if verdict is not None:
         records = replace(records, summary=msgspec.convert(verdict, RunSummary, strict=False))
     page = render_page(records)
-    write_whole(run.report, page)
-    return run.report
+    write_whole(to or run.report, page)
+    return to or run.report
 
 
 def render_page(records: RunRecords) -> str:
@@ -77,7 +89,7 @@ def render_page(records: RunRecords) -> str:
     )
     environment.filters |= {"seconds": seconds, "duration": duration, "plain": plain, "thousands": thousands}
     environment.filters["short_name"] = short_name
-    environment.globals["columns_of"] = columns_of
+    environment.globals |= {"columns_of": columns_of, "cycle_graphs": cycle_graphs}
     return environment.get_template("page.html.j2").render(_context(records))
 
 
@@ -101,7 +113,10 @@ def _context(records: RunRecords) -> dict[str, Any]:
         "name_characters": max((len(short_name(lane.group)) for node in nodes for lane in node.lanes), default=0),
         "groups": group_names(records.statuses),
         "throughput": draw_throughput(bins.all, bins, end_ns, CHART_HEIGHT),
-        "latency": draw_latency(bins, end_ns, CHART_HEIGHT),
+        "latencies": draw_latencies(bins, end_ns, LATENCY_HEIGHT),
+        "latency_height": LATENCY_HEIGHT,
+        "mismatches": bins.mismatches,
+        "has_terms": has_terms(records.statuses),
         "strips": [(name, draw_strip(c, bins, end_ns, STRIP_HEIGHT), c) for name, c in bins.strips.items()],
         "chart_height": CHART_HEIGHT,
         "strip_height": STRIP_HEIGHT,
@@ -110,7 +125,10 @@ def _context(records: RunRecords) -> dict[str, Any]:
         "messages": _messages(records, faults),
         "checkers": ordered_checkers(summary),
         "tails": records.tails,
-        "files": _files(records.run),
+        "files": _files(records.run) if records.run else [],
+        "is_run": records.run is not None,
+        "incident": first_incident(records, faults),
+        "setup": setup_files(records.run) if records.run else [],
         "data": _hover_data(records, bins, faults, nodes),
         "css": _static("report.css"),
         "js": _static("report.js"),
@@ -130,25 +148,23 @@ def _figures(records: RunRecords, bins: Bins, faults: Sequence[FaultRow]) -> lis
     outcomes = bins.outcomes
     finals = [operation for operation in records.operations if operation.is_final]
     groups = len(group_names(records.statuses))
+    mismatches = f", including {plural(bins.mismatches, 'cas mismatch', 'cas mismatches')}" if bins.mismatches else ""
     of_clients = [
-        ("Acknowledged under load", thousands(outcomes[OpType.OK]), f"of {thousands(sum(outcomes.values()))} tried"),
-        ("Refused", thousands(outcomes[OpType.FAIL]), "surely did not happen"),
-        ("Unknown", thousands(outcomes[OpType.INFO]), "may have happened"),
-        ("Latency, median", milliseconds(p50), f"99th percentile {milliseconds(p99)}"),
-        ("Longest pause", duration(gap_ns), f"without an acknowledgement, at {seconds(gap_at_ns)}"),
+        ("Completed", thousands(outcomes[OpType.OK]), f"of {thousands(sum(outcomes.values()))} attempted{mismatches}"),
+        ("Failed", thousands(outcomes[OpType.FAIL]), "definitely had no effect"),
+        ("Unknown", thousands(outcomes[OpType.INFO]), "may have taken effect"),
+        ("Median latency", milliseconds(p50), f"99th percentile {milliseconds(p99)}"),
+        ("Longest gap", duration(gap_ns), f"without an acknowledgement, at {seconds(gap_at_ns)}"),
     ]
-    tiles = [
-        *(of_clients if records.operations else ()),  # an application's own are not recorded
-        ("Faults that bit", f"{sum(f.outcome == 'bit' for f in injected)}", f"of {len(injected)} injected"),
-        (
-            "Leader changes",
-            thousands(leader_changes(records.statuses)),
-            f"in {groups} Raft group{'' if groups == 1 else 's'}",
-        ),
-    ]
+    tiles = of_clients if records.operations else []  # an application's own operations are not recorded
+    if records.run is not None:
+        effective = sum(fault.outcome == TOOK_EFFECT for fault in injected)
+        tiles.append(("Effective faults", thousands(effective), f"of {thousands(len(injected))} injected"))
+    if has_terms(records.statuses):
+        tiles.append(("Leader changes", thousands(leader_changes(records.statuses)), f"in {plural(groups, 'group')}"))
     if finals:
         answered = sum(operation.outcome is OpType.OK for operation in finals)
-        tiles.append(("Final reads", thousands(answered), "answered, each by the node it asked"))
+        tiles.append(("Final reads", thousands(answered), f"of {thousands(len(finals))} succeeded"))
     return tiles
 
 
@@ -172,7 +188,7 @@ def _fault_kinds(summary: RunSummary, faults: Sequence[FaultRow]) -> list[dict[s
     for fault in faults:
         row = kinds.setdefault(fault.kind, {"kind": fault.kind, "family": fault.family, "injected": 0, "bit": 0})
         row["injected"] += not fault.skipped
-        row["bit"] += fault.outcome == "bit"
+        row["bit"] += fault.outcome == TOOK_EFFECT
     for kind, injected in summary.faults.injected.items():
         bit = summary.faults.bit.get(kind, 0)
         kinds.setdefault(kind, {"kind": kind, "family": "other", "injected": injected, "bit": bit})
@@ -207,7 +223,7 @@ def _files(run: RunDirectory) -> list[tuple[str, int]]:
     """The run's files beside the page, by relative name, with their sizes in bytes."""
     known = (run.trial, run.verdict, run.history, run.faults, run.status, run.messages, run.client_log)
     logs = sorted(run.node(0).parent.glob("*/*.log"))
-    return [(str(p.relative_to(run.root)), p.stat().st_size) for p in (*known, *logs) if p.exists()]
+    return [(str(p.relative_to(run.root)), p.stat().st_size) for p in (*known, *logs) if run.holds(p)]
 
 
 def _hover_data(records: RunRecords, bins: Bins, faults: Sequence[FaultRow], nodes: Sequence[NodeLanes]) -> str:

@@ -1,6 +1,6 @@
 """A verdict as JUnit XML, which continuous integration shows: a test case for each checker, or for each seed.
 
-INVALID is a failure, UNKNOWN an error: nothing was proved, and that is no pass.
+INVALID is a failure, UNKNOWN is an error, and a checker that had nothing to examine is skipped.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ def junit(verdict: Mapping[str, Any]) -> bytes:
     suite = ElementTree.Element("testsuite", name="seatrial", tests=str(len(checkers)))
     for name, validity in (("failures", "INVALID"), ("errors", "UNKNOWN")):
         suite.set(name, str(sum(checker["validity"] == validity for checker in checkers)))
+    suite.set("skipped", str(sum(map(_is_skipped, checkers))))
     for checker in checkers:
         case = ElementTree.SubElement(suite, "testcase", classname="seatrial", name=_text(checker["checker"]))
         if checker["validity"] == "INVALID":
@@ -27,8 +28,14 @@ def junit(verdict: Mapping[str, Any]) -> bytes:
             failure.text = _text("\n".join([*lines, "", f"replay: {checker.get('replay') or verdict['replay']}"]))
         elif checker["validity"] == "UNKNOWN":
             ElementTree.SubElement(case, "error", message=_text(checker["reason"]))
+        elif _is_skipped(checker):
+            ElementTree.SubElement(case, "skipped", message=_text(f"not checked: {checker['not_checked']}"))
     written: bytes = ElementTree.tostring(suite, encoding="utf-8", xml_declaration=True)
     return written
+
+
+def _is_skipped(checker: Mapping[str, Any]) -> bool:
+    return checker["validity"] == "VALID" and bool(checker.get("not_checked"))
 
 
 def _text(said: str) -> str:

@@ -71,7 +71,7 @@ class Tail:
 class RunRecords:
     """Everything that a run directory holds, in memory."""
 
-    run: RunDirectory
+    run: RunDirectory | None  # None for a history file
     summary: RunSummary
     operations: Sequence[Operation]
     faults: Sequence[FaultSpan]
@@ -94,6 +94,7 @@ def load_run(run: RunDirectory) -> RunRecords:
         raise FileNotFoundError(
             f"{run.root} is no run directory: it has no verdict.json, history.jsonl or status.jsonl"
         )
+    run.reject_outside_links()
     ops = read_records(run.history, Op)
     events = read_records(run.faults, FaultEvent)
     statuses = read_records(run.status, StatusSample)
@@ -156,7 +157,7 @@ def _tails(run: RunDirectory) -> list[Tail]:
         Tail(node=int(directory.name), name=path.name, text=_tail(path), bytes_total=path.stat().st_size)
         for directory in nodes
         for path in sorted(directory.glob("*.log"))
-        if path.stat().st_size
+        if run.holds(path) and path.stat().st_size
     ]
 
 

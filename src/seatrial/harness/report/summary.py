@@ -1,7 +1,6 @@
-"""verdict.json, read into types: the merged verdict, each checker's, and the figures of a run.
+"""Typed access to verdict.json: the merged verdict, each checker's verdict, and the statistics of a run.
 
-Rule: fields that a newer or older version wrote or left out do no harm; a file that is no verdict at all is refused
-with its name.  A run without the file has not finished, which is a state of its own and not an error.
+Invariant: fields that another version added or omitted are tolerated. A missing file means an unfinished run.
 """
 
 from __future__ import annotations
@@ -13,7 +12,8 @@ import msgspec
 from seatrial.history import Json
 
 UNFINISHED = "UNFINISHED"
-_WORST_FIRST = ("INVALID", "UNKNOWN", "VALID")
+NOT_CHECKED = "not checked"
+_WORST_FIRST = ("INVALID", "UNKNOWN", "VALID", NOT_CHECKED)
 
 
 class MalformedVerdict(ValueError):
@@ -21,13 +21,13 @@ class MalformedVerdict(ValueError):
 
 
 class AnomalySummary(msgspec.Struct, frozen=True, kw_only=True):
-    """One broken promise; the fields are those of checkers.base.Anomaly."""
+    """One violation; the fields are those of checkers.base.Anomaly."""
 
     name: str
     message: str = ""
     ops: tuple[int, ...] = ()
     key: str | None = None
-    node: int | None = None
+    node: int | str | None = None  # other tools name their nodes
     time_ns: int | None = None
     detail: dict[str, Json] = {}
 
@@ -40,10 +40,35 @@ class CheckerSummary(msgspec.Struct, frozen=True, kw_only=True):
     reason: str = ""
     stats: dict[str, Json] = {}
     anomalies: tuple[AnomalySummary, ...] = ()
+    examined: int | None = None
+    ignored: int = 0
+    unknown_operations: tuple[str, ...] = ()
+    not_checked: str = ""
+
+    @property
+    def state(self) -> str:
+        """The validity, or NOT_CHECKED for a checker that had nothing to examine."""
+        return NOT_CHECKED if self.not_checked and self.validity == "VALID" else self.validity
+
+    @property
+    def coverage(self) -> str:
+        """The numbers of examined and ignored operations as text, or "" if the checker does not count them."""
+        parts = [f"{plural(self.examined, 'operation')} examined"] if self.examined else []
+        if self.ignored:
+            names = f" (unknown: {', '.join(self.unknown_operations)})" if self.unknown_operations else ""
+            parts.append(f"{self.ignored:,} ignored{names}")
+        return ", ".join(parts)
+
+
+class ClientError(msgspec.Struct, frozen=True, kw_only=True):
+    """An error message, and the number of operations that ended with it."""
+
+    error: str
+    count: int
 
 
 class FaultCounts(msgspec.Struct, frozen=True, kw_only=True):
-    """How many faults of each kind were injected, and how many left evidence that they bit."""
+    """How many faults of each kind were injected, and how many took effect."""
 
     injected: dict[str, int] = {}
     bit: dict[str, int] = {}
@@ -64,11 +89,15 @@ class RunSummary(msgspec.Struct, frozen=True, kw_only=True):
     checkers: tuple[CheckerSummary, ...] = ()
     faults: FaultCounts = FaultCounts()
     assumptions: tuple[str, ...] = ()
+    versions: dict[str, str] = {}
+    node_ids: tuple[int, ...] = ()
+    client_errors: tuple[ClientError, ...] = ()
 
     @property
     def anomalies(self) -> tuple[tuple[CheckerSummary, AnomalySummary], ...]:
-        """Every anomaly with the checker that found it."""
-        return tuple((checker, anomaly) for checker in self.checkers for anomaly in checker.anomalies)
+        """Every anomaly with the checker that found it, in time order. Anomalies without a time come last."""
+        found = [(checker, anomaly) for checker in self.checkers for anomaly in checker.anomalies]
+        return tuple(sorted(found, key=lambda pair: (pair[1].time_ns is None, pair[1].time_ns or 0)))
 
 
 def load_summary(path: Path) -> RunSummary:
@@ -82,10 +111,7 @@ def load_summary(path: Path) -> RunSummary:
 
 
 def one_sentence(summary: RunSummary, *, acknowledged: int | None = None) -> str:
-    """Why the verdict is what it is, for people who read nothing else.
-
-    `acknowledged`: operations, where the caller counted them; otherwise as the run itself did.
-    """
+    """Summarize the verdict. `acknowledged` overrides the number of operations that the run itself counted."""
     if acknowledged is None and isinstance(summary.stats.get("ok"), int):
         acknowledged = summary.stats["ok"]
     found = summary.anomalies
@@ -93,24 +119,30 @@ def one_sentence(summary: RunSummary, *, acknowledged: int | None = None) -> str
         first = found[0][1].message or found[0][1].name
         if len(found) == 1:
             return _sentence(first)
-        others = len(found) - 1
-        return f"{_sentence(first)} And {others:,} more anomal{'y' if others == 1 else 'ies'} below."
+        return f"{_sentence(first)} See {plural(len(found) - 1, 'more anomaly', 'more anomalies')} below."
     if summary.validity == "UNKNOWN":
         reasons = [c.reason.strip().splitlines()[-1] for c in summary.checkers if c.validity == "UNKNOWN" and c.reason]
         return _sentence("; ".join(reasons) or "nothing was checked") + " This is not a pass."
     if summary.validity == "VALID":
-        bit = sum(summary.faults.bit.values())
-        under = f", under {bit:,} fault{'' if bit == 1 else 's'} that left evidence" if bit else ", without any fault"
-        kept = f"{len(summary.checkers)} checkers" if len(summary.checkers) != 1 else "The checker"
-        of = "" if acknowledged is None else f" in {acknowledged:,} acknowledged operations"
-        return f"{kept} found every promise kept{of}{under}."
-    return "This run has no verdict (yet): it is still going on, or it was cut off. What it recorded so far is below."
+        effective = sum(summary.faults.bit.values())
+        under = f", under {plural(effective, 'fault')} that took effect" if effective else ", without any fault"
+        under = under if summary.system else ""  # a history file does not record faults
+        skipped = sum(checker.state == NOT_CHECKED for checker in summary.checkers)
+        of = "" if acknowledged is None else f" in {plural(acknowledged, 'acknowledged operation')}"
+        also = f" {plural(skipped, 'checker')} had nothing to check." if skipped else ""
+        return f"{plural(len(summary.checkers) - skipped, 'checker')} found no violation{of}{under}.{also}"
+    return "This run has no verdict: it is still running, or it was interrupted. Its records so far are below."
+
+
+def plural(count: int, one: str, many: str = "") -> str:
+    """Format a count with its noun: "1 fault", "1,200 faults"."""
+    return f"{count:,} {one if count == 1 else many or one + 's'}"
 
 
 def ordered_checkers(summary: RunSummary) -> list[CheckerSummary]:
-    """The worst first."""
+    """Return the checkers, the worst result first."""
     rank = {name: place for place, name in enumerate(_WORST_FIRST)}
-    return sorted(summary.checkers, key=lambda c: rank.get(c.validity, len(rank)))
+    return sorted(summary.checkers, key=lambda c: rank.get(c.state, len(rank)))
 
 
 def _sentence(text: str) -> str:

@@ -17,12 +17,14 @@ from seatrial.history import FaultEvent, Json, StatusSample
 GROUPS_MAX = 8
 NAME_CHARACTERS_MAX = 32
 DOWN = "down"
+TOOK_EFFECT = "took effect"
 SAMPLE_GAP_NS_MAX = 3_000_000_000  # a status is recorded when it changes and at least every 2 s
 _TICK_STEPS_NS = tuple(step * 10**power for power in range(6, 13) for step in (1, 2, 5))
 FAMILY = {
     "partition": "network", "isolate": "network", "cut": "network", "oneway": "network", "one-way": "network",
     "latency": "network", "bandwidth": "network", "timeout": "network", "reset": "network", "flapping": "network",
-    "bridge": "network", "kill": "process", "terminate": "process", "restart": "process", "pause": "pause",
+    "bridge": "network", "majorities": "network", "packet": "network",
+    "kill": "process", "terminate": "process", "restart": "process", "pause": "pause",
 }  # fmt: skip
 
 
@@ -67,7 +69,7 @@ class FaultRow:
     end_ns: int
     healed: bool
     skipped: bool
-    outcome: str  # "bit", "did not bite", "not known", "skipped"
+    outcome: str  # "took effect", "had no effect", "not known", "skipped"
     reason: str
     evidence: tuple[tuple[str, str], ...]
 
@@ -127,6 +129,11 @@ def _lane(group: str, samples: Sequence[StatusSample], end_ns: int) -> Lane:
     return Lane(group, tuple(segments), tuple(terms))
 
 
+def has_terms(statuses: Sequence[StatusSample]) -> bool:
+    """Return whether the system reports election terms. Leader changes cannot be counted without them."""
+    return any(sample.term is not None for sample in statuses)
+
+
 def leader_changes(statuses: Sequence[StatusSample]) -> int:
     """How often a group was seen under a leader of a higher term than before."""
     seen: dict[str, int] = {}
@@ -183,7 +190,7 @@ def axis_ticks(end_ns: int) -> list[int]:
 def _outcome(healed: FaultEvent | None) -> str:
     if healed is None or healed.bit is None:
         return "not known"
-    return "bit" if healed.bit else "did not bite"
+    return TOOK_EFFECT if healed.bit else "had no effect"
 
 
 def _plain(value: Json) -> str:

@@ -17,7 +17,7 @@ from seatrial.harness.report.timeline import FaultRow
 from seatrial.history import Json, OpType
 
 OPERATIONS_MAX = 40
-TEXT_MAX = 60
+VALUE_MAX = 2000
 LABELLED_MOMENTS_MAX = 14
 
 
@@ -32,6 +32,7 @@ class Bar:
     f: str
     key: str
     what: str
+    offending: bool  # no order of the other operations explains this one
     error: str
     left: float
     width: float
@@ -81,7 +82,8 @@ def window_of(anomaly: AnomalySummary, operations: OperationsByEvent, faults: Se
     named = operations.find(anomaly.ops)
     if not named:
         return None
-    drawn = named[:OPERATIONS_MAX]
+    offender = _offender(anomaly, named)
+    drawn = [o for place, o in enumerate(named) if place < OPERATIONS_MAX or o is offender]
     open_ended = {o.invoked.index for o in drawn if o.outcome is OpType.INFO}
     doubted = {entry.get("op") for entry in _core(anomaly) if entry.get("certain") is False}
     called = {entry.get("op"): f"{entry['transaction']}: " for entry in _core(anomaly) if "transaction" in entry}
@@ -93,6 +95,7 @@ def window_of(anomaly: AnomalySummary, operations: OperationsByEvent, faults: Se
             place,
             o.invoked.index in open_ended or o.invoked.index in doubted,
             name=called.get(o.invoked.index, ""),
+            offending=o is offender,
         )
         for o in drawn
     )
@@ -107,6 +110,14 @@ def window_of(anomaly: AnomalySummary, operations: OperationsByEvent, faults: Se
     )
 
 
+def _offender(anomaly: AnomalySummary, named: Sequence[Operation]) -> Operation | None:
+    """Return the operation that cannot be linearized. The checker gives its completion time to the anomaly."""
+    if anomaly.name != "nonlinearizable":
+        return None
+    found = [o for o in named if o.completed is not None and o.completed.time_ns == anomaly.time_ns]
+    return found[0] if len(found) == 1 else None
+
+
 def _core(anomaly: AnomalySummary) -> list[Mapping[str, Json]]:
     core = anomaly.detail.get("core")
     return [entry for entry in core if isinstance(entry, dict)] if isinstance(core, list) else []
@@ -117,7 +128,7 @@ def _times(operation: Operation, open_ended: bool) -> tuple[int, ...]:
     return (begin,) if open_ended or operation.completed is None else (begin, operation.completed.time_ns)
 
 
-def _bar(operation: Operation, place: Mapping[int, float], open_ended: bool, *, name: str) -> Bar:
+def _bar(operation: Operation, place: Mapping[int, float], open_ended: bool, *, name: str, offending: bool) -> Bar:
     invoked, completed = operation.invoked, operation.completed
     left = place[invoked.time_ns]
     right = 100.0 if open_ended or completed is None else place[completed.time_ns]
@@ -129,6 +140,7 @@ def _bar(operation: Operation, place: Mapping[int, float], open_ended: bool, *, 
         f=invoked.f,
         key=invoked.key or "",
         what=name + describe(operation),
+        offending=offending,
         error=(completed.error or "") if completed is not None else "no completion was recorded",
         left=left,
         width=max(right - left, 1.5),
@@ -151,7 +163,7 @@ def describe(operation: Operation) -> str:
         case "append":
             offset = answered[0] if ok and isinstance(answered, list) and answered else None
             text = f"append {_show(given)}" + (f" → offset {offset}" if offset is not None else "")
-        case "txn":
+        case _ if _is_transaction(given):
             parts = answered if ok and isinstance(answered, list) else given
             text = ", ".join(" ".join(map(_show, part)) for part in parts if isinstance(part, list))
         case _ if isinstance(answered, list) and len(answered) > 2:
@@ -159,8 +171,16 @@ def describe(operation: Operation) -> str:
         case _:
             shown = answered if given is None and ok else given
             text = invoked.f + (f" {_show(shown)}" if shown is not None else "")
-    return text if len(text) <= TEXT_MAX else text[: TEXT_MAX - 1] + "…"
+    return text
+
+
+def _is_transaction(value: Json) -> bool:
+    if not isinstance(value, list) or not value:
+        return False
+    return all(isinstance(part, list) and len(part) == 3 and isinstance(part[0], str) for part in value)
 
 
 def _show(value: Json) -> str:
-    return "nothing" if value is None else str(value)
+    """Format a value. A huge one keeps both ends, because the end of a list determines its dependencies."""
+    text = "nothing" if value is None else str(value)
+    return text if len(text) <= VALUE_MAX else f"{text[: VALUE_MAX // 2]} … {text[-VALUE_MAX // 2 :]}"

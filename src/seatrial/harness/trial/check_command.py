@@ -1,30 +1,29 @@
-"""Judging and rendering what was stored: `seatrial check` and `seatrial report`.
-
-Rule: nothing but files is read; the same files give the same answer.
-"""
+"""The commands `seatrial check` and `seatrial report`, which read only stored files."""
 
 from __future__ import annotations
 
 import json as json_library
 import sys
 from collections.abc import Sequence
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Final
 
-from seatrial.checkers.base import Checker, Validity, Verdict
+from seatrial.checkers.base import Checker, Validity, Verdict, merge
 from seatrial.checkers.budget import OutOfBudget, budget
 from seatrial.checkers.check_file import judge
 from seatrial.checkers.formats.decoding import UnreadableHistory
-from seatrial.checkers.formats.loader import history_in, load
+from seatrial.checkers.formats.loader import StoredHistory, history_in, load
 from seatrial.checkers.registry import UnknownModel, by_model
 from seatrial.checkers.registry import model as model_named
 from seatrial.checkers.txn.checker import Transactional
 from seatrial.checkers.txn.levels import LEVELS
-from seatrial.exit_status import EXIT_STATUS, UNKNOWN
+from seatrial.exit_status import EXIT_STATUS, UNKNOWN, complain
+from seatrial.harness.rundir import RunDirectory
 from seatrial.harness.trial.model import BadTrial
 from seatrial.inputs.plugins import BadExtension
 from seatrial.inputs.suggestions import unknown
+from seatrial.inputs.terminal import printable
 
 _LISTED_MAX: Final = 50
 
@@ -32,15 +31,24 @@ _LISTED_MAX: Final = 50
 def check_command(
     path: Path,
     *,
-    model: str,
+    model: str | None,
+    allow_code: bool = False,
+    report: Path | None = None,
     json: bool,
     consistency: str | None = None,
     time_limit_s: float | None = None,
     memory_limit_bytes: int | None = None,
 ) -> int:
-    """Check a stored history against a model.  Returns the exit status; raises BadTrial for bad input."""
+    """Check a stored history against a model, or a run directory with the run's own checkers.
+
+    Returns the exit status. Raises BadTrial for bad input.
+    """
+    run = RunDirectory(path) if (path / "trial.toml").exists() and (path / "history.jsonl").exists() else None
+    if run is not None and model is None and consistency is None:
+        return _check_run(run, json, allow_code, report, time_limit_s, memory_limit_bytes)
+    model = model or "kv"
     warnings: Sequence[str] = ()
-    events = 0
+    events, stored = 0, None
     try:
         known = by_model(model)
         if consistency is not None:
@@ -49,6 +57,8 @@ def check_command(
         with budget(seconds=time_limit_s, memory_bytes=memory_limit_bytes):
             stored = load(path, model_named(model).operations)
             warnings, events = stored.warnings, len(stored.ops)
+            if run is not None:
+                stored, consistency = _as_in_run(run, stored, known, consistency, allow_code)
             verdict = judge(
                 stored,
                 model,
@@ -64,18 +74,66 @@ def check_command(
         line = f":{error.line}" if isinstance(error, UnreadableHistory) and error.line is not None else ""
         why = error.strerror if isinstance(error, OSError) and error.strerror else str(error)
         reason = f"cannot check {path}{line}: {why}"
-        print(f"seatrial: {reason}", file=sys.stderr)
+        complain(reason)
         if json:
             print(json_library.dumps({"validity": Validity.UNKNOWN.name, "reason": reason, "history": str(path)}))
         return UNKNOWN
     for warning in warnings:
-        print(f"seatrial: {path}: {warning}", file=sys.stderr)
+        print(printable(f"seatrial: {path}: {warning}"), file=sys.stderr)
+    if merge([verdict]) is not verdict.validity:  # the only checker had nothing to examine
+        verdict = replace(verdict, validity=Validity.UNKNOWN, reason=f"not checked: {verdict.not_checked}")
     if json:
         told = asdict(verdict) | {"validity": verdict.validity.name, "history": str(path), "warnings": [*warnings]}
-        print(json_library.dumps(told, ensure_ascii=False))
+        print(printable(json_library.dumps(told, ensure_ascii=False)))
     else:
         print(_describe(path, events, verdict))
+    if report is not None:
+        from seatrial.harness.report.history_page import render_history
+
+        render_history(stored, verdict, report)
+        print(printable(f"report  {report}"), file=sys.stderr)
     return EXIT_STATUS[verdict.validity.name]
+
+
+def _check_run(
+    run: RunDirectory, json: bool, allow_code: bool, report: Path | None, seconds: float | None, memory: int | None
+) -> int:
+    # Imported here because the workloads and drivers take longer to import than a small history takes to check.
+    from seatrial.harness.report.console import Console
+    from seatrial.harness.report.html import render
+    from seatrial.harness.trial.stored_run import as_check_result, check_run
+
+    try:
+        with budget(seconds=seconds, memory_bytes=memory):
+            verdict = check_run(run, allow_code=allow_code)
+    except (OSError, ValueError, OutOfBudget) as error:
+        reason = f"cannot check {run.root}: {error}"
+        if json:
+            print(json_library.dumps({"validity": "UNKNOWN", "reason": reason, "history": str(run.history)}))
+        return complain(reason)
+    verdict["report"] = None if report is None else str(render(run, verdict, to=report))
+    if json:
+        print(json_library.dumps(as_check_result(verdict, run)))
+    else:
+        Console(sys.stdout).verdict(verdict)
+    return EXIT_STATUS[verdict["validity"]]
+
+
+def _as_in_run(
+    run: RunDirectory, stored: StoredHistory, checker: Checker, consistency: str | None, allow_code: bool
+) -> tuple[StoredHistory, str | None]:
+    """Restrict the history to the workloads that the run checked with `checker`, and default to the run's level."""
+    from seatrial.harness.trial.stored_run import checkers_of
+    from seatrial.harness.workloads.key_scope import ScopedChecker
+
+    scoped = [one for one in checkers_of(run, allow_code=allow_code) if isinstance(one, ScopedChecker)]
+    same = [one for one in scoped if one.checker.name == checker.name]
+    if not same:
+        return stored, consistency
+    if isinstance(same[0].checker, Transactional):
+        consistency = consistency or same[0].checker.consistency
+    prefixes = tuple(one.prefix for one in same)
+    return replace(stored, history=stored.history.select(lambda op: (op.key or "").startswith(prefixes))), consistency
 
 
 def _require_level(consistency: str, checker: Checker) -> None:
@@ -100,7 +158,7 @@ def _describe(path: Path, events: int, verdict: Verdict) -> str:
             for row in anomaly.detail.get("core", ())
             if "transaction" in row
         ]
-    return "\n".join(lines)
+    return printable("\n".join(lines))
 
 
 def _listed(numbers: Sequence[int | str]) -> str:
@@ -108,7 +166,7 @@ def _listed(numbers: Sequence[int | str]) -> str:
     return ", ".join(map(str, numbers[:_LISTED_MAX])) + (f" and {more:,} more" if more > 0 else "")
 
 
-def report_command(root: Path) -> int:
+def report_command(root: Path, *, allow_code: bool = False) -> int:
     """Render a run directory's page and print its path; judge a run that has no verdict.  Returns the exit status."""
     if not root.is_dir():
         print(f"seatrial: {root} is not a run directory", file=sys.stderr)
@@ -116,18 +174,16 @@ def report_command(root: Path) -> int:
     # Not for `check`: they bring every client and fault with them, and most of its time would be theirs.
     from seatrial.harness.report.console import Console
     from seatrial.harness.report.html import render
-    from seatrial.harness.rundir import RunDirectory
-    from seatrial.harness.trial.checking import judge_stored
+    from seatrial.harness.trial.stored_run import check_run
     from seatrial.history import MalformedRecord
 
     run = RunDirectory(root)
     was_cut_short = run.trial.exists() and run.history.exists() and not run.verdict.exists()
     try:
-        verdict = judge_stored(run) if was_cut_short else None
+        verdict = check_run(run, allow_code=allow_code) if was_cut_short else None
         page = render(run, verdict)
     except (MalformedRecord, OSError, ValueError) as error:
-        print(f"seatrial: cannot render {root}: {error}", file=sys.stderr)
-        return UNKNOWN
+        return complain(f"cannot render {root}: {error}")
     print(page)
     if verdict is not None:
         Console(sys.stderr).verdict(verdict)

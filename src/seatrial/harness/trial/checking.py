@@ -7,10 +7,12 @@ from __future__ import annotations
 
 import errno
 import os
+import platform
 import shutil
 import signal
 from collections.abc import Sequence
 
+from seatrial import __version__
 from seatrial.checkers.availability import Availability
 from seatrial.checkers.base import Anomaly, Checker, Evidence, Validity, Verdict, merge, run_checkers
 from seatrial.checkers.raft_invariants import RaftInvariants
@@ -18,14 +20,12 @@ from seatrial.checkers.registry import by_model
 from seatrial.checkers.replica_equality import ReplicaEquality
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.cluster.errors import NodeExited
-from seatrial.harness.report.loading import read_records
 from seatrial.harness.rundir import RunDirectory
-from seatrial.harness.systems import registry as systems
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.verdict import check_assumptions, document
 from seatrial.harness.workloads.base import Workload
 from seatrial.harness.workloads.registry import by_names
-from seatrial.history import FaultEvent, History, Json, Op, Standstill, StatusSample
+from seatrial.history import Json
 
 FULL = tuple(os.strerror(number).lower() for number in (errno.ENOSPC, errno.EDQUOT, errno.EFBIG))
 ROOM_MIN = 64 << 20  # with less, our own server takes no records
@@ -45,16 +45,29 @@ def judge(
     """The JSON object of verdict.json.  more: verdicts that are known; unfinished: why the run proves less."""
     checkers: list[Checker] = [checker for workload in workloads for checker in workload.checkers()]
     checkers += [by_model(name) for name in trial.checkers]
-    checkers += [
-        *((RaftInvariants(atomic=driver.status_is_atomic),) if driver.tells_leader else ()),
-        *((ReplicaEquality(),) if driver.gives_digests else ()),
-        Availability(gap_max_s=trial.unavailability_max_s),
-    ]
+    checkers += cluster_checkers(trial, driver)
     found = [*run_checkers(checkers, evidence), *more]
     if merge(found) is Validity.UNKNOWN and (full := nearly_full(run)):
         unfinished = [*unfinished, full]
     verdicts = [*found, check_assumptions(trial, evidence, unfinished)]
-    return document(trial=trial, run=run, verdicts=verdicts, evidence=evidence, started=started)
+    versions = {"seatrial": __version__, "python": platform.python_version(), "host": _host()}
+    versions = ({driver.name: driver.version} if driver.version else {}) | versions
+    return document(trial=trial, run=run, verdicts=verdicts, evidence=evidence, started=started) | {
+        "versions": versions
+    }
+
+
+def _host() -> str:
+    return f"{platform.system()} {platform.release()} {platform.machine()}"
+
+
+def cluster_checkers(trial: Trial, driver: Driver | None) -> list[Checker]:
+    """Return the checkers that apply to every workload. Those that read the nodes' status require the driver."""
+    return [
+        *((RaftInvariants(atomic=driver.status_is_atomic),) if driver and driver.tells_leader else ()),
+        *((ReplicaEquality(),) if driver and driver.gives_digests else ()),
+        Availability(gap_max_s=trial.unavailability_max_s),
+    ]
 
 
 def nearly_full(run: RunDirectory) -> str | None:
@@ -71,30 +84,6 @@ def workloads_of(trial: Trial, driver: Driver) -> tuple[Workload, ...]:
     """Fresh ones, on real processes.  Raises ValueError."""
     names = ",".join(trial.workloads)
     return by_names(names, read_from=trial.read_from, client=trial.client, clients=driver.clients)
-
-
-def judge_stored(run: RunDirectory) -> dict[str, Json]:
-    """The same of a run without a verdict.  Raises BadTrial, MalformedRecord."""
-    trial = Trial.load(run.trial)
-    history = read_records(run.history, Op)
-    unfinished = ["the run was cut short, or is still going on"]
-    gap = next((place for place, op in enumerate(history) if op.index != place), None)
-    if gap is not None:
-        del history[gap:]
-        unfinished.append(f"event {gap} of its history is missing, and what follows is not judged")
-    faults = read_records(run.faults, FaultEvent)
-    last_ns = max((records[-1].time_ns for records in (history, faults) if records), default=0)
-    evidence = Evidence(
-        history=History(history),
-        faults=faults,
-        statuses=read_records(run.status, StatusSample),
-        standstills=read_records(run.standstills, Standstill),
-        nodes=tuple(range(1, trial.nodes + 1)),
-        duration_ns=min(last_ns, int(trial.duration_s * 1e9)),
-    )
-    driver = systems.by_name(trial.system, trial.version, trial.options)
-    workloads = workloads_of(trial, driver)
-    return judge(trial, run, workloads, evidence, driver, "", (), unfinished)
 
 
 def verdict_of_exits(exits: Sequence[NodeExited]) -> Verdict:

@@ -34,6 +34,7 @@ from seatrial.harness.trial.process_pool import begin_below, in_batches
 from seatrial.harness.trial.run import plan_of
 from seatrial.harness.trial.run_command import fresh_directory, require_place_for_junit
 from seatrial.harness.trial.verdict import write
+from seatrial.inputs.terminal import printable
 
 OVERTIME_S: Final = 3600.0  # beyond its duration, a run has so long to fetch its system, start, read and judge
 TRIES: Final = 3  # where so many runs have ended and none came as far as to be judged, the others would not either
@@ -206,7 +207,7 @@ def _in_short(verdict: Verdict) -> Verdict:
 
 def _described(run: Verdict) -> str:
     why = "{name}: {message}".format(**run["anomalies"][0]) if run["anomalies"] else run["reason"]
-    return f"{run['validity']:<7}  seed {run['seed']}  {' '.join(why.split())}".rstrip()
+    return f"{run['validity']:<7}  seed {run['seed']}  {printable(' '.join(why.split()))}".rstrip()
 
 
 def _summary(validity: str, counts: Counter[str], runs: Iterable[Verdict]) -> str:
@@ -219,5 +220,8 @@ def _summary(validity: str, counts: Counter[str], runs: Iterable[Verdict]) -> st
             lines += ["", _described(run), f"  replay  {run['replay']}"]
             lines += [f"  report  {shlex.quote(run['report'])}"] if run["report"] else []
     if bit:
-        lines += ["", "faults that bit: " + ", ".join(f"{kind} {times:,}" for kind, times in sorted(bit.items()))]
+        lines += [
+            "",
+            "faults that took effect: " + ", ".join(f"{kind} {times:,}" for kind, times in sorted(bit.items())),
+        ]
     return "\n".join(lines)

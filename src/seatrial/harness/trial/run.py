@@ -30,6 +30,7 @@ from seatrial.harness.rundir import RecordWriter, RunDirectory, client_log_of, w
 from seatrial.harness.systems import registry as systems
 from seatrial.harness.trial import loop_watchdog
 from seatrial.harness.trial.checking import judge, verdict_of_exits, workloads_of
+from seatrial.harness.trial.log_sizes import sampling_logs
 from seatrial.harness.trial.model import BadTrial, Trial
 from seatrial.harness.trial.online_check import looked_for
 from seatrial.harness.trial.phases import Collected, CouldNotRun, carry_out, files_of, prepare
@@ -74,6 +75,7 @@ async def _on_processes(
         standstills = stack.enter_context(closing(RecordWriter(run.standstills)))
         sinks = replace(stack.enter_context(files_of(run)), standstills=standstills.write)
         violation = None if keep_going else await stack.enter_async_context(looked_for(run))
+        sample_logs = await stack.enter_async_context(sampling_logs(run))
         under_way = carry_out(
             trial,
             cluster,
@@ -83,6 +85,7 @@ async def _on_processes(
             clock=RealClock(),
             sinks=sinks,
             audience=console,
+            begun=lambda collected: sample_logs(collected.recorder.now_ns),
             violation=violation,
         )
         collected = await loop_watchdog.watched(under_way)

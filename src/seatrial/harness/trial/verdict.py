@@ -12,9 +12,12 @@ from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict
 
+import msgspec
+
 from seatrial.checkers.base import Evidence, Validity, Verdict, merge
 from seatrial.harness.faults.plan import parse_kinds
 from seatrial.harness.faults.registry import by_name
+from seatrial.harness.report.client_errors import most_common_errors
 from seatrial.harness.rundir import RunDirectory, write_whole
 from seatrial.harness.trial.model import Trial
 from seatrial.history import FaultEvent, Json, OpType
@@ -93,11 +96,13 @@ def document(
         "replay": trial.command(run.trial),
         "system": trial.system + (f" {trial.version}" if trial.version else ""),
         "nodes": trial.nodes,
+        "node_ids": list(evidence.nodes),
         "environment": trial.environment,
         "started": started,
         "duration_s": trial.duration_s,
         "workloads": list(trial.workloads),
         "stats": stats_of(evidence),
+        "client_errors": msgspec.to_builtins(most_common_errors(evidence.history)),
         "faults": {"injected": injected, "bit": bit},
         "assumptions": [v.reason for v in verdicts if v.checker == ASSUMPTIONS and v.reason],
         "checkers": [asdict(v) | {"validity": v.validity.name} for v in verdicts],

@@ -119,7 +119,7 @@ def commit_rates(totals: Sequence[tuple[int, int]], begin_ns: int, end_ns: int) 
 
     edges = [total_at(told["begin_ns"] + place * told["bin_ns"]) for place in range(len(told["ok"]) + 1)]
     told["ok"] = [round(max(0.0, after - before) * 1e9 / told["bin_ns"], 1) for before, after in pairwise(edges)]
-    return told | {"what": "Entries committed a second", "p50": [], "p99": []}
+    return told | {"what": "Entries committed per second", "p50": [], "p99": []}
 
 
 def rates(ended: Sequence[Ended], begin_ns: int, end_ns: int) -> dict[str, Any]:
@@ -138,7 +138,7 @@ def rates(ended: Sequence[Ended], begin_ns: int, end_ns: int) -> dict[str, Any]:
     for column in latencies:
         column.sort()
     return {
-        "what": "Operations a second",
+        "what": "Operations per second",
         "begin_ns": begin_ns,
         "end_ns": end_ns,
         "bin_ns": bin_ns,

@@ -1,7 +1,6 @@
-"""What every page of ours is served with: its files, who may ask, and the socket.
+"""The HTTP layer shared by the live page and the control API: static files, access checks and the socket.
 
-Rule: every error is JSON {"error"}.  A web page of somebody else's can do nothing here: what changes something comes
-without an `Origin` or with our own, and without a token only to a name that is this machine's for sure.
+Invariant: every error is the JSON object {"error"}. A web page from another site can neither call the API nor frame it.
 """
 
 from __future__ import annotations
@@ -12,7 +11,6 @@ import hmac
 import socket
 from collections.abc import AsyncIterator, Iterator
 from importlib.resources import files
-from ipaddress import ip_address
 
 import uvicorn
 from starlette.applications import Starlette
@@ -20,7 +18,15 @@ from starlette.requests import Request
 from starlette.responses import HTMLResponse, JSONResponse, Response
 from starlette.routing import Route
 
+from seatrial.inputs.addresses import is_loopback, parse_address, show_address
+from seatrial.inputs.http_guard import cross_site_error
+
 PORTS_TRIED = 50
+PAGE_HEADERS = {
+    "X-Frame-Options": "DENY",
+    "Content-Security-Policy": "frame-ancestors 'none'",
+    "X-Content-Type-Options": "nosniff",
+}
 _STATIC = files("seatrial.harness.view").joinpath("static")
 PAGE_FILES = {
     "/report.css": files("seatrial.harness.report").joinpath("static", "report.css"),
@@ -30,14 +36,15 @@ PAGE_FILES = {
 
 
 async def _page(request: Request) -> Response:
-    return HTMLResponse(_STATIC.joinpath("view.html").read_text())
+    return HTMLResponse(_STATIC.joinpath("view.html").read_text(), headers=PAGE_HEADERS)
 
 
 async def _page_file(request: Request) -> Response:
     file = PAGE_FILES.get(request.url.path)
     if file is None:
         return refused(404, f"there is no {request.url.path}")
-    return Response(file.read_text(), media_type="text/css" if file.name.endswith(".css") else "text/javascript")
+    kind = "text/css" if file.name.endswith(".css") else "text/javascript"
+    return Response(file.read_text(), headers=PAGE_HEADERS, media_type=kind)
 
 
 PAGE = [Route("/", _page), Route("/{name}.{kind}", _page_file)]
@@ -48,41 +55,30 @@ def refused(status: int, message: str) -> Response:
 
 
 def refusal(request: Request, token: str) -> Response | None:
-    """Why this request may not be answered; None where it may."""
-    host = request.headers.get("host", "")
-    if not token and not is_loopback(host.rpartition(":")[0] or host):
-        return refused(403, f"{host} is another name than this machine gives itself: use 127.0.0.1")
+    """Return the error response for a request that may not be served, or None."""
     if token:
         given = request.headers.get("authorization", "").partition(" ")[2].strip()
         if not hmac.compare_digest(given.encode(), token.encode()):
-            return refused(401, "send the token: Authorization: Bearer TOKEN; a page has it behind its address: #TOKEN")
-    origin = request.headers.get("origin")
-    if request.method != "GET" and origin not in (None, f"http://{request.headers.get('host')}"):
-        return refused(403, f"a page of {origin} may not change this cluster")
-    return None
-
-
-def is_loopback(host: str) -> bool:
-    """Whether only this machine can be meant."""
-    try:
-        return host == "localhost" or ip_address(host.strip("[]")).is_loopback
-    except ValueError:
-        return False
+            return refused(401, "send the token as Authorization: Bearer TOKEN, or open the page as ADDRESS#TOKEN")
+    host, origin = request.headers.get("host"), request.headers.get("origin")
+    error = cross_site_error(request.method, host, origin, loopback_only=not token)
+    return None if error is None else refused(403, error)
 
 
 def listen(address: str, token: str, option: str) -> socket.socket:
-    """A socket; a port that is taken is passed over for the next that is not.
+    """Return a listening socket. If the port is in use, try the following ones.
 
     Raises ValueError, OSError.
     """
-    host, _, port = address.rpartition(":")
-    if not host or not port.isdecimal():
-        raise ValueError(f"{option} {address}: write HOST:PORT, such as 127.0.0.1:8475")
+    try:
+        host, port = parse_address(address)
+    except ValueError:
+        raise ValueError(f"{option} {address}: write HOST:PORT, such as 127.0.0.1:8475") from None
     if not token and not is_loopback(host):
         raise ValueError(f"{option} {address} can be reached from other machines: give a {option}-token too")
-    for number in range(int(port), int(port) + PORTS_TRIED):
+    for number in range(port, min(port + PORTS_TRIED, 65536)):
         try:
-            return socket.create_server((host, number))
+            return socket.create_server((host, number), family=socket.AF_INET6 if ":" in host else socket.AF_INET)
         except OSError as error:
             last = error
     raise OSError(f"no port from {address} on is free: {last}")
@@ -90,7 +86,7 @@ def listen(address: str, token: str, option: str) -> socket.socket:
 
 def url_of(listening: socket.socket) -> str:
     host, port = listening.getsockname()[:2]
-    return f"http://{host}:{port}"
+    return f"http://{show_address(host, port)}"
 
 
 class _Server(uvicorn.Server):

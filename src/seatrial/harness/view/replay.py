@@ -97,6 +97,7 @@ def view_command(run: RunDirectory, address: str, token: str) -> int:
         raise FileNotFoundError(
             f"{run.root} is no run directory: it has no history.jsonl, faults.jsonl or status.jsonl"
         )
+    run.reject_outside_links()
     listening = listen(address, token, "--listen")
     print(f"{url_of(listening)}  (open it in a browser; Ctrl-C ends it)", flush=True)
     asyncio.run(_until_ended(run, listening, token))

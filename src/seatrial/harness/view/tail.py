@@ -6,6 +6,7 @@ Rule: what is read was written whole: each record is a line, and the last one ma
 from __future__ import annotations
 
 from seatrial.harness.report.charts import WAITS_FOR_DATA
+from seatrial.harness.report.client_errors import is_mismatch
 from seatrial.harness.report.loading import Operation, RecordReader
 from seatrial.harness.rundir import RunDirectory
 from seatrial.harness.view.frame import Ended
@@ -49,4 +50,5 @@ class Growing:
         if begun is None or begun.f == "assign" or Operation(begun, op).is_final:
             return
         is_timed = op.type is OpType.OK and begun.f not in WAITS_FOR_DATA
-        self.ended.append(Ended(op.time_ns, op.type, op.time_ns - begun.time_ns if is_timed else None))
+        outcome = OpType.OK if is_mismatch(op) else op.type
+        self.ended.append(Ended(op.time_ns, outcome, op.time_ns - begun.time_ns if is_timed else None))

@@ -13,7 +13,7 @@
     POST   /verdict                    {"input": "orders", "output": "shipped", "group": "shop", "id": "header:number"}
     GET    /events                     what was done to the cluster, a line of JSON for each; ?follow=true goes on
 
-Rule: every error is JSON {"error"}; who may ask is `view.serving`'s matter.
+Rule: every error is JSON {"error"}; `harness.view.http` checks access.
 """
 
 from __future__ import annotations
@@ -36,6 +36,7 @@ from seatrial.harness.report.spacetime import draw_messages
 from seatrial.harness.view.frame import MESSAGES_NS, SHOWN, commit_rates, events_at, on_links, shades
 from seatrial.harness.view.http import PAGE, refusal, refused
 from seatrial.history import to_json
+from seatrial.inputs import plugins
 from seatrial.inputs.structs import struct_of_json
 from seatrial.scenario import ScenarioCluster
 from seatrial.scenario.application_shape import Shape, as_topics
@@ -87,7 +88,9 @@ class DrainRequest(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
 class ControlApi:
     """The routes; each method is one."""
 
-    def __init__(self, cluster: ScenarioCluster, token: str = "") -> None:
+    def __init__(self, cluster: ScenarioCluster, token: str = "", user_faults: Sequence[str] = ()) -> None:
+        """`user_faults` lists the only user-defined faults (`file.py:Name`) that a request may name."""
+        self._user_faults = user_faults
         self._cluster = cluster
         self._token = token
         self.faults = FaultsUnderWay(cluster)
@@ -114,7 +117,8 @@ class ControlApi:
             if refuses is not None:
                 return refuses
             try:
-                return await endpoint(request)
+                with plugins.restricted(self._user_faults, "start `seatrial up` with --allow-fault FILE.py:NAME"):
+                    return await endpoint(request)
             except ValueError as error:
                 return refused(400, str(error))
             except (ClusterError, TimeoutError) as error:

@@ -17,9 +17,10 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
-from seatrial.exit_status import UNKNOWN
+from seatrial.exit_status import UNKNOWN, complain
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.machine_faults import NEEDS
+from seatrial.harness.faults.registry import by_name
 from seatrial.harness.local.machine_faults import machine_lacks, needed_at_start
 from seatrial.harness.node import KafkaLogin
 from seatrial.harness.view.http import listen, served, url_of
@@ -54,17 +55,19 @@ class Asked:
     topics: Mapping[str, int] = field(default_factory=dict)
     control: str = "127.0.0.1:8475"
     token: str = ""
+    user_faults: Sequence[str] = ()
     json: bool = False
     command: Sequence[str] = ()
 
 
 def up_command(asked: Asked) -> int:
     """Start, print the addresses, wait.  Returns the exit status; raises ValueError for what makes no sense."""
+    for name in asked.user_faults:
+        by_name(name)  # report a wrong name before the cluster starts
     try:
         return cancellation.run(_up(asked))
     except (ClusterError, SetupFailed, OSError) as error:
-        print(f"seatrial: {error}", file=sys.stderr)
-        return UNKNOWN
+        return complain(str(error))
 
 
 async def _up(asked: Asked) -> int:
@@ -111,7 +114,7 @@ async def _live(asked: Asked, stopped: asyncio.Event) -> int:
                 replication=min(3, asked.nodes),
                 timeout=TOPIC_TIMEOUT_S,
             )
-        control = ControlApi(cluster, asked.token)
+        control = ControlApi(cluster, asked.token, asked.user_faults)
         rates = asyncio.create_task(control.keep_rates())
         async with served(control.app, listening):
             if asked.json or not asked.command:
@@ -127,7 +130,7 @@ async def _live(asked: Asked, stopped: asyncio.Event) -> int:
         if not crashes:
             await cluster.terminate_all()
     for crash in crashes:
-        print(f"seatrial: {crash}", file=sys.stderr)
+        complain(crash)
     return UNKNOWN if crashes else status
 
 

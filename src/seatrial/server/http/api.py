@@ -33,7 +33,7 @@ from seatrial.server.errors import (
     Refused,
 )
 from seatrial.server.http.connections import HttpConnection, HttpConnections
-from seatrial.server.http.responses import BadRequest, RefusedRequest, bounded_bodies, json_response
+from seatrial.server.http.responses import BadRequest, RefusedRequest, bounded_bodies, json_response, same_site_only
 from seatrial.server.json_logging import Logger
 from seatrial.server.key_value import CONSISTENCIES, KeyValueService, Precondition, Session
 from seatrial.server.option_parsers import Address
@@ -86,9 +86,15 @@ class AdminApi:
         *,
         warnings: Sequence[str] = (),
         known_callers: Callable[[ASGIApp], ASGIApp] | None = None,
+        on_loopback: bool = False,
     ) -> None:
-        """warnings: what whoever looks after the node should know all the time.
-        known_callers: lets in who else may ask, beside who has the token."""
+        """Build the routes.
+
+        Args:
+            warnings: Standing warnings for the operator, returned by the health routes.
+            known_callers: Wraps the application to authenticate users, in addition to the token.
+            on_loopback: Whether the server listens on a loopback address. Without a token it then checks `Host`.
+        """
         self._status = status
         self._warnings = warnings
         self._logger = logger
@@ -112,7 +118,10 @@ class AdminApi:
             from seatrial.server.http.auth import KnownCallers  # only where not everybody may ask
 
             known_callers = partial(KnownCallers, token=token)
-        self.app = app if known_callers is None else known_callers(app)
+        if known_callers is not None:
+            app = known_callers(app)
+        # The Origin check applies with a token too, because a browser resends a cached password by itself.
+        self.app = same_site_only(app, loopback_only=on_loopback and not token)
 
     def _hook_routes(self, hooks: TestHooks) -> list[Route]:
         """Without --test-hooks these do not exist: 404."""

@@ -11,6 +11,8 @@ import asyncio
 import json
 from typing import Any, Final
 
+from seatrial.inputs.addresses import parse_address
+
 ANSWER_BYTES_MAX: Final = 16 << 20
 
 
@@ -26,7 +28,6 @@ async def ask_json(method: str, url: str, body: object, *, token: str, timeout_s
     """
     scheme, _, rest = url.partition("://")
     authority, slash, path = rest.partition("/")
-    host, _, port = authority.rpartition(":")
     content = json.dumps(body).encode()
     head = [f"{method} {slash}{path} HTTP/1.1", f"Host: {authority}", "Connection: close"]
     head += ["Content-Type: application/json", f"Content-Length: {len(content)}"]
@@ -35,7 +36,7 @@ async def ask_json(method: str, url: str, body: object, *, token: str, timeout_s
     request = "\r\n".join([*head, "", ""]).encode() + content
     try:
         async with asyncio.timeout(timeout_s):
-            return _parsed(await _exchange(host.strip("[]"), int(port), request, tls=scheme == "https"))
+            return _parsed(await _exchange(*parse_address(authority), request, tls=scheme == "https"))
     except TimeoutError:
         raise NoAnswer(f"{url} did not answer within {timeout_s:g} s") from None
     except (OSError, ValueError, KeyError, IndexError) as error:

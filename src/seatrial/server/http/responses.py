@@ -9,6 +9,7 @@ import msgspec
 from starlette.responses import Response
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
+from seatrial.inputs.http_guard import cross_site_error
 from seatrial.server.http.connections import BODY_BYTES_MAX
 
 
@@ -27,6 +28,23 @@ class RefusedRequest(Exception):
 
 def json_response(status: int, body: object, headers: dict[str, str] | None = None) -> Response:
     return Response(msgspec.json.encode(body), status, headers, media_type="application/json")
+
+
+def same_site_only(app: ASGIApp, *, loopback_only: bool) -> ASGIApp:
+    """Wrap `app` so that it rejects requests from web pages of other sites."""
+
+    async def guarded(scope: Scope, receive: Receive, send: Send) -> None:
+        host = origin = None
+        for name, value in scope["headers"]:
+            if name == b"host":
+                host = value.decode("latin-1")
+            elif name == b"origin":
+                origin = value.decode("latin-1")
+        error = cross_site_error(scope["method"], host, origin, loopback_only=loopback_only)
+        handler = app if error is None else json_response(403, {"error": error, "definite": True})
+        await handler(scope, receive, send)
+
+    return guarded
 
 
 def bounded_bodies(app: ASGIApp) -> ASGIApp:

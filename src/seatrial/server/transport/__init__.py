@@ -1,6 +1,6 @@
 """The transport between nodes: `NodeTransport` over framed TCP (`FramedWire`) or gRPC (`make_wire("grpc")`)."""
 
-from seatrial.server.transport.address import parse_address
+from seatrial.inputs.addresses import parse_address
 from seatrial.server.transport.base import PeerStatus, Transport
 from seatrial.server.transport.client import RaftClient
 from seatrial.server.transport.codec import MalformedFrame

@@ -8,9 +8,9 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping, Sequence
 
+from seatrial.inputs.addresses import parse_address
 from seatrial.server.raft.ids import GroupId, NodeId
 from seatrial.server.raft.messages import InstallSnapshot, Message
-from seatrial.server.transport.address import parse_address
 from seatrial.server.transport.base import PeerStatus
 from seatrial.server.transport.handshake import Purpose
 from seatrial.server.transport.link import PeerLink

@@ -14,8 +14,8 @@ from collections.abc import Sequence
 from typing import Any, cast
 
 from seatrial.env import Buffer
+from seatrial.inputs.addresses import show_address
 from seatrial.marks import reached
-from seatrial.server.transport.address import show_address
 from seatrial.server.transport.codec import MalformedFrame
 from seatrial.server.transport.tls import Tls
 from seatrial.server.transport.wire import (

@@ -21,7 +21,7 @@ import grpc
 import grpc.aio
 
 from seatrial.env import Buffer
-from seatrial.server.transport.address import show_address
+from seatrial.inputs.addresses import show_address
 from seatrial.server.transport.codec import MalformedFrame
 from seatrial.server.transport.handshake import Purpose
 from seatrial.server.transport.raft_pb2 import DESCRIPTOR, Chunk

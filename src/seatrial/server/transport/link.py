@@ -19,6 +19,7 @@ from collections.abc import Callable
 from typing import Final
 
 from seatrial.env import Buffer, Clock, Rng
+from seatrial.inputs.addresses import show_address
 from seatrial.server.raft.ids import GroupId, NodeId
 from seatrial.server.raft.messages import (
     AppendEntries,
@@ -28,7 +29,6 @@ from seatrial.server.raft.messages import (
     InstallSnapshot,
     Message,
 )
-from seatrial.server.transport.address import show_address
 from seatrial.server.transport.codec import (
     PING,
     encode_heartbeat_responses,

@@ -15,9 +15,9 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from seatrial.env import Clock, Rng
+from seatrial.inputs.addresses import parse_address
 from seatrial.server.raft.ids import GroupId, NodeId
 from seatrial.server.raft.messages import Message
-from seatrial.server.transport.address import parse_address
 from seatrial.server.transport.base import PeerStatus
 from seatrial.server.transport.client import RaftClient
 from seatrial.server.transport.handshake import Rejected

@@ -226,7 +226,7 @@ def _hunt(asked: Asked, console: Console) -> int:
     except KeyboardInterrupt:
         console.close()
         for unfinished in so_far:
-            print(describe_report(unfinished), file=sys.stderr)
+            print(describe_report(unfinished, interrupted=True), file=sys.stderr)
         raise
     finally:
         if notebook is not None and so_far:
@@ -237,7 +237,7 @@ def _hunt(asked: Asked, console: Console) -> int:
     if notebook is not None:
         result["saved"] = notebook.saved
     if not asked.json:
-        print(describe_report(report))
+        print(describe_report(report, marks_missed=len(missed)))
         if notebook is not None:
             print("".join(f"saved {path}\n" for path in notebook.saved), end="")
         if asked.coverage:

@@ -117,13 +117,18 @@ def _size(case: Case) -> str:
     return f"{faults}, {case.nodes} nodes, {case.duration_us / 1e6:g} s"
 
 
-def describe_report(report: Report) -> str:
-    """The verdict of a hunt, and what it came to."""
+def describe_report(report: Report, *, interrupted: bool = False, marks_missed: int = 0) -> str:
+    """Return the verdict and statistics of a search. The headline agrees with the command's exit status."""
     last = report.first_seed + report.seeds - 1
     where = f"level {report.level}, seeds {report.first_seed:,} to {last:,}"
     validity = validity_of(failing.violation for failing in report.failing)
     count = len({failing.seed for failing in report.failing})
-    if validity == "UNKNOWN":
+    if interrupted:
+        found = f"{count:,} failed" if count else "no violation so far"
+        head = f"? UNKNOWN  interrupted after {report.done:,} of {report.seeds:,} seeds, {found} ({where})"
+    elif marks_missed and validity != "INVALID":
+        head = f"✗ INVALID  {report.done:,} seeds did not reach {marks_missed:,} of the coverage marks ({where})"
+    elif validity == "UNKNOWN":
         head = f"? UNKNOWN  the simulator itself failed in {count:,} of {report.done:,} seeds ({where})"
     elif validity == "INVALID":
         head = f"✗ INVALID  {count:,} of {report.done:,} seeds broke a promise ({where})"

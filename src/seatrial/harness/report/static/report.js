@@ -61,11 +61,11 @@
     for (const [begin, end, kind, description] of data.faults) if (begin <= ns && ns <= end) lines.push(line("span", `${kind}: ${description}`));
     for (const { node, groups } of data.nodes) {
       const now = groups.map(([group, segments]) => [group, segments.find(([b, e]) => b <= ns && ns < e)]).filter(([, s]) => s);
-      const leads = now.filter(([, s]) => s[2] === "leader").map(([group, s]) => `${group} (term ${s[3]})`);
-      const roles = [...new Set(now.map(([, s]) => (s[2] === "down" ? "no answer" : s[2])))];
+      const leads = now.filter(([, s]) => s[2] === "leader").map(([group, s]) => (s[3] === null ? group : `${group} (term ${s[3]})`));
+      const roles = [...new Set(now.map(([, s]) => (s[2] === "down" ? "no response" : s[2])))];
       if (now.length) lines.push(line("span", `node ${node}: ${leads.length ? `leads ${leads.join(", ")}` : roles.join(", ")}`));
     }
-    lines.push(line("span", `${rate(data.ok)} ok, ${rate(data.info)} info, ${rate(data.fail)} fail a second`));
+    lines.push(line("span", `${rate(data.ok)} ok, ${rate(data.info)} info, ${rate(data.fail)} fail per second`));
     if (data.p50[bin] !== null && data.p50[bin] !== undefined) lines.push(line("span", `median ${data.p50[bin]} ms, 99th percentile ${data.p99[bin]} ms`));
     return lines;
   }

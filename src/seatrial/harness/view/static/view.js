@@ -1,7 +1,8 @@
 "use strict";
 // Shows GET /state twice a second; every button is one request of the control API.  Text is only ever set as text.
 
-const ACTIONS = [["kill", "Kill"], ["pause", "Pause"], ["isolate", "Isolate"], ["cut-clients", "Cut clients off"]];
+const ACTIONS = [["kill", "Kill"], ["pause", "Pause"], ["isolate", "Isolate"], ["cut-clients", "Disconnect clients"],
+  ["slow-disk", "Slow disk"], ["disk-full", "Fill disk"], ["clock-skew", "Skew clock", { offset_ms: 60000 }]];
 const SVG = ["g", "line", "circle", "text", "svg", "rect", "path", "title"];
 const $ = (id) => document.getElementById(id);
 let chosen = null; // the link that the buttons below the picture are for: "1-2"
@@ -54,26 +55,41 @@ function button(id, text, onclick, kind = "") {
   return element("button", { id, class: kind, onclick }, text);
 }
 
+const count = (number, noun) => `${number.toLocaleString("en")} ${noun}${number === 1 ? "" : "s"}`;
+
+// A running node is isolated if every link between it and another node is cut.
+function stateOf(one, told) {
+  const isCut = (other) => told.faults.some((fault) => !fault.slows && onLink(`${one.node}-${other.node}`, [fault]));
+  const others = told.nodes.filter((other) => other !== one);
+  return one.state === "running" && others.length > 0 && others.every(isCut) ? "isolated" : one.state;
+}
+
+function leadership(one, committed) {
+  const groups = Object.keys(committed).length;
+  if (one.leads.length === 0) return "";
+  return groups > 1 ? `, leads ${one.leads.length.toLocaleString("en")} of ${count(groups, "group")}` : ", leader";
+}
+
 function node(one, told, committed) {
   const own = told.faults.filter((fault) => fault.targets?.includes(one.node) && (fault.id === undefined || fault.links.length === 0 || fault.fault === "isolate"));
   const where = Object.entries(one).filter(([name]) => !["node", "state", "pid", "leads", "groups"].includes(name));
   const behind = Object.entries(one.groups).reduce((sum, [name, group]) => sum + Math.max(0, committed[name] - (group.last_applied ?? committed[name])), 0);
   const log = Object.values(one.groups).reduce((sum, group) => sum + (group.last_applied ?? 0), 0);
   const buttons = isStored(told) ? [] : own.map((fault) =>
-    button(`undo-${fault.id}`, `Undo: ${fault.fault}`, () => act("DELETE", `faults/${fault.id}`), "undo"));
+    button(`undo-${fault.id}`, `Heal: ${fault.fault}`, () => act("DELETE", `faults/${fault.id}`), "undo"));
   if (one.state === "running" && !isStored(told)) {
-    for (const [fault, text] of ACTIONS) {
+    for (const [fault, text, settings = {}] of ACTIONS) {
       if (own.every((other) => other.fault !== fault)) {
-        buttons.push(button(`${fault}-${one.node}`, text, () => begin(fault, { target: [one.node] })));
+        buttons.push(button(`${fault}-${one.node}`, text, () => begin(fault, { target: [one.node], settings })));
       }
     }
     buttons.push(button(`restart-${one.node}`, "Restart", () => begin("restart", { target: [one.node], duration_s: 0 })));
   }
   const lines = [where.map(([name, address]) => (address.startsWith("http") ? address : `${name} ${address}`)).join(" · ")];
-  if (one.state === "running") lines.push(`${log.toLocaleString("en")} entries applied${behind ? `, ${behind.toLocaleString("en")} behind` : ""}`);
+  if (one.state === "running" && log) lines.push(`${log.toLocaleString("en")} entries applied${behind ? `, ${behind.toLocaleString("en")} behind` : ""}`);
   if (isStored(told)) lines.push(own.map((fault) => fault.description).join(" · "));
-  return element("article", { class: `card node ${one.state}` },
-    element("h3", {}, `Node ${one.node}`, element("span", {}, one.leads.length ? `${one.state}, leads ${one.leads.length}` : one.state)),
+  return element("article", { class: `card node ${stateOf(one, told)}` },
+    element("h3", {}, `Node ${one.node}`, element("span", {}, stateOf(one, told) + leadership(one, committed))),
     ...lines.map((line) => element("p", {}, line)),
     element("div", { class: "buttons" }, ...buttons));
 }
@@ -90,7 +106,7 @@ function network(told) {
   nodes.forEach((a, place) => nodes.slice(place + 1).forEach((b) => {
     const name = `${a.node}-${b.node}`, fault = onLink(name, faults);
     const silent = [a, b].some((one) => one.state !== "running");
-    const state = fault ? (fault.slows ? "slow" : "cut") : silent ? "silent" : "whole";
+    const state = fault ? (fault.slows ? "slow" : "cut") : silent ? "silent" : "healthy";
     const [[x1, y1], [x2, y2]] = [places.get(a.node), places.get(b.node)];
     const choose = () => { chosen = chosen === name ? null : name; show(); };
     const usable = isStored(told) ? { role: "img" } : {
@@ -104,10 +120,10 @@ function network(told) {
   }));
   for (const one of nodes) {
     const [x, y] = places.get(one.node);
-    const leads = one.state === "running" && one.leads.length > 0;
-    drawn.push(element("g", { class: `${one.state} ${leads ? "leads" : ""}` },
+    const state = stateOf(one, told), leads = state === "running" && one.leads.length > 0;
+    drawn.push(element("g", { class: `${state} ${leads ? "leads" : ""}` },
       element("circle", { cx: x, cy: y, r: 30, class: "dot" }), element("text", { x, y: y + 1 }, `node ${one.node}`),
-      element("text", { x, y: y + 14, class: "word" }, leads ? "leads" : one.state === "running" ? "follows" : one.state)));
+      element("text", { x, y: y + 14, class: "word" }, leads ? "leader" : state === "running" && Object.keys(one.groups).length ? "follower" : state)));
   }
   return drawn;
 }
@@ -120,7 +136,7 @@ function linkButtons(faults) {
   const name = element("strong", {}, `Node ${a} and node ${b}:`);
   if (fault) return [name, button("heal-link", "Heal", () => act("DELETE", `faults/${fault.id}`), "undo")];
   return [name, button("cut-link", "Cut", () => begin("cut", { links })),
-    button("slow-link", "Slow down", () => begin("latency", { links, settings: { latency_ms: 200 } }))];
+    button("slow-link", "Add latency", () => begin("latency", { links, settings: { latency_ms: 200 } }))];
 }
 
 function committedBy(nodes) {
@@ -132,14 +148,22 @@ function committedBy(nodes) {
 }
 
 function groups(nodes, committed) {
-  const head = element("tr", {}, ...["", "leader", "term", "committed", "furthest behind"].map((text) => element("th", {}, text)));
+  const head = element("tr", {}, ...["Group", "Leader", "Term", "Commit index", "Largest lag"].map((text) => element("th", {}, text)));
   return [head, ...Object.keys(committed).sort().map((name) => {
     const told = nodes.map((one) => [one.node, one.groups[name]]).filter(([, group]) => group);
     const [leader, group] = told.find(([, one]) => one.role === "leader") ?? [];
     const behind = Math.max(...told.map(([, one]) => committed[name] - (one.last_applied ?? committed[name])));
-    const cells = [name, leader ? `node ${leader}` : "nobody", group?.term ?? "", committed[name], behind || ""];
+    const cells = [name, leader ? `node ${leader}` : "none", group?.term ?? "", committed[name] ? committed[name].toLocaleString("en") : "", behind ? behind.toLocaleString("en") : ""];
     return element("tr", {}, ...cells.map((text) => element("td", {}, String(text))));
   })];
+}
+
+// Labels each shaded fault with as much of its description as fits before the next fault.
+function faultLabels(faults, x, width, top) {
+  return faults.flatMap(([from, , what], place) => {
+    const fits = Math.floor(((place + 1 < faults.length ? x(faults[place + 1][0]) : width) - x(from) - 6) / 6);
+    return fits < 4 ? [] : [element("text", { x: x(from) + 3, y: top + 12, class: "label" }, what.length > fits ? `${what.slice(0, fits - 1)}…` : what)];
+  });
 }
 
 // Rates and latency over time: as wide as there is room, so that text stays as it is.
@@ -150,10 +174,12 @@ function charts(told) {
     ...rates.faults.map(([from, to, what]) => element("rect", { x: x(from), y: top, width: Math.max(1, x(to) - x(from)), height: low - top, class: "lasted" }, element("title", {}, what))),
     element("line", { x1: 0, x2: width, y1: top, y2: top, class: "grid" }), element("line", { x1: 0, x2: width, y1: low, y2: low, class: "grid" }),
     ...drawn,
+    ...faultLabels(rates.faults, x, width, top),
     element("line", { x1: x(told.now_ns), x2: x(told.now_ns), y1: top, y2: low, class: "now" }),
     element("text", { x: 0, y: 11 }, highest),
     element("text", { x: 0, y: height - 3 }, seconds(rates.begin_ns)),
-    element("text", { x: width - 46, y: height - 3 }, seconds(rates.end_ns)));
+    element("text", { x: width / 2, y: height - 3, class: "middle" }, "time since start"),
+    element("text", { x: width, y: height - 3, class: "end" }, seconds(rates.end_ns)));
   const highest = Math.max(1, ...rates.ok.map((ok, place) => ok + rates.fail[place] + rates.info[place]));
   const bar = (width * rates.bin_ns) / span, bars = [];
   rates.ok.forEach((_, place) => {
@@ -163,7 +189,7 @@ function charts(told) {
       if (tall > 0) bars.push(element("rect", { x: place * bar, y: (from -= tall), width: Math.max(bar - 0.5, 0.5), height: tall, class: kind }));
     }
   });
-  const made = [frame(rates.what, `${highest.toLocaleString("en", { maximumFractionDigits: 0 })} a second`, ...bars)];
+  const made = [frame(rates.what, `${highest.toLocaleString("en", { maximumFractionDigits: 0 })} per second`, ...bars)];
   const known = rates.p99.filter((ms) => ms !== null);
   if (known.length) {
     // Logarithmic: a healthy cluster answers in milliseconds, one without a leader in seconds.
@@ -179,11 +205,11 @@ function charts(told) {
       }).join("");
       return element("path", { d, class: name });
     };
-    made.push(frame("Latency", `${most.toLocaleString("en", { maximumSignificantDigits: 2 })} ms latency, logarithmic`, line("p99"), line("p50")));
+    made.push(frame("Latency", `${most.toLocaleString("en", { maximumSignificantDigits: 2 })} ms latency (log scale)`, line("p99"), line("p50")));
   }
   const words = known.length
-    ? [["acknowledged", "ok"], ["unknown", "info"], ["refused", "fail"], ["median latency", "p50"], ["99th percentile", "p99"], ["a fault", "network"]]
-    : [["committed", "ok"], ["a fault", "network"]];
+    ? [["completed", "ok"], ["unknown", "info"], ["failed", "fail"], ["median latency", "p50"], ["99th percentile", "p99"], ["active fault", "network"]]
+    : [["committed", "ok"], ["active fault", "network"]];
   replace($("key"), words.map(([word, colour]) => element("span", { style: `--c: var(--${colour})` }, word)));
   $("rates-title").textContent = rates.what;
   return made;
@@ -199,20 +225,20 @@ function messages(drawn) {
 
 // The last verdict that was asked for (POST /verdict).
 function application(told) {
-  const count = (name) => (told.stats[name] ?? 0).toLocaleString("en");
+  const total = (name) => (told.stats[name] ?? 0).toLocaleString("en");
   const still = Object.entries(told.stood_still_ms).map(([fault, ms]) => `${ms.toLocaleString("en")} ms after ${fault}`).join(", ");
   return [
     element("p", {}, element("span", { class: `badge ${told.validity.toLowerCase()}` }, told.validity),
-      ` ${told.input} → ${told.output} at ${seconds(told.time_ns)}: ${count("inputs")} records went in, ${count("outputs")} came out; ${count("lost")} lost, ${count("reordered")} reordered, ${count("repeated")} repeated. ${told.reason}`),
-    still && element("p", {}, `It stood still for ${still}.`),
+      ` ${told.input} → ${told.output} at ${seconds(told.time_ns)}: ${total("inputs")} records went in, ${total("outputs")} came out; ${total("lost")} lost, ${total("reordered")} reordered, ${total("repeated")} repeated. ${told.reason}`),
+    still && element("p", {}, `Its output stalled for ${still}.`),
     element("ul", {}, ...told.anomalies.map((anomaly) => element("li", {}, `${anomaly.name}: ${anomaly.message}`))),
   ].filter(Boolean);
 }
 
 function summary(told) {
   const running = told.nodes.filter((one) => one.state === "running").length;
-  const hurt = told.faults.length ? `${told.faults.length} fault${told.faults.length > 1 ? "s" : ""} under way` : "no fault";
-  return `${told.system}: ${running} of ${told.nodes.length} nodes run, ${hurt}${told.verdict ? `. The run was ${told.verdict}: ${told.sentence}` : ""}`;
+  const hurt = told.faults.length ? count(told.faults.length, "active fault") : "no active faults";
+  return `${told.system}: ${running} of ${count(told.nodes.length, "node")} running, ${hurt}${told.verdict ? `. The run was ${told.verdict}: ${told.sentence}` : ""}`;
 }
 
 async function show() {
@@ -222,13 +248,13 @@ async function show() {
   } catch (error) {
     stopPlaying();
     $("summary").textContent = last && isStored(last) && error instanceof TypeError
-      ? `This is how it ended. Replay it: seatrial view ${last.directory}` : `no answer: ${error.message}`;
+      ? `The run has ended. To replay it: seatrial view ${last.directory}` : `No response: ${error.message}`;
     return;
   }
   if (!last && told.verdict && told.rates.faults.length) at = (told.rates.faults[0][0] + told.rates.faults[0][1]) / 2; // a fault is what one wants to see
   last = told;
   if (told.nodes.length === 0) {
-    $("summary").textContent = `${told.system}: the cluster starts …`;
+    $("summary").textContent = `${told.system}: the cluster is starting …`;
     return;
   }
   $("summary").textContent = summary(told);
@@ -238,7 +264,7 @@ async function show() {
     $("moment").max = told.end_ns / 1e6;
     $("moment").value = (at ?? told.end_ns) / 1e6;
     $("clock").textContent = `${seconds(told.now_ns)} of ${seconds(told.end_ns)}`;
-  } else $("how").textContent = "A line is what two nodes say to each other. Choose one to cut it, slow it down, or heal it.";
+  } else $("how").textContent = "Each line is a network link. Select one to cut, delay or heal it.";
   const committed = committedBy(told.nodes);
   replace($("network"), network(told));
   replace($("nodes"), told.nodes.map((one) => node(one, told, committed)));
@@ -251,7 +277,7 @@ async function show() {
   $("spacetime").hidden = !told.messages;
   if (told.messages) replace($("messages"), messages(told.messages));
   replace($("events"), told.events.reverse().map((event) =>
-    element("li", {}, element("time", {}, seconds(event.time_ns)), `${event.type === "heal" ? "undone: " : ""}${event.description}`)));
+    element("li", {}, element("time", {}, seconds(event.time_ns)), `${event.type === "heal" ? "healed: " : ""}${event.description}`)));
 }
 
 function stopPlaying() {

@@ -1,0 +1,35 @@
+"""Counts the errors that clients reported, so that a run in which most operations failed cannot pass unnoticed."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Iterable
+from typing import Final
+
+from seatrial.harness.report.summary import ClientError
+from seatrial.history import Op, OpType
+
+LISTED: Final = 3
+MESSAGE_MAX: Final = 300
+_NODE: Final = re.compile(r"^node \d+: ")
+# Identifiers differ between occurrences of one error. Status codes, such as HTTP 503 or SQLSTATE 40001, do not.
+_VARIABLE: Final = re.compile(r"((?:HTTP|status|code|errno|sqlstate)\W{1,4}\w+)|\b[0-9a-f]{8}[0-9a-f-]*|\d+", re.I)
+
+
+def is_mismatch(op: Op) -> bool:
+    """Return whether `op` is a compare-and-set that found another value, which is a normal result."""
+    return op.type is OpType.FAIL and op.error == "mismatch"
+
+
+def most_common_errors(history: Iterable[Op]) -> list[ClientError]:
+    """Return the most common errors. Messages that differ only in numbers count as one, shown by its commonest form."""
+    messages = Counter(op.error for op in history if op.error and op.type is not OpType.OK and not is_mismatch(op))
+    counts: Counter[str] = Counter()
+    examples: dict[str, str] = {}
+    for message, count in messages.most_common():
+        text = " ".join(_NODE.sub("", message).split())[:MESSAGE_MAX]
+        pattern = _VARIABLE.sub(lambda match: match[1] or "#", text)
+        counts[pattern] += count
+        examples.setdefault(pattern, text)
+    return [ClientError(error=examples[pattern], count=count) for pattern, count in counts.most_common(LISTED)]

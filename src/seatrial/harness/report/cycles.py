@@ -1,0 +1,95 @@
+"""Lays out the dependency cycles of a transactional anomaly as graphs with labelled edges."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from seatrial.harness.report.summary import AnomalySummary
+from seatrial.history import Json
+
+NODE_RADIUS: Final = 22.0
+_SPACING: Final = 46.0  # the ring's radius per transaction, in small rings
+_BEND: Final = 0.2  # of an edge's length, so that the two edges of a two-transaction cycle are distinct
+_MARGIN: Final = 58.0
+_HEAD: Final = 11.0
+Point = tuple[float, float]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Arrow:
+    """One dependency. `line` and `head` are SVG paths."""
+
+    source: str
+    target: str
+    kind: str
+    why: str
+    line: str
+    head: str
+    label_at: Point
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CycleGraph:
+    """One cycle. `condition` is the order of writes that the cycle assumes, if it assumes one."""
+
+    condition: str
+    nodes: Mapping[str, Point]
+    arrows: tuple[Arrow, ...]
+    view_box: str
+
+
+def cycle_graphs(anomaly: AnomalySummary) -> list[CycleGraph]:
+    """Return a graph for each case of the anomaly's argument. An anomaly without edges has none."""
+    cases = _objects(anomaly.detail.get("cases")) or [anomaly.detail]
+    found = [(str(case.get("if") or ""), _objects(case.get("edges"))) for case in cases]
+    return [_graph(condition, edges) for condition, edges in found if edges and all(map(_is_edge, edges))]
+
+
+def _objects(value: Json) -> list[Mapping[str, Json]]:
+    return [item for item in value if isinstance(item, dict)] if isinstance(value, list | tuple) else []
+
+
+def _is_edge(edge: Mapping[str, Json]) -> bool:
+    """User-defined checkers may store anything under "edges"."""
+    return "from" in edge and "to" in edge and str(edge["from"]) != str(edge["to"])
+
+
+def _graph(condition: str, edges: Sequence[Mapping[str, Json]]) -> CycleGraph:
+    names = list(dict.fromkeys(str(edge[end]) for edge in edges for end in ("from", "to")))
+    radius = max(2 * _SPACING, len(names) * _SPACING / 2.4)
+    angles = (math.pi + 2 * math.pi * place / len(names) for place in range(len(names)))
+    points = [(round(radius * math.cos(angle), 1), round(radius * math.sin(angle), 1)) for angle in angles]
+    nodes = dict(zip(names, points, strict=True))
+    width, height = radius + _MARGIN, max(abs(y) for _, y in points) + _MARGIN
+    return CycleGraph(
+        condition=condition,
+        nodes=nodes,
+        arrows=tuple(_arrow(edge, nodes[str(edge["from"])], nodes[str(edge["to"])]) for edge in edges),
+        view_box=f"{-width:.0f} {-height:.0f} {2 * width:.0f} {2 * height:.0f}",
+    )
+
+
+def _arrow(edge: Mapping[str, Json], source: Point, target: Point) -> Arrow:
+    a, b = complex(*source), complex(*target)
+    control = (a + b) / 2 - 1j * (b - a) * _BEND * 1.6
+    start = a + (control - a) / abs(control - a) * NODE_RADIUS
+    back = (control - b) / abs(control - b)
+    tip = b + back * (NODE_RADIUS + 1)
+    base = tip + back * _HEAD
+    middle = (start + 2 * control + base) / 4
+    return Arrow(
+        source=str(edge["from"]),
+        target=str(edge["to"]),
+        kind=str(edge.get("kind", "")),
+        why=str(edge.get("why", "")),
+        line=f"M{_xy(start)}Q{_xy(control)} {_xy(base)}",
+        head=f"M{_xy(tip)}L{_xy(base + 0.45j * back * _HEAD)}L{_xy(base - 0.45j * back * _HEAD)}Z",
+        label_at=(round(middle.real, 1), round(middle.imag, 1)),
+    )
+
+
+def _xy(point: complex) -> str:
+    return f"{point.real:.1f} {point.imag:.1f}"

@@ -1,0 +1,60 @@
+"""Samples the sizes of the nodes' log files, so that the report can put log lines on the clock of the history.
+
+Timestamps inside a log cannot be used for that: their format is unknown, and a fault may have skewed the node's clock.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager, suppress
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from seatrial.harness.report.incident import LogSize
+from seatrial.harness.rundir import RunDirectory
+
+INTERVAL_S: Final = 0.1
+
+
+class LogSizes:
+    """Appends a record to log-sizes.jsonl for each log file whose size has changed."""
+
+    def __init__(self, run: RunDirectory) -> None:
+        self._run = run
+        self._sizes: dict[Path, int] = {}
+
+    def sample(self, time_ns: int) -> None:
+        """Record the current sizes. An I/O error costs only the log excerpt of the report, so it is ignored."""
+        with suppress(OSError):
+            sizes = {path: path.stat().st_size for path in self._run.node(0).parent.glob("[0-9]/*.log")}
+            changed = [
+                LogSize(time_ns, int(path.parent.name), path.name, size)
+                for path, size in sizes.items()
+                if size != self._sizes.get(path, 0)
+            ]
+            if changed:
+                with self._run.log_sizes.open("ab") as file:
+                    file.write(msgspec.json.Encoder().encode_lines(changed))
+            self._sizes = sizes
+
+
+@asynccontextmanager
+async def sampling_logs(run: RunDirectory) -> AsyncIterator[Callable[[Callable[[], int]], None]]:
+    """Yield a function that takes the history's clock and starts the sampling, which ends with the context."""
+    tasks: list[asyncio.Task[None]] = []
+
+    async def sample(now_ns: Callable[[], int]) -> None:
+        sizes = LogSizes(run)
+        while True:
+            sizes.sample(now_ns())
+            await asyncio.sleep(INTERVAL_S)
+
+    try:
+        yield lambda now_ns: tasks.append(asyncio.create_task(sample(now_ns), name="log sizes"))
+    finally:
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)

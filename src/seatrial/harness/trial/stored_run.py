@@ -1,0 +1,157 @@
+"""Checks a run directory again, with the checkers, key scopes and consistency levels of the run itself.
+
+Invariant: the directory may come from another user, so the Python code that it names is loaded only on request. A
+check that requires such code is UNKNOWN, and its reason names the option.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import AbstractContextManager, nullcontext
+from dataclasses import replace
+from typing import Final
+
+import msgspec
+
+from seatrial.checkers.base import Checker, Evidence, Validity, Verdict, merge, run_checkers
+from seatrial.checkers.registry import by_model
+from seatrial.harness.cluster.driver import Driver
+from seatrial.harness.report.loading import read_records
+from seatrial.harness.report.summary import CheckerSummary, RunSummary, load_summary
+from seatrial.harness.rundir import RunDirectory
+from seatrial.harness.systems import registry as systems
+from seatrial.harness.trial.checking import cluster_checkers
+from seatrial.harness.trial.model import Trial
+from seatrial.harness.trial.verdict import ASSUMPTIONS, document
+from seatrial.harness.workloads.registry import by_names
+from seatrial.history import FaultEvent, History, Json, Op, Standstill, StatusSample
+from seatrial.inputs import plugins
+
+ALLOW_CODE: Final = "pass --allow-code if you trust this run directory"
+RECORDED: Final = "recorded during the run, not checked again"
+
+
+def check_run(run: RunDirectory, *, allow_code: bool = False) -> dict[str, Json]:
+    """Return the object of verdict.json for a stored run, whether or not the run finished.
+
+    Results that depend on the live cluster, such as process exits, are copied from the stored verdict.
+
+    Raises:
+        BadTrial, MalformedRecord, MalformedVerdict, OSError: The directory cannot be read.
+    """
+    run.reject_outside_links()
+    trial, recorded = Trial.load(run.trial), load_summary(run.verdict)
+    evidence, problems = _read_evidence(run, trial, recorded)
+    with _code(allow_code):
+        driver = _driver(trial, allow_code)
+        checkers, unavailable = _history_checkers(trial, driver)
+        verdicts = [*run_checkers([*checkers, *cluster_checkers(trial, driver)], evidence), *unavailable]
+    repeated = {verdict.checker for verdict in verdicts}
+    verdicts += [_copied(one) for one in recorded.checkers if one.checker not in repeated and _is_of_the_cluster(one)]
+    if problems:
+        verdicts = [verdict for verdict in verdicts if verdict.checker != ASSUMPTIONS]
+        verdicts.append(Verdict(checker=ASSUMPTIONS, validity=Validity.UNKNOWN, reason="; ".join(problems)))
+    if merge(verdicts) is Validity.VALID and recorded.validity == "INVALID":
+        reason = "the run itself was INVALID: the history or the checkers have changed since then"
+        verdicts.append(Verdict(checker="stored verdict", validity=Validity.UNKNOWN, reason=reason))
+    verdict = document(trial=trial, run=run, verdicts=verdicts, evidence=evidence, started=recorded.started)
+    return verdict | {"versions": recorded.versions}
+
+
+def checkers_of(run: RunDirectory, *, allow_code: bool = False) -> Sequence[Checker]:
+    """Return the history checkers of a stored run, except those whose code is unavailable."""
+    run.reject_outside_links()
+    trial = Trial.load(run.trial)
+    with _code(allow_code):
+        return _history_checkers(trial, _driver(trial, allow_code))[0]
+
+
+def _code(allowed: bool) -> AbstractContextManager[None]:
+    return nullcontext() if allowed else plugins.restricted((), ALLOW_CODE)
+
+
+def _read_evidence(run: RunDirectory, trial: Trial, recorded: RunSummary) -> tuple[Evidence, list[str]]:
+    """Return the records, and the reasons why they are incomplete."""
+    history = read_records(run.history, Op)
+    problems = [] if run.verdict.exists() else ["the run was cut short, or is still going on"]
+    gap = next((place for place, op in enumerate(history) if op.index != place), None)
+    if gap is not None:
+        del history[gap:]
+        problems.append(f"event {gap} of its history is missing, and the later events were not checked")
+    completed, expected = sum(op.type != "invoke" for op in history), recorded.stats.get("operations")
+    if isinstance(expected, int) and completed < expected:
+        problems.append(f"the history has only {completed:,} of the {expected:,} operations that the run recorded")
+    faults = read_records(run.faults, FaultEvent)
+    last_ns = max((records[-1].time_ns for records in (history, faults) if records), default=0)
+    faults_s = recorded.stats.get("faults_s")
+    evidence = Evidence(
+        history=History(history),
+        faults=faults,
+        statuses=read_records(run.status, StatusSample),
+        standstills=read_records(run.standstills, Standstill),
+        nodes=recorded.node_ids or tuple(range(1, trial.nodes + 1)),
+        duration_ns=int(faults_s * 1e9 if isinstance(faults_s, float) else min(last_ns, trial.duration_s * 1e9)),
+    )
+    return evidence, problems
+
+
+def _driver(trial: Trial, allow_code: bool) -> Driver | None:
+    """Return the run's driver, or None if it is not allowed or cannot be loaded on this host."""
+    if trial.system.endswith(".toml") and not allow_code:
+        return None
+    try:
+        return systems.by_name(trial.system, trial.version, trial.options)
+    except ValueError:
+        return None
+
+
+def _history_checkers(trial: Trial, driver: Driver | None) -> tuple[list[Checker], list[Verdict]]:
+    """Return the checkers that can be built, and an UNKNOWN verdict for each workload or checker that cannot."""
+    checkers: list[Checker] = []
+    unavailable: list[Verdict] = []
+    for name in trial.workloads:
+        try:
+            checkers += _workload_checkers(name, trial, driver)
+        except ValueError as error:
+            no_driver = f"the driver {trial.system} is not loaded ({ALLOW_CODE}), and " if driver is None else ""
+            unavailable.append(Verdict(checker=name, validity=Validity.UNKNOWN, reason=f"{no_driver}{error}"))
+    for name in trial.checkers:
+        try:
+            checkers.append(by_model(name))
+        except ValueError as error:
+            unavailable.append(Verdict(checker=name, validity=Validity.UNKNOWN, reason=str(error)))
+    return checkers, unavailable
+
+
+def _workload_checkers(name: str, trial: Trial, driver: Driver | None) -> Sequence[Checker]:
+    # Only a transactional or user-defined workload takes anything that its checkers use from the client.
+    read_from = trial.read_from if name == "log" else "leader"
+    needs_client = name in ("txn", "queue", "stream") or plugins.is_reference(name)
+    if needs_client and driver is None and trial.client is None and not trial.system.endswith(".toml"):
+        raise ValueError(f"the workload {name} uses its client")
+    client = trial.client if needs_client else None
+    (workload,) = by_names(name, read_from=read_from, client=client, clients=driver.clients if driver else None)
+    return workload.checkers()
+
+
+def _is_of_the_cluster(checker: CheckerSummary) -> bool:
+    """A workload's checker is named "checker (workload)"."""
+    return not checker.checker.endswith(")")
+
+
+def _copied(checker: CheckerSummary) -> Verdict:
+    stored = msgspec.to_builtins(checker) | {"validity": Validity[checker.validity].value}
+    verdict = msgspec.convert(stored, Verdict)
+    return verdict if verdict.reason else replace(verdict, reason=RECORDED)
+
+
+def as_check_result(verdict: dict[str, Json], run: RunDirectory) -> dict[str, Json]:
+    """Add the keys that `seatrial check --json` prints for a single history."""
+    checkers = verdict["checkers"]
+    return verdict | {
+        "checker": ", ".join(checker["checker"] for checker in checkers),
+        "anomalies": [anomaly for checker in checkers for anomaly in checker["anomalies"]],
+        "reason": "; ".join(checker["reason"] for checker in checkers if checker["validity"] == "UNKNOWN"),
+        "history": str(run.history),
+        "warnings": [],
+    }

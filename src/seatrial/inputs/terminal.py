@@ -1,0 +1,21 @@
+"""Makes text from histories, clients and node logs safe to print on a terminal."""
+
+from __future__ import annotations
+
+from typing import Final
+
+# C1 controls, line separators and bidirectional overrides use the escape that is also valid inside a JSON string.
+_ESCAPES: Final = {
+    **{code: f"\\x{code:02x}" for code in range(0x20) if chr(code) not in "\t\n"},
+    **{code: f"\\u{code:04x}" for code in (*range(0x7F, 0xA0), *range(0x2028, 0x202F), *range(0x2066, 0x206A))},
+}
+
+
+def printable(text: str) -> str:
+    """Replace control characters, except tabs and newlines, with visible escapes."""
+    return text.translate(_ESCAPES)
+
+
+def printable_line(text: str) -> str:
+    """Escape newlines as well, so that the text cannot imitate another line of output."""
+    return printable(text).replace("\n", "\\n")

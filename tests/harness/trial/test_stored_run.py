@@ -1,0 +1,103 @@
+"""`seatrial check DIR` and `seatrial report DIR` reproduce a run's verdict, and do not trust its directory."""
+
+import json
+from itertools import combinations
+
+import pytest
+
+from seatrial.cli import run_arguments
+from seatrial.harness.rundir import RunDirectory
+from seatrial.history import Op, OpType, to_json
+
+SIMULATED = ("log", "kv", "set", "groups", "consumers", "transactions", "compacted")
+MARKER = 'import pathlib\npathlib.Path(__file__).with_name("loaded").touch()\ndef nothing(run):\n    return ()\n'
+
+
+def json_of(capfd, *arguments):
+    status = run_arguments([*map(str, arguments), "--json"])
+    return status, json.loads(capfd.readouterr().out)
+
+
+def results(verdict):
+    return {
+        one["checker"]: (one["validity"], one["examined"], [anomaly["message"] for anomaly in one["anomalies"]])
+        for one in verdict["checkers"]
+    }
+
+
+def stored(tmp_path, trial="", read=1, key="kv.0"):
+    """Write an unfinished run of the kv workload that writes 1 and then reads `read`."""
+    run = RunDirectory(tmp_path / "run")
+    run.root.mkdir()
+    run.trial.write_text(f'workloads = ["kv"]\n{trial}')
+    events = [("invoke", "write", 1), ("ok", "write", 1), ("invoke", "read", None), ("ok", "read", read)]
+    ops = [
+        Op(index=index, time_ns=index, client=0, type=OpType(kind), f=f, key=key, value=value)
+        for index, (kind, f, value) in enumerate(events)
+    ]
+    run.history.write_text("".join(to_json(op) + "\n" for op in ops))
+    return run
+
+
+@pytest.mark.slow
+@pytest.mark.full
+@pytest.mark.parametrize("pair", [",".join(pair) for pair in combinations(SIMULATED, 2)])
+def test_check_reproduces_the_verdict_of_every_pair_of_workloads(pair, tmp_path, capfd):
+    options = ("--env", "sim", "--faults", "none", "--duration", "1s", "--seed", "1", "--out", tmp_path / "run")
+    status, ran = json_of(capfd, "run", "--workload", pair, *options)
+    checked_status, checked = json_of(capfd, "check", tmp_path / "run")
+    assert (checked_status, results(checked)) == (status, results(ran))
+    if pair.startswith("log,"):
+        assert json_of(capfd, "check", tmp_path / "run", "--model", "log")[0] == 0
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("read", "validity"), [(1, "UNKNOWN"), (2, "INVALID")])
+def test_an_unfinished_run_is_never_valid(read, validity, tmp_path, capfd):
+    assert json_of(capfd, "check", stored(tmp_path, read=read).root)[1]["validity"] == validity
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("command", ["check", "report"])
+@pytest.mark.parametrize("line", ['checkers = ["X"]', 'faults = ["X"]', 'system = "X"', 'client = "X"'])
+def test_code_named_by_a_run_directory_is_not_loaded(command, line, tmp_path):
+    run = stored(tmp_path, line.replace("X", "marker.py:nothing"))
+    (run.root / "marker.py").write_text(MARKER)
+    run_arguments([command, str(run.root)])
+    assert not (run.root / "loaded").exists()
+
+
+@pytest.mark.slow
+def test_a_skipped_checker_names_the_option_that_loads_it(tmp_path, capfd):
+    run = stored(tmp_path, 'checkers = ["marker.py:nothing"]')
+    (run.root / "marker.py").write_text(MARKER)
+    assert "--allow-code" in json_of(capfd, "check", run.root)[1]["reason"]
+    assert "--allow-code" not in json_of(capfd, "check", run.root, "--allow-code")[1]["reason"]
+    assert (run.root / "loaded").exists()
+
+
+@pytest.mark.slow
+def test_links_out_of_the_run_directory_are_not_followed(tmp_path):
+    run, outside = stored(tmp_path), tmp_path / "outside"
+    outside.mkdir()
+    secret = outside / "secret.log"
+    secret.write_text("private words")
+    run.node(1).mkdir(parents=True)
+    (run.node(1) / "stderr.log").symlink_to(secret)
+    run.node(2).symlink_to(outside)
+    (run.root / "report.html.tmp").symlink_to(secret)
+    assert run_arguments(["report", str(run.root)]) == 0
+    assert "private words" not in run.report.read_text()
+    assert secret.read_text() == "private words"
+    run.faults.symlink_to(secret)
+    assert run_arguments(["report", str(run.root)]) == 2
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("target", ["", "history.jsonl"])
+def test_control_characters_do_not_reach_the_terminal(target, tmp_path, capfd):
+    run = stored(tmp_path, read="\x1b]0;title\x07\x9b", key="kv.\x1b[35m")
+    assert run_arguments(["check", str(run.root / target)]) == 1
+    printed = "".join(capfd.readouterr())
+    assert "\\x1b[35m" in printed
+    assert not set(printed) & set("\x1b\x07\x9b")
