@@ -1,12 +1,11 @@
-"""The pytest plugin: options, marks, fixtures, and the hooks through which tests that use `cluster` are run.
+"""The pytest plugin: its options, marks and fixtures, and the hooks that run the tests that use `cluster`.
 
     async def test_majority_keeps_serving(cluster):
         leader = await cluster.wait_for_leader(timeout=5)
         ...
 
-Rule: a pytest that runs no such test pays nothing for this: everything else of seatrial is imported when the first one
-is found.  Tests that do not use `cluster` are left to whoever runs them.
-Knows nothing of how a test is run (`seatrial.pytest_plugin`).
+The rest of Seatrial is imported only when the first such test is found, so other test runs pay nothing for the plugin.
+Tests that do not use `cluster` are not affected.
 """
 
 from __future__ import annotations
@@ -21,7 +20,7 @@ if TYPE_CHECKING:
     from seatrial.pytest_plugin.runner import Conductor  # noqa: F401  of the key's type
     from seatrial.scenario import ScenarioCluster
 
-# The module search path as pytest was started, before any conftest or test added to it.
+# The module search path at pytest's startup, before any conftest or test changed it.
 _START_PATHS = tuple(sys.path)
 MARKS = (
     "cluster(nodes=3, system='own', version=None, options={}, boot=True, timeout=60, needs=[], scope='function'): "
@@ -77,7 +76,7 @@ def pytest_configure(config: pytest.Config) -> None:
     ):
         from seatrial.pytest_plugin.settings import settings_of
 
-        settings_of(config)  # what makes no sense is refused at once
+        settings_of(config)  # reject invalid options immediately
 
 
 def pytest_unconfigure(config: pytest.Config) -> None:
@@ -90,7 +89,7 @@ _CONDUCTOR = pytest.StashKey["Conductor"]()
 
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Say of each test that uses `cluster` what it is to have; or why it is skipped."""
+    """Attach the cluster settings to each test that uses `cluster`, or mark it as skipped."""
     ours = [item for item in items if isinstance(item, pytest.Function) and _uses_our_cluster(item)]
     if not ours or config.pluginmanager.has_plugin("seatrial-collector"):
         return
@@ -116,7 +115,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
 
 def _uses_our_cluster(item: pytest.Function) -> bool:
-    """Whether the test's `cluster` is the plugin's, or made of it; others have fixtures of that name too."""
+    """Return whether the test's `cluster` fixture is this plugin's or wraps it, rather than an unrelated one."""
     for definition in reversed(item._fixtureinfo.name2fixturedefs.get("cluster", ())):
         if _is_our_fixture(definition):
             return True
@@ -144,9 +143,10 @@ def pytest_runtest_protocol(item: pytest.Item, nextitem: pytest.Item | None) -> 
 
 @pytest.hookimpl(optionalhook=True, tryfirst=True)
 def pytest_timeout_set_timer(item: pytest.Item, settings: Any) -> bool | None:
-    """Leave what pytest-timeout gives a test where the conductor finds it: it holds for each of the test's runs.
+    """Store pytest-timeout's settings for the conductor, which applies them to each run of the test.
 
-    In the simulator's processes there is no such timer, nor here for what runs there: it would end this process.
+    The timer is suppressed in simulator processes, and also here for simulated tests, because it would kill this
+    process.
     """
     if item.config.pluginmanager.has_plugin("seatrial-collector"):
         return True
@@ -159,7 +159,7 @@ def pytest_timeout_set_timer(item: pytest.Item, settings: Any) -> bool | None:
 
 
 def _something_runs() -> bool:
-    """Whether tests are run in this process: those that are simulated are run in others."""
+    """Return whether cluster tests run in this process. Simulated tests run in other processes."""
     return "seatrial.pytest_plugin.items" in sys.modules
 
 
@@ -192,7 +192,7 @@ def pytest_runtest_teardown(item: pytest.Item) -> Generator[None, object, object
 
 
 def _with_nothing_forgotten(item: pytest.Item) -> Generator[None, object, object]:
-    """Have a phase fail in which a coroutine was made and not awaited, where the test uses `cluster`."""
+    """Fail a phase of a cluster test if it created a coroutine that was never awaited."""
     if not _something_runs():
         return (yield)
     from seatrial.pytest_plugin.items import all_awaited
@@ -220,7 +220,7 @@ def pytest_terminal_summary(terminalreporter: Any, config: pytest.Config) -> Non
     from seatrial.pytest_plugin.flakes import hunted_in, table
 
     reports = [report for name in ("passed", "failed", "error") for report in terminalreporter.stats.get(name, [])]
-    runs = [report for report in reports if isinstance(report, pytest.TestReport)]  # and no file that failed to import
+    runs = [report for report in reports if isinstance(report, pytest.TestReport)]  # excludes collection errors
     hunted = {report.nodeid: hunted_in(report.nodeid, report.user_properties) for report in runs}
     terminalreporter.section("flake hunt")
     for line in table(one for one in hunted.values() if one is not None):
@@ -229,7 +229,7 @@ def pytest_terminal_summary(terminalreporter: Any, config: pytest.Config) -> Non
 
 @pytest.fixture
 def cluster(request: pytest.FixtureRequest) -> Iterator[ScenarioCluster]:
-    """The test's own cluster: three nodes, or what `@pytest.mark.cluster(...)` says."""
+    """A cluster for this test, with three nodes unless `@pytest.mark.cluster(...)` specifies otherwise."""
     from seatrial.pytest_plugin.items import staged
 
     for stage in staged(request._pyfuncitem):
@@ -238,19 +238,19 @@ def cluster(request: pytest.FixtureRequest) -> Iterator[ScenarioCluster]:
 
 @pytest.fixture
 def history(cluster: ScenarioCluster) -> Any:
-    """Records operations of a test's own, beside those of `cluster.kv` and `cluster.log`, for the checkers."""
+    """A recorder for the test's own operations, which are checked with those of `cluster.kv` and `cluster.log`."""
     return cluster.history
 
 
 @pytest.fixture
 def check(cluster: ScenarioCluster) -> Any:
-    """Runs checkers, by name, on all that was recorded; fails with the anomalies."""
+    """A function that runs the named checkers on the recorded history and fails the test on any anomaly."""
     return cluster.check
 
 
 @pytest.fixture
 def free_port() -> Iterator[Any]:
-    """A function that gives an unused address "host:port" for a port; each is the test's until its end."""
+    """A function that returns an unused "host:port" address for a port, reserved until the end of the test."""
     from seatrial.harness.cluster.ports import lease_addresses
 
     lease = lease_addresses()

@@ -1,7 +1,7 @@
-"""What a test that failed, or is to be kept, leaves behind: a run directory with its report, and the lines printed.
+"""Write the run directory, report and console summary of a test that failed or is being kept.
 
-Rule: whatever cannot be had is named in its place; failing to tell of a failure hides no failure.  INVALID is what was
-claimed of the system and was not so; any other error, of the test, the harness or the machine, is UNKNOWN.
+If an artifact cannot be produced, the summary says so, and the original failure is still reported. The verdict is
+INVALID only if an assertion about the system failed. Any other error, in the test, the harness or the host, is UNKNOWN.
 """
 
 from __future__ import annotations
@@ -42,16 +42,16 @@ def leave_behind(
     failure: str,
     error: BaseException | None,
 ) -> tuple[str, Path | None]:
-    """Write the run directory; what to print, for people, and the page of the report where there is one.
+    """Write the run directory, and return the text to print and the path of the HTML report, if any.
 
-    failure: its text, or nothing.  error: what was raised.
+    `failure` is the failure text, or "" if the test passed. `error` is the exception that was raised.
     """
     replay = wanted.replay(nodeid, seed)
     lines = [f"seed {seed}, {wanted.environment}, system {wanted.system}", f"replay with: {replay}"]
     judged = _verdict_of_test(failure, error, directory)
     if judged.validity is Validity.UNKNOWN:
         lines.append(f"verdict: UNKNOWN: {judged.reason}")
-    if stage is None:  # the cluster did not start: what its nodes wrote is all there is
+    if stage is None:  # the cluster did not start, so only the nodes' own files exist
         if directory.exists():
             lines.append(f"run directory: {directory}")
         return "\n".join(lines), None
@@ -62,19 +62,19 @@ def leave_behind(
     try:
         run = RunDirectory(directory)
         _write(run, stage, _verdict(cluster, wanted, judged, seed=seed, replay=replay))
-        from seatrial.harness.report.html import render  # few tests fail
+        from seatrial.harness.report.html import render  # imported late because few tests fail
 
         page = render(run)
         lines += [f"run directory: {run.root}", f"report: {page}"]
         if stage.directory not in (None, run.root):
             lines.append(f"files of the nodes, which several tests share: {stage.directory}")
-    except Exception as error:  # the failure is told all the same
+    except Exception as error:  # the test's failure is still reported
         lines.append(f"the run directory {directory} could not be written: {type(error).__name__}: {error}")
     return "\n".join([*lines, *_nodes(cluster)]), page
 
 
 def _nodes(cluster: ScenarioCluster) -> list[str]:
-    """Each node's last status, and the end of its log."""
+    """Return lines with each node's last status and the end of its log."""
     lines: list[str] = []
     for node, state in sorted(cluster.last_state().items()):
         lines.append(f"node {node}: {state}")
@@ -90,7 +90,7 @@ def _write(run: RunDirectory, stage: Stage, verdict: dict[str, Json]) -> None:
     _write_records(run.faults, records.faults)
     _write_records(run.status, records.statuses)
     _write_records(run.messages, records.messages)
-    if stage.directory != run.root:  # else the nodes have written their own
+    if stage.directory != run.root:  # otherwise the nodes have written their logs there already
         for node in cluster.nodes:
             logs = run.node(node)
             logs.mkdir(parents=True, exist_ok=True)
@@ -108,7 +108,7 @@ def _write_records(path: Path, records: Iterable[AnyRecord]) -> None:
 
 
 def _verdict(cluster: ScenarioCluster, wanted: Wanted, judged: Verdict, *, seed: int, replay: str) -> dict[str, Json]:
-    """The JSON object of verdict.json (`report.summary`): the test itself is one of the checkers."""
+    """Build the contents of verdict.json (see `report.summary`). The test itself counts as one of the checkers."""
     verdicts = [judged, *cluster.records.verdicts]
     ended = Counter(op.type.value for op in cluster.records.history if op.type is not OpType.INVOKE)
     injected = Counter(event.fault for event in cluster.records.faults if event.type == "inject")
@@ -132,7 +132,7 @@ def _verdict_of_test(failure: str, error: BaseException | None, directory: Path)
     if (reason := _why_unknown(error, directory)) is not None:
         return Verdict(checker="test", validity=Validity.UNKNOWN, reason=reason)
     said = [line[2:].strip() for line in failure.splitlines() if line.startswith("E ")] or failure.strip().splitlines()
-    if isinstance(error, CheckFailed):  # the report's first line: what was found, and not the exception's name
+    if isinstance(error, CheckFailed):  # start the report with the finding instead of the exception's name
         invalid = [one for one in error.verdicts if one.validity is Validity.INVALID]
         said = [f"{one.checker}: {one.anomalies[0].message}" for one in invalid] or said
     anomaly = Anomaly(name="test-failed", message=said[0], detail={"failure": failure})
@@ -140,7 +140,7 @@ def _verdict_of_test(failure: str, error: BaseException | None, directory: Path)
 
 
 def _why_unknown(error: BaseException | None, directory: Path) -> str | None:
-    """Why the failure says nothing of the system; None where it does."""
+    """Return the reason why the failure is not evidence against the system, or None if it is."""
     if _is_full(error, directory):
         return "the disk of this machine is full"
     if isinstance(error, CheckFailed) and all(verdict.validity is Validity.UNKNOWN for verdict in error.verdicts):

@@ -1,10 +1,10 @@
-"""Coverage of the processes that a test's cluster runs in: real nodes, and the forks of simulated tests.
+"""Measure coverage in a cluster's processes: real nodes, and the forks that run simulated tests.
 
-coverage.py measures every Python process that is started with a configuration of its in the environment
-(https://coverage.readthedocs.io/en/latest/subprocess.html), and saves what it has when the process exits.  What ends
-otherwise has to be told: forks save before they end, and real nodes are terminated instead of killed at a test's end.
+coverage.py measures every Python process that has its configuration in the environment
+(https://coverage.readthedocs.io/en/latest/subprocess.html), and saves the data on a normal exit. Forks therefore save
+explicitly before they end, and real nodes are terminated instead of killed at the end of a test.
 
-Rule: where nothing is measured, coverage.py is not even imported.
+coverage.py is not imported unless coverage is being measured.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ VARIABLES: Final = ("COVERAGE_PROCESS_START", "COVERAGE_PROCESS_CONFIG")
 
 
 def measure_other_processes() -> None:
-    """Where this process is measured (`pytest --cov`), have those measured that it starts."""
+    """If this process is measured (`pytest --cov`), enable measurement in the processes that it starts."""
     if is_measured() or "coverage" not in sys.modules:
         return
     import coverage
@@ -25,18 +25,18 @@ def measure_other_processes() -> None:
     current = coverage.Coverage.current()
     if current is not None:
         alone = current.config.parallel
-        current.config.parallel = True  # each process writes a file of its own; they are combined at the end
+        current.config.parallel = True  # each process writes its own file, and they are combined at the end
         os.environ["COVERAGE_PROCESS_CONFIG"] = current.config.serialize()
         current.config.parallel = alone
 
 
 def is_measured() -> bool:
-    """Whether processes that are started now are measured."""
+    """Return whether newly started processes will be measured."""
     return any(name in os.environ for name in VARIABLES)
 
 
 def save_coverage() -> None:
-    """Before a fork ends without exiting: save what was measured in it."""
+    """Save the coverage data of a fork that is about to end without a normal exit."""
     if not is_measured():
         return
     import coverage

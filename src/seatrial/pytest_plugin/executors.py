@@ -1,15 +1,15 @@
-"""Where one test's coroutines run, and its cluster: on a simulated host, or on an event loop beside real processes.
+"""Stages, which run a test's cluster and coroutines either in the simulator or with real processes.
 
     stage = open_stage(wanted, seed=7, directory=run_directory)
     stage.run(lambda: test(cluster=stage.cluster), timeout_s=60)
     stage.close()
 
-A test's coroutine, and those of its asynchronous fixtures, run one after the other on the same loop.  Ordinary
-functions are called while it goes on (`Stage.beside`), and have the cluster's methods without `await`.
+The test's coroutine and those of its async fixtures run sequentially on the same loop. With real processes, the loop
+keeps running while synchronous functions are called (`Stage.beside`), and they use the cluster's methods without
+`await`.
 
-Rule: what is run has a deadline, and what does not meet it is told with where it was waiting.  Whatever happens,
-`close` leaves no process behind.
-Knows nothing of pytest.
+Invariant: everything that runs has a deadline, and a timeout reports where it was waiting. `close` always stops all
+processes.
 """
 
 from __future__ import annotations
@@ -39,44 +39,44 @@ Start = Callable[[], Coroutine[Any, Any, Any]]
 
 
 class TestDeadlineExceeded(AssertionError):
-    """A test, or a fixture of its, took longer than it may; the message says where it was waiting."""
+    """A test or one of its fixtures timed out. The message shows where it was waiting."""
 
     __test__ = False
 
 
 class Stage(Protocol):
-    """One test's surroundings.  given: the cluster as tests and fixtures get it.  directory: of the nodes' files."""
+    """The environment of one test. `given` is the `cluster` fixture's value, and `directory` holds the nodes' files."""
 
     cluster: ScenarioCluster
     given: Any
     directory: Path | None
 
     def run(self, start: Start, *, timeout_s: float) -> Any:
-        """Run a coroutine to its end; its result, or what it raised.  Raises TestDeadlineExceeded."""
+        """Run a coroutine to completion and return its result. Raises its exception, or TestDeadlineExceeded."""
 
     def beside(self) -> None:
-        """An ordinary function is called now: what was begun goes on meanwhile."""
+        """Keep background work running while a synchronous function is called."""
 
     def look(self) -> str | None:
-        """Ask every node for its status once more; what it says is in `cluster.last_state()`.  If not: why not."""
+        """Refresh `cluster.last_state()` from every node. Return an error message if that fails."""
 
     def digest(self) -> str | None:
-        """What two equal simulations have in common; None where there is nothing of the kind."""
+        """Return the trace digest of a simulation, or None for real processes."""
 
     def close(self) -> None:
-        """End everything."""
+        """Stop the cluster and release all resources."""
 
 
 def open_stage(wanted: Wanted, *, seed: int, directory: Path) -> Stage:
-    """Make the cluster: simulated ones are made to start with the first coroutine, real ones have started.
+    """Create the cluster. A real one is started now, and a simulated one with the first coroutine.
 
-    Raises ValueError, cluster.errors.ClusterError.
+    Raises ValueError or ClusterError.
     """
     return SimulatedStage(wanted, seed) if wanted.environment == "sim" else LocalStage(wanted, seed, directory)
 
 
 class SimulatedStage:
-    """A world, in a process that was forked for it."""
+    """A stage in a simulated world, in a process that was forked for it."""
 
     def __init__(self, wanted: Wanted, seed: int) -> None:
         self._simulation = scenario.Simulation(seed=seed, nodes=wanted.nodes, options=wanted.options, boot=wanted.boot)
@@ -96,15 +96,15 @@ class SimulatedStage:
             return self._simulation.run(body, virtual_s=timeout_s)
         except DeadlineExceeded as error:
             if not begun or inspect.getcoroutinestate(begun[0]) != inspect.CORO_SUSPENDED:
-                raise  # it is the test's own, or the nodes did not start
+                raise  # the test's own timeout, or the nodes did not start
             self._overdue = True
             raise TestDeadlineExceeded(_overdue(begun[0], timeout_s)) from error
 
     def beside(self) -> None:
-        """Virtual time stands still."""
+        """Do nothing, because virtual time does not advance during a synchronous function."""
 
     def look(self) -> str | None:
-        if not self._overdue:  # a simulated run that fails has looked already, and told if it could not
+        if not self._overdue:  # a failed simulated run has already sampled the nodes, or reported why not
             return None
         return _why_not(lambda: self._simulation.run(lambda cluster: cluster.look(), virtual_s=LOOK_TIMEOUT_S))
 
@@ -112,11 +112,11 @@ class SimulatedStage:
         return self._simulation.hosts.network.trace.digest()
 
     def close(self) -> None:
-        """The process ends with the test, and takes the world with it."""
+        """Do nothing, because the process exits with the test."""
 
 
 class LocalStage:
-    """Processes, and one event loop for all that uses them."""
+    """A stage with real processes and one event loop for all code that uses them."""
 
     def __init__(self, wanted: Wanted, seed: int, directory: Path) -> None:
         self._loop = TestLoop()
@@ -158,7 +158,7 @@ class LocalStage:
 
     def close(self) -> None:
         try:
-            if is_measured():  # what is killed does not say what it ran
+            if is_measured():  # a killed process saves no coverage data
                 self._loop.run(self.cluster.terminate_all())
             self._loop.run(_left(self._life))
         finally:
@@ -166,7 +166,7 @@ class LocalStage:
 
 
 def _why_not(look: Callable[[], object]) -> str | None:
-    """What the look raised: the test has failed already, and this is told beside it."""
+    """Call `look` and describe any exception, to be shown with the test's existing failure."""
     try:
         look()
     except Exception as error:
@@ -183,7 +183,7 @@ async def _left(life: AbstractAsyncContextManager[ScenarioCluster]) -> None:
 
 
 async def _until(coroutine: Coroutine[Any, Any, Any], timeout_s: float) -> Any:
-    """As `asyncio.wait_for`, but it says where the coroutine was, and cannot be held up by one that goes on."""
+    """Like `asyncio.wait_for`, but it reports where the coroutine was and tolerates one that ignores cancellation."""
     task = asyncio.ensure_future(coroutine)
     try:
         done, _ = await asyncio.wait({task}, timeout=timeout_s)
@@ -193,14 +193,14 @@ async def _until(coroutine: Coroutine[Any, Any, Any], timeout_s: float) -> Any:
             await asyncio.wait({task}, timeout=CLOSE_TIMEOUT_S)
             raise TestDeadlineExceeded(overdue)
     finally:
-        if not task.done():  # interrupted: let it undo what it did
+        if not task.done():  # interrupted, so let the task clean up
             task.cancel()
             await asyncio.wait({task}, timeout=CLOSE_TIMEOUT_S)
     return task.result()
 
 
 def _overdue(coroutine: Coroutine[Any, Any, Any], timeout_s: float) -> str:
-    """What to say, with the coroutines that wait for each other, the innermost last."""
+    """Build the timeout message, with the chain of awaiting coroutines and the innermost last."""
     lines: list[str] = []
     waiting: Any = coroutine
     while (frame := getattr(waiting, "cr_frame", None) or getattr(waiting, "ag_frame", None)) is not None:

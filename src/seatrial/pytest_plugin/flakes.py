@@ -1,8 +1,7 @@
-"""How often tests pass, and how sure that is: the table that `--flake-hunt` prints.
+"""The pass-rate table that `--flake-hunt` prints.
 
-Rule: what fails most often comes first; a rate comes with the interval in which the true one lies with 95 % (Wilson's
-score interval, E. B. Wilson 1927: it holds for few runs and for rates near 0 and 1 as well).
-Knows nothing of how tests are run.
+Tests are sorted by failure rate. Each rate has a 95 % confidence interval, computed as the Wilson score interval (E. B.
+Wilson, 1927), which remains valid for few runs and for rates near 0 or 1.
 """
 
 from __future__ import annotations
@@ -18,7 +17,7 @@ SEEDS_SHOWN: Final = 5
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Hunted:
-    """One test's runs.  failing: the seeds that failed, in the order of the runs."""
+    """The runs of one test. `failing` holds the seeds that failed, in run order."""
 
     test: str
     runs: int
@@ -30,7 +29,7 @@ class Hunted:
 
 
 def wilson(passed: int, runs: int) -> tuple[float, float]:
-    """The bounds, between 0 and 1, of the pass rate that `passed` of `runs` shows."""
+    """Return the 95 % confidence interval of the pass rate, as fractions between 0 and 1."""
     rate, square = passed / runs, Z_95 * Z_95
     middle = (rate + square / (2 * runs)) / (1 + square / runs)
     half = Z_95 * sqrt(rate * (1 - rate) / runs + square / (4 * runs * runs)) / (1 + square / runs)
@@ -38,7 +37,7 @@ def wilson(passed: int, runs: int) -> tuple[float, float]:
 
 
 def table(hunted: Iterable[Hunted]) -> list[str]:
-    """Lines for people: those that failed first, with their seeds."""
+    """Format the table, with the most often failing tests first and their failing seeds."""
     rows = sorted(hunted, key=lambda one: (one.passed / one.runs, one.test))
     width = max((len(one.test) for one in rows), default=0)
     lines = [f"{'test':<{width}}  {'passed':>11}  {'rate':>7}  {'95 % interval':>17}  failing seeds"]
@@ -55,7 +54,7 @@ def table(hunted: Iterable[Hunted]) -> list[str]:
 
 
 def hunted_in(test: str, properties: Iterable[tuple[str, object]]) -> Hunted | None:
-    """What a report's properties say of a test's runs (`conductor`); None where it was not repeated."""
+    """Read a test's runs from its report's properties (see `runner`). Return None if it was not repeated."""
     told = dict(properties)
     if "runs" not in told:
         return None

@@ -1,8 +1,7 @@
-"""Notices when a simulated test waits for something real, which cannot come: a thread, a lock, a socket of C code.
+"""Detect a simulated test that is blocked on something real, such as a thread, a lock or a socket in C code.
 
-Virtual time stands still meanwhile, so no deadline of the test's would ever end it.
-Rule: only simulated code is never to wait.  Fixtures that are ordinary functions may sleep, and busy code is busy.
-Knows nothing of pytest.
+Virtual time does not advance in that state, so the test's own deadline would never fire. Only blocked simulated code is
+reported. Synchronous fixtures may sleep, and code that uses the CPU is not a hang.
 """
 
 from __future__ import annotations
@@ -15,8 +14,8 @@ from typing import Final
 import psutil
 
 LOOK_EVERY_S: Final = 1.0
-LOOKS: Final = 3  # in a row that have to find it asleep
-TELL: Final = signal.SIGUSR1  # has the process write where it is
+LOOKS: Final = 3  # consecutive checks that must find the process asleep
+TELL: Final = signal.SIGUSR1  # makes the process dump its stack
 SIMULATED: Final = "/seatrial/sim/loop.py"
 REAL: Final = "threads, sockets and terminals need real processes: pytest --cluster-env=local"
 
@@ -24,14 +23,14 @@ BESIDE: Final = "an ordinary function runs beside the simulation, and reaches no
 
 
 def of_test(stack: str) -> str:
-    """Of what `faulthandler` wrote, most recent call first, what came after our own call of the test."""
+    """Return the frames of a `faulthandler` dump (most recent first) that are inside the plugin's call of the test."""
     lines = stack.splitlines()
     ours = [number for number, line in enumerate(lines) if "/seatrial/pytest_plugin/executors.py" in line]
     return "\n".join(line for line in lines[: ours[0] if ours else None] if line.startswith("  "))
 
 
 class Watch:
-    """Of one process.  stacks: the file in which it writes where it is."""
+    """The hang detector for one process. `stacks` is the file to which it dumps its stack."""
 
     def __init__(self, pid: int, stacks: Path) -> None:
         self._pid = pid
@@ -40,7 +39,7 @@ class Watch:
         self._asleep = 0
 
     def look(self) -> str | None:
-        """Where the process waits, most recent call first, if it waits in vain; to be asked every LOOK_EVERY_S."""
+        """Return the process's stack if it is blocked in simulated code. Call this every LOOK_EVERY_S."""
         try:
             used_s = self._used()
             self._asleep = self._asleep + 1 if used_s == self._used_s else 0
@@ -48,11 +47,11 @@ class Watch:
             if self._asleep < LOOKS:
                 return None
             said = self._stacks.read_text()
-            if not said:  # by the next look it will have told
+            if not said:  # the dump will be there by the next check
                 os.kill(self._pid, TELL)
                 return None
         except (psutil.Error, OSError):
-            return None  # it has ended
+            return None  # the process has exited
         if SIMULATED in said:
             return said
         self._stacks.write_text("")
@@ -60,7 +59,7 @@ class Watch:
         return None
 
     def _used(self) -> float:
-        """The processor time of its main thread, and -1 times that while it runs."""
+        """Return the main thread's CPU time if it is asleep, and a negative value derived from that time otherwise."""
         process = psutil.Process(self._pid)
         used_s = next(one.user_time + one.system_time for one in process.threads() if one.id == self._pid)
         return float(used_s) if process.status() == psutil.STATUS_SLEEPING else -2.0 - used_s

@@ -1,11 +1,10 @@
-"""Hypothesis' tests: each example has a cluster, and whatever else is the test's own, anew.
+"""Hypothesis support, which gives each example a new cluster and new function-scoped fixtures.
 
     @given(value=st.integers())
     async def test_any_value(cluster, value): ...
 
-Rule: the run's seed decides the examples, unless Hypothesis was given one, and each example's cluster has that seed: an
-example that fails fails again.  What is torn down after an example belongs to it.
-Knows nothing of how coroutines are run.
+The run's seed determines the examples unless Hypothesis has its own seed, and every example's cluster uses the run's
+seed, so a failing example is reproducible. A failure during teardown counts against the example that preceded it.
 """
 
 from __future__ import annotations
@@ -22,13 +21,13 @@ Wrap = Callable[[Callable[..., Any]], Callable[..., Any]]
 
 
 def is_given(item: pytest.Function) -> bool:
-    """Whether Hypothesis calls the test."""
+    """Return whether the test is a Hypothesis test."""
     return bool(getattr(item.obj, "is_hypothesis_test", False)) and hasattr(item.obj, "hypothesis")
 
 
 @contextmanager
 def examples_anew(item: pytest.Function, *, seed: int, on_stage: Wrap) -> Generator[None]:
-    """While the test runs.  on_stage: makes an ordinary function of what may be a coroutine function."""
+    """Give each example new fixtures within this context. `on_stage` makes a test function synchronous."""
     function: Any = getattr(item.obj, "__func__", item.obj)
     inner, before = function.hypothesis.inner_test, dict(vars(function))
     function.hypothesis.inner_test = _Examples(item, on_stage(inner)).as_function(inner)
@@ -41,7 +40,7 @@ def examples_anew(item: pytest.Function, *, seed: int, on_stage: Wrap) -> Genera
 
 
 def _settle(function: Any, seed: int, given: object) -> None:
-    """Take back what Hypothesis holds against fixtures that are not made anew, and tests that take their time."""
+    """Seed Hypothesis, and disable its default deadline and its health check for function-scoped fixtures."""
     import hypothesis
 
     settings: Any = function._hypothesis_internal_use_settings
@@ -53,12 +52,13 @@ def _settle(function: Any, seed: int, given: object) -> None:
         settings,
         deadline=None if settings.deadline == default.deadline else settings.deadline,
         suppress_health_check={*settings.suppress_health_check, hypothesis.HealthCheck.function_scoped_fixture},
-        phases=[phase for phase in settings.phases if phase is not hypothesis.Phase.explain],  # it traces every line
+        # This phase traces every line.
+        phases=[phase for phase in settings.phases if phase is not hypothesis.Phase.explain],
     )
 
 
 class _Examples:
-    """Calls the test with one example after the other.  The first finds its fixtures set up, as pytest does it."""
+    """Calls the test once per example. The first example uses the fixtures that pytest has already set up."""
 
     def __init__(self, item: pytest.Function, call: Callable[..., Any]) -> None:
         self._item = item
@@ -71,7 +71,7 @@ class _Examples:
         def example(*arguments: Any, **named: Any) -> None:
             __tracebackhide__ = True
             self._set_up()
-            self._failed = True  # until it has passed: then its cluster can be looked at
+            self._failed = True  # until it passes, so that a failed example's cluster can be inspected
             self._call(*arguments, **{name: self._item.funcargs.get(name, value) for name, value in named.items()})
             self._tear_down()
             self._failed = False
@@ -80,7 +80,7 @@ class _Examples:
 
     def _set_up(self) -> None:
         if self._failed:
-            with contextlib.suppress(Exception):  # it has failed already
+            with contextlib.suppress(Exception):  # the example has already failed
                 self._tear_down()
         if not self._is_set_up:
             self._item._initrequest()
@@ -94,4 +94,4 @@ class _Examples:
         try:
             self._item.session._setupstate.teardown_exact(self._item.parent)  # type: ignore[arg-type]
         finally:
-            noted |= before | noted  # fixtures take away what pytest noted for them before the test (`tmp_path` does)
+            noted |= before | noted  # restore stash entries that fixtures such as `tmp_path` remove

@@ -1,10 +1,9 @@
-"""One run of one test: its fixtures, its coroutine on the stage, and what a failure leaves behind.
+"""One run of one test: its fixtures, its coroutine on the stage, and the artifacts of a failure.
 
-The same in the pytest that was started (real processes) and in the fork of a simulated test.
+This code runs in the main pytest process for real clusters, and in a fork for simulated tests.
 
-Rule: only tests that use the fixture `cluster` are touched; of these the test and its asynchronous fixtures run on the
-stage's loop, whatever other plugins for coroutines are installed and however they are set.
-Knows nothing of repetitions and other tests.
+Only tests that use the `cluster` fixture are affected. They and their async fixtures run on the stage's loop,
+regardless of which other async plugins are installed or how those are configured.
 """
 
 from __future__ import annotations
@@ -39,7 +38,7 @@ FIXTURE_TIMEOUT_S: Final = 60.0
 
 @dataclass(slots=True, kw_only=True)
 class Running:
-    """A test that is being run.  stage: from the set-up of `cluster` to its tear-down."""
+    """The state of a running test. `stage` is set when the `cluster` fixture is set up."""
 
     wanted: Wanted
     seed: int
@@ -55,12 +54,12 @@ RUNNING: Final = pytest.StashKey[Running]()
 def run_protocol(
     item: pytest.Item, nextitem: pytest.Item | None, *, wanted: Wanted, seed: int, directory: Path, keep: bool
 ) -> list[pytest.TestReport]:
-    """Set-up, call and tear-down; the reports, which nobody has been told of."""
+    """Run the setup, call and teardown phases, and return their reports without logging them."""
     running = item.stash[RUNNING] = Running(wanted=wanted, seed=seed, directory=directory, keep=keep)
     shared = item.stash.get(SHARED, None)
     if shared is not None:
         item.setup = functools.partial(_set_up, item, running, shared)  # type: ignore[method-assign]
-    shutil.rmtree(directory, ignore_errors=True)  # an earlier run of this seed that failed: its nodes' data is in it
+    shutil.rmtree(directory, ignore_errors=True)  # remove node data left by an earlier failed run of this seed
     properties = list(item.user_properties)
     item.runtest = functools.partial(_run_test, item, running)  # type: ignore[method-assign,arg-type]
     try:
@@ -75,7 +74,7 @@ def run_protocol(
 
 
 def _set_up(item: pytest.Item, running: Running, shared: Shared) -> None:
-    """What `item.setup` is of a test that shares its cluster."""
+    """Replace `item.setup` for a test that shares its cluster."""
     shared.set_up(item)
     if shared.stage is not None:
         running.stage = shared.stage
@@ -84,7 +83,7 @@ def _set_up(item: pytest.Item, running: Running, shared: Shared) -> None:
 
 
 def _prepared(item: pytest.Item, running: Running) -> AbstractContextManager[None]:
-    """What has to be so before anybody looks at the test."""
+    """Return the context that must be active during the test, which matters only for Hypothesis tests."""
     if not isinstance(item, pytest.Function) or not is_given(item):
         return nullcontext()
 
@@ -96,7 +95,7 @@ def _prepared(item: pytest.Item, running: Running) -> AbstractContextManager[Non
 
 
 def _run_test(item: pytest.Function, running: Running) -> None:
-    """What `item.runtest` is while it runs: the coroutine function is called on the stage, as an ordinary function."""
+    """Replace `item.runtest`, running a coroutine function on the stage through a synchronous wrapper."""
     function = item.obj
     stage = running.stage
     assert stage is not None, "the fixture `cluster` is not seatrial's: give a fixture of yours another name"
@@ -125,7 +124,7 @@ def _run_test(item: pytest.Function, running: Running) -> None:
 
 
 def _run_unittest(item: pytest.Function) -> None:
-    """With setUp and tearDown, as unittest does it; the test itself is an ordinary function by now."""
+    """Run a unittest test, which is synchronous by now, with its setUp and tearDown."""
     assert item.cls is not None
     if issubclass(item.cls, unittest.IsolatedAsyncioTestCase):
         told = f"{item.cls.__name__} has an event loop of its own, and the cluster another"
@@ -135,7 +134,7 @@ def _run_unittest(item: pytest.Function) -> None:
 
 
 def _is_of_the_system(error: BaseException | None) -> bool:
-    """Whether an OSError is behind it: no such name, no connection."""
+    """Return whether the error was caused by an OSError, such as a failed lookup or connection."""
     while error is not None and not isinstance(error, OSError):
         error = error.__cause__ or error.__context__
     return error is not None
@@ -150,15 +149,15 @@ def _on_stage(function: Callable[..., Any], running: Running, timeout_s: float) 
             return running.stage.run(lambda: function(*arguments, **named), timeout_s=timeout_s)
         except TestDeadlineExceeded as overdue:
             told = str(overdue)
-        pytest.fail(told, pytrace=False)  # where it waited is in the text; where we waited for it is of no interest
+        pytest.fail(told, pytrace=False)  # the message has the test's stack, and the plugin's is irrelevant
 
-    # Other plugins must take it for what it is, and not for what it wraps.
+    # Other plugins must see a synchronous function, not the coroutine function that it wraps.
     del on_stage.__wrapped__
     return on_stage
 
 
 def all_awaited(item: pytest.Item) -> AbstractContextManager[None]:
-    """Around a phase of a test: it fails if a coroutine was made and not awaited."""
+    """Return a context that fails a test phase if a coroutine was created but never awaited."""
     if RUNNING not in item.stash:
         return nullcontext()
     assert isinstance(item, pytest.Function)
@@ -169,7 +168,7 @@ def all_awaited(item: pytest.Item) -> AbstractContextManager[None]:
 
 
 def staged(item: pytest.Item) -> Iterator[Stage]:
-    """The fixture `cluster`: the stage, until the end of the test, or of the last one that shares it."""
+    """Yield the stage for the `cluster` fixture, until the end of the test or of the last test that shares it."""
     running = item.stash[RUNNING]
     shared = item.stash.get(SHARED, None)
     directory = running.directory
@@ -197,7 +196,7 @@ def staged(item: pytest.Item) -> Iterator[Stage]:
 
 
 def make_fixture_synchronous(fixturedef: Any, request: Any) -> Callable[[], None]:
-    """Have an asynchronous fixture of a test that uses `cluster` run on its stage; returns what undoes it."""
+    """Make a cluster test's async fixture run on its stage, and return a function that undoes this."""
     original = fixturedef.func
     item = request._pyfuncitem
     if RUNNING not in item.stash or SCOPES.index(fixturedef.scope) > SCOPES.index(item.stash[RUNNING].wanted.scope):
@@ -215,7 +214,7 @@ def make_fixture_synchronous(fixturedef: Any, request: Any) -> Callable[[], None
 
 
 def _as_written(function: Callable[..., Any]) -> Callable[..., Any]:
-    """The fixture's own function, where pytest-asyncio has put one before it that runs it elsewhere (before 1.1)."""
+    """Return the original fixture function if pytest-asyncio (before 1.1) has wrapped it to run on its own loop."""
     written = inspect.unwrap(function)
     if not getattr(function, "__globals__", {}).get("__name__", "").startswith("pytest_asyncio"):
         return function
@@ -235,7 +234,7 @@ def _as_written(function: Callable[..., Any]) -> Callable[..., Any]:
 
 def _coroutine_fixture(function: Callable[..., Any], request: Any) -> Callable[..., Any]:
     def fixture(*arguments: Any, **named: Any) -> Any:
-        request.getfixturevalue("cluster")  # it makes the stage
+        request.getfixturevalue("cluster")  # this creates the stage
         return _on_stage(function, request._pyfuncitem.stash[RUNNING], FIXTURE_TIMEOUT_S)(*arguments, **named)
 
     return fixture
@@ -262,7 +261,7 @@ def _generator_fixture(function: Callable[..., Any], request: Any) -> Callable[.
 
 
 def complete(report: pytest.TestReport, item: pytest.Item, error: BaseException | None) -> None:
-    """Put into a report of a run what a reader needs; of a failure leave everything behind.  error: what was raised."""
+    """Add the trace digest to a report, and write the artifacts of a failed or kept run. `error` is its exception."""
     running = item.stash[RUNNING]
     if report.when == "call" and running.stage is not None and (digest := running.stage.digest()) is not None:
         _tell(report, item, "trace", digest)
@@ -288,6 +287,6 @@ def complete(report: pytest.TestReport, item: pytest.Item, error: BaseException 
 
 
 def _tell(report: pytest.TestReport, item: pytest.Item, name: str, value: str) -> None:
-    """A property of this report and of those that follow: JUnit's XML takes them from the last."""
+    """Add a property to this report and to later ones, because JUnit XML reads properties from the last report."""
     report.user_properties = [*report.user_properties, (name, value)]
     item.user_properties.append((name, value))

@@ -1,7 +1,6 @@
-"""Refuses confluent-kafka in a simulated test where its client is made: it would wait for its threads for ever.
+"""Reject confluent-kafka clients in simulated tests, where they would wait forever for their threads.
 
-Rule: who only imports it is not concerned, nor is what a module makes when it is imported.
-Knows nothing of pytest.
+Importing the library is allowed, and so are clients that a module creates at import time.
 """
 
 from __future__ import annotations
@@ -20,12 +19,12 @@ CLIENTS: Final = ("Producer", "Consumer", "_AdminClientImpl")
 
 
 def watch_imports() -> None:
-    """Have a say in the clients of whoever imports it from here on; do it before anybody does."""
+    """Install the import hook that wraps the client classes. Call this before the library is imported."""
     sys.meta_path.insert(0, _Finder())
 
 
 def refuse_clients() -> None:
-    """From here on, in this process."""
+    """Make client constructors raise SimEscape in this process from now on."""
     _refusing.append(True)
 
 
@@ -33,7 +32,7 @@ _refusing: Final[list[bool]] = []
 
 
 class _Finder:
-    """Finds that module as others do, and has its clients replaced."""
+    """A finder that locates the module normally and wraps its loader to replace the client classes."""
 
     def find_spec(
         self, name: str, path: Sequence[str] | None, target: ModuleType | None = None
@@ -42,7 +41,8 @@ class _Finder:
             return None
         spec = importlib.machinery.PathFinder.find_spec(name, path, target)
         if spec is not None and spec.loader is not None:
-            spec.loader = _Loader(spec.loader)  # type: ignore[assignment]  # all that the import system asks of one
+            # Implements all that the import system needs.
+            spec.loader = _Loader(spec.loader)  # type: ignore[assignment]
         return spec
 
 

@@ -1,8 +1,7 @@
-"""What pytest-rerunfailures was asked for: `--reruns=2`, `@pytest.mark.flaky(reruns=2)`, and which errors count.
+"""Apply pytest-rerunfailures' settings (`--reruns=2`, `@pytest.mark.flaky(reruns=2)` and its error filters).
 
-That plugin runs the tests itself that it reruns, and cannot run those that have a cluster.  So its settings hold here,
-and it tells of the reruns as of its own.
-Rule: a rerun has the next seed, for in the simulator the same one would fail again.
+That plugin runs tests itself and cannot run cluster tests, so its settings are applied here and it only reports the
+reruns. A rerun uses the next seed, because the same seed would fail again in the simulator.
 """
 
 from __future__ import annotations
@@ -16,12 +15,12 @@ from typing import Any, Final
 
 import pytest
 
-RAISED: Final = "seatrial_raised"  # of a report that failed: "KeyError: 'x'"
+RAISED: Final = "seatrial_raised"  # an attribute of a failed report, such as "KeyError: 'x'"
 
 
 @dataclass(slots=True, kw_only=True)
 class Reruns:
-    """Of one test.  only, never: regular expressions, or classes, of errors."""
+    """The rerun settings of one test. `only` and `never` filter errors by regular expression or class."""
 
     left: int = 0
     delay_s: float = 0.0
@@ -29,12 +28,12 @@ class Reruns:
     never: Sequence[str | type] = ()
 
     def again(self, reports: Iterable[pytest.TestReport]) -> bool:
-        """Whether the test is to run once more; its failures are reported as reruns then."""
+        """Return whether to rerun the test, and if so relabel its failed reports as reruns."""
         failed = [report for report in reports if report.failed]
         if self.left == 0 or not failed or not all(self._counts(vars(report).get(RAISED, "")) for report in failed):
             return False
         for report in failed:
-            report.outcome = "rerun"  # type: ignore[assignment]  # the plugin's own, which it prints
+            report.outcome = "rerun"  # type: ignore[assignment]  # the outcome that pytest-rerunfailures prints
         self.left -= 1
         time.sleep(self.delay_s)
         return True
@@ -44,10 +43,10 @@ class Reruns:
 
 
 def reruns_of(item: pytest.Item) -> Reruns:
-    """None where the plugin is not installed, or was not asked."""
+    """Return the test's rerun settings, which allow no reruns if the plugin is absent or not enabled."""
     plugin: Any = item.config.pluginmanager.get_plugin("rerunfailures")
     count = None if plugin is None else plugin.get_reruns_count(item)
-    # It makes these in the report of a set-up, and wants them in every other: what was before may be torn down first.
+    # The plugin creates these in the setup report and needs them in all others, but a teardown may come first.
     for name in ("_terminal_errors", "_test_xfailed", "_rerun_condition_excinfos", "_rerun_condition_results"):
         vars(item).setdefault(name, {})
     if not count or not plugin.get_reruns_condition(item):

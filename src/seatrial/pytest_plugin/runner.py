@@ -1,8 +1,7 @@
-"""Runs a test that uses `cluster` as often as it was asked for, and tells pytest of it as of one test.
+"""Run a cluster test as many times as requested, and report it to pytest as one test.
 
-Rule: a test that is repeated is one test in every report: of its runs the first that failed stands for it, or the last;
-the seeds of all are in its properties, and so in JUnit's XML.
-Knows nothing of what happens in a run (`items`).
+A repeated test is represented by its first failed run, or by its last run if none failed. The number of runs and the
+failing seeds are added to its properties, and so appear in JUnit XML.
 """
 
 from __future__ import annotations
@@ -29,12 +28,12 @@ from seatrial.pytest_plugin.sim_worker import Order, Warned
 RUNS_DIRECTORY: Final = ".seatrial"
 NAME_LENGTH_MAX: Final = 100
 WANTED: Final = pytest.StashKey[Wanted]()
-TIMER: Final = pytest.StashKey[Any]()  # the settings that pytest-timeout gave a test, where it is installed
+TIMER: Final = pytest.StashKey[Any]()  # the test's pytest-timeout settings, if that plugin is installed
 
 
 @dataclass(slots=True)
 class Runs:
-    """What became of the runs of one test.  shown: the reports that stand for it."""
+    """The results of all runs of one test. `shown` holds the reports that represent it."""
 
     seeds: list[int] = field(default_factory=list)
     failing: list[int] = field(default_factory=list)
@@ -55,13 +54,13 @@ class Runs:
 
 
 class Conductor:
-    """One for a pytest process."""
+    """The runner of all cluster tests in one pytest process."""
 
     def __init__(self, config: pytest.Config, settings: Settings, *, paths: list[str]) -> None:
         self._config = config
         self._settings = settings
         measure_other_processes()
-        atexit.register(gc.freeze)  # what is left then goes with the process, and is not looked through for garbage
+        atexit.register(gc.freeze)  # skip the final garbage collection, since the process is exiting
         self._zygotes = Zygotes(
             config,
             paths=paths,
@@ -75,7 +74,7 @@ class Conductor:
         self._zygotes.close()
 
     def run(self, item: pytest.Item, nextitem: pytest.Item | None) -> None:
-        """The whole protocol of one test, however often it is run."""
+        """Run the full pytest protocol for one test, including its repetitions and reruns."""
         wanted = item.stash[WANTED]
         reruns = reruns_of(item)
         item.ihook.pytest_runtest_logstart(nodeid=item.nodeid, location=item.location)
@@ -92,21 +91,21 @@ class Conductor:
         item.ihook.pytest_runtest_logfinish(nodeid=item.nodeid, location=item.location)
 
     def _runs(self, item: pytest.Item, following: Any, wanted: Wanted) -> Runs:
-        """The test with one seed after the other.  following: what is needed of it afterwards stays set up."""
+        """Run the test with consecutive seeds. Fixtures that `following` needs stay set up afterwards."""
         runs = Runs()
         for number in range(self._settings.repeat):
             if number > 0:
                 _wind_up_again(item)
             seed = (wanted.seed + number) & SEED_MAX
             last = number == self._settings.repeat - 1
-            # Between two runs what is the test's own is torn down, and what is its module's is not.
+            # Between runs, function-scoped fixtures are torn down and wider ones are kept.
             runs.add(seed, self._run_once(item, following if last else item.parent, wanted, seed))
             if runs.skipped or (runs.failing and not self._settings.hunt):
                 break
         return runs
 
     def _torn_down(self, item: pytest.Item, nextitem: pytest.Item | None) -> list[pytest.TestReport]:
-        """Tear down what this test has not: of ordinary tests before a simulated one, or of one that stopped early."""
+        """Tear down what is left from ordinary tests before a simulated one, or from a test that stopped early."""
         call = pytest.CallInfo.from_call(lambda: item.session._setupstate.teardown_exact(nextitem), when="teardown")
         return [] if call.excinfo is None else [item.ihook.pytest_runtest_makereport(item=item, call=call)]
 
@@ -115,7 +114,7 @@ class Conductor:
         keep = self._settings.keep
         if wanted.environment != "sim":
             from seatrial.pytest_plugin.items import (
-                run_protocol,  # which imports what simulated tests import in their process
+                run_protocol,  # imported late, because simulated tests import it in their own process
             )
 
             try:
@@ -144,7 +143,7 @@ class Conductor:
         return [hook.pytest_report_from_serializable(config=self._config, data=data) for data in result.reports]
 
     def _without_result(self, item: pytest.Item, order: Order, lost: Lost, stacks: Path) -> pytest.TestReport:
-        """A run whose process gave no reports: a failure of the test, which hung or ended it, or an error of ours."""
+        """Build a report for a run that produced none: a failure if the test hung or exited, otherwise an error."""
         said = stacks.read_text() if stacks.exists() else ""
         reason, by_test = lost.reason, lost.by_test or bool(said)
         if said:
@@ -162,7 +161,7 @@ class Conductor:
             keywords=dict.fromkeys(item.keywords, 1),
             outcome="failed",
             longrepr=reason,
-            when="call" if by_test else "setup",  # which pytest calls an error
+            when="call" if by_test else "setup",  # pytest reports a setup failure as an error
             sections=[("seatrial", "\n".join(told))],
         )
 
@@ -186,21 +185,21 @@ class Conductor:
 
 
 def _error(item: pytest.Item, reason: str) -> pytest.TestReport:
-    """Why the test could not begin."""
+    """Build the report for a test that could not start."""
     return pytest.TestReport(
         nodeid=item.nodeid,
         location=item.location,
         keywords=dict.fromkeys(item.keywords, 1),
         outcome="failed",
         longrepr=reason,
-        when="setup",  # which pytest calls an error
+        when="setup",  # pytest reports a setup failure as an error
     )
 
 
 def _wind_up_again(item: pytest.Item) -> None:
-    """Each run gets the time that pytest-timeout gives the test: its timer, which one test has once, begins anew."""
+    """Restart pytest-timeout's per-test timer, so that each run gets the full timeout."""
     settings = item.stash.get(TIMER, None)
-    if settings is None or settings.func_only:  # that timer is each call's own
+    if settings is None or settings.func_only:  # that timer already restarts for each call
         return
     hook = item.config.pluginmanager.hook
     hook.pytest_timeout_cancel_timer(item=item)
@@ -208,7 +207,7 @@ def _wind_up_again(item: pytest.Item) -> None:
 
 
 def _warn_of(warned: list[Warned], item: pytest.Item) -> None:
-    """Have pytest tell what a simulated test warned of."""
+    """Report a simulated test's warnings through pytest."""
     for said in warned:
         category = getattr(builtins, said.category, None) or getattr(pytest, said.category, None)
         text = said.message if category else f"{said.category}: {said.message}"
@@ -218,7 +217,7 @@ def _warn_of(warned: list[Warned], item: pytest.Item) -> None:
 
 
 def file_name(nodeid: str) -> str:
-    """A test's name as a directory may be called: readable, and its own."""
+    """Convert a test id to a readable and unique directory name."""
     name = re.sub(r"[^\w.-]+", "-", nodeid).strip("-.")
     if len(name) <= NAME_LENGTH_MAX and name.replace("-", "") == re.sub(r"[:/]+", "", nodeid):
         return name

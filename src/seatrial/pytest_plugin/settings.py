@@ -1,4 +1,4 @@
-"""What the command line and a test's marks ask for, as data: where a test runs, with which system, seeds and deadlines.
+"""Parse the command line and a test's marks into its environment, system, seeds and deadlines.
 
     pytest --cluster-env=sim --cluster-seed=7 --cluster-repeat=20
     @pytest.mark.cluster(nodes=5, system="etcd", options={"heartbeat_ms": "20"}, boot=False, timeout=120)
@@ -6,9 +6,8 @@
     @pytest.mark.cluster(scope="module")
     @pytest.mark.environments("sim")
 
-Rule: what makes no sense is refused with what to write instead; where a test cannot run as asked, there is a reason to
-skip it.  A seed that nobody gave is decided by the test's name, so that it is the same tomorrow.
-Knows nothing of how a test is run.
+Invalid settings are rejected with an error that names the fix, and a test that cannot run as requested is skipped with
+a reason. The default seed is derived from the test's id, so it is the same on every run.
 """
 
 from __future__ import annotations
@@ -25,9 +24,9 @@ from typing import Any
 import pytest
 
 ENVIRONMENTS = ("sim", "local", "netns")
-USUAL = ENVIRONMENTS[:2]  # of a test that names none
+USUAL = ENVIRONMENTS[:2]  # for a test without the `environments` mark
 TEST_TIMEOUT_S = 60.0
-REAL_TIMEOUT_S = 120.0  # of a simulated test, whose own seconds are virtual
+REAL_TIMEOUT_S = 120.0  # for a simulated test, whose own timeout is in virtual time
 SEED_MAX = (1 << 32) - 1
 MARK_SETTINGS = ("nodes", "system", "options", "boot", "timeout", "version", "needs", "scope")
 SCOPES = ("function", "class", "module", "package", "session")
@@ -35,7 +34,7 @@ SCOPES = ("function", "class", "module", "package", "session")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Settings:
-    """The command line.  environment: None takes for each test the first that can run it, `sim` before `local`."""
+    """The command-line settings. If `environment` is None, each test uses the first that supports it, from `sim`."""
 
     environment: str | None
     system: str | None
@@ -51,11 +50,11 @@ class Settings:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Wanted:
-    """One test's cluster.  skip: why it is not run as things are."""
+    """The cluster that one test requests. `skip` is the reason if the test cannot run with these settings."""
 
     environment: str
     system: str
-    system_chosen: bool  # on the command line, and not by the test
+    system_chosen: bool  # chosen on the command line rather than by the test
     nodes: int
     version: str | None
     options: Mapping[str, str] = field(default_factory=dict)
@@ -68,7 +67,7 @@ class Wanted:
     skip: str | None = None
 
     def setting(self) -> str:
-        """Where the test runs, as a part of a file's name: what it left elsewhere is not overwritten."""
+        """Return a file name component for these settings, so that runs with other settings are not overwritten."""
         named = [self.system, self.version, self.mutant] if self.system != "own" or self.version else [self.mutant]
         name = "-".join([self.environment, *filter(None, named)])
         if re.fullmatch(r"[\w.-]+", name):
@@ -78,7 +77,7 @@ class Wanted:
         )
 
     def replay(self, nodeid: str, seed: int) -> str:
-        """The shell command that runs this test once more with this seed."""
+        """Return the shell command that reruns this test with this seed."""
         words = ["pytest", f"--cluster-env={self.environment}", f"--cluster-seed={seed}"]
         if self.system_chosen:
             words.append(f"--cluster-system={self.system}")
@@ -88,7 +87,7 @@ class Wanted:
 
 
 def settings_of(config: pytest.Config) -> Settings:
-    """Read the command line.  Raises pytest.UsageError."""
+    """Parse the command-line options. Raises pytest.UsageError."""
     option = config.option
     environment = option.cluster_env
     if environment == "netns" and (reason := _without_namespaces()):
@@ -122,7 +121,7 @@ def settings_of(config: pytest.Config) -> Settings:
 
 
 def _of_mutants(name: str, environment: str | None, system: str | None) -> str:
-    """Where a planted bug runs.  Raises pytest.UsageError for one that is not known, or cannot be planted there."""
+    """Validate a mutant and return its environment. Raises pytest.UsageError if it is unknown or cannot be used."""
     from seatrial.simtest.mutants.registry import MUTANTS
 
     if name not in MUTANTS:
@@ -133,13 +132,13 @@ def _of_mutants(name: str, environment: str | None, system: str | None) -> str:
 
 
 def wanted_by(item: pytest.Item, settings: Settings) -> Wanted:
-    """What this test is to have.  Raises pytest.UsageError that names the test for a mark that makes no sense."""
+    """Return the test's cluster settings. Raises pytest.UsageError, naming the test, for an invalid mark."""
     asked = _asked(item)
     can = _environments(item)
     system = settings.system or asked.get("system", "own")
     environment = settings.environment
     if environment is None:
-        # What ordinary functions call is real, and so are what many tests share and certificates.
+        # Synchronous tests, shared clusters and certificates need real processes.
         is_real = asked["scope"] != "function" or not _is_coroutine(item) or _is_secured(asked)
         able = [name for name in can if name != "sim" or (system == "own" and not is_real)]
         environment = able[0] if able else can[0]
@@ -161,12 +160,12 @@ def wanted_by(item: pytest.Item, settings: Settings) -> Wanted:
 
 
 def seed_of(nodeid: str) -> int:
-    """A test's own seed: decided by its name."""
+    """Return a test's default seed, which is derived from its id."""
     return int.from_bytes(hashlib.blake2b(nodeid.encode(), digest_size=4).digest(), "big")
 
 
 def _asked(item: pytest.Item) -> dict[str, Any]:
-    """The settings of `@pytest.mark.cluster`; what stands nearer to the test wins."""
+    """Merge the settings of all `@pytest.mark.cluster` marks. The mark closest to the test wins."""
     asked: dict[str, Any] = {}
     for mark in item.iter_markers("cluster"):
         unknown = [name for name in mark.kwargs if name not in MARK_SETTINGS]
@@ -184,7 +183,7 @@ def _asked(item: pytest.Item) -> dict[str, Any]:
 
 
 def _text(value: object) -> str:
-    """An option, which may be a list."""
+    """Convert an option value, which may be a list, to text."""
     return ",".join(map(str, value)) if isinstance(value, list | tuple) else str(value)
 
 
@@ -214,7 +213,7 @@ def _environments(item: pytest.Item) -> tuple[str, ...]:
 def _why_not(
     item: pytest.Item, asked: Mapping[str, Any], can: tuple[str, ...], environment: str, system: str
 ) -> str | None:
-    # What runs on processes runs where each of them has a network of its own.
+    # A test that runs on local processes can also run in network namespaces.
     if environment not in can and not (environment == "netns" and "local" in can):
         mark = item.get_closest_marker("environments")
         reason = mark.kwargs.get("reason") if mark is not None else None
@@ -231,6 +230,6 @@ def _why_not(
 
 
 def _without_namespaces() -> str | None:
-    from seatrial.harness.local.netns.client import unavailable  # which simulated tests need not import
+    from seatrial.harness.local.netns.client import unavailable  # simulated tests do not need this import
 
     return unavailable()

@@ -1,8 +1,9 @@
-"""One cluster for several tests: `@pytest.mark.cluster(scope="module")`.
+"""Share one cluster between several tests, with `@pytest.mark.cluster(scope="module")`.
 
-pytest itself keeps it, as it does fixtures of that scope, so that others of the same scope can be made of it.  Between
-two tests it is healed and judged; where it cannot be, who comes next gets a new one.
-Rule: only real processes are shared; a simulated cluster is part of what a seed decides, and costs next to nothing.
+pytest manages the cluster as a fixture of that scope, so other fixtures of the same scope can depend on it. Between
+tests it is healed and checked, and if that fails the next test gets a new cluster.
+
+Only real clusters are shared. A simulated cluster is determined by the test's seed and is almost free to create.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ COLLECTORS: Final[dict[str, type[pytest.Item | pytest.Collector]]] = {
 
 @dataclass(slots=True, eq=False)
 class Shared:
-    """Theirs.  is_over: nothing more can be asked of this cluster.  has_failed: one of its tests has."""
+    """A shared cluster. `is_over` means that it is unusable, and `has_failed` that one of its tests failed."""
 
     fixture: pytest.FixtureDef[Any]
     stage: Stage | None = None
@@ -37,14 +38,15 @@ class Shared:
     has_failed: bool = False
 
     def set_up(self, item: pytest.Item) -> None:
-        """Before anything of the test is."""
+        """Replace an unusable cluster and register the check after the test. This runs before the test's fixtures."""
         if self.is_over:
-            self.fixture.finish(item._request)  # type: ignore[attr-defined]  # and with it what was made of it
+            # Also finishes the fixtures that depend on it.
+            self.fixture.finish(item._request)  # type: ignore[attr-defined]
         self.is_over = False
         item.addfinalizer(self._settle)
 
     def _settle(self) -> None:
-        """After everything of the test was torn down."""
+        """Heal and check the cluster after the test's fixtures have been torn down."""
         if self.stage is None:
             return
         self.is_over = True
@@ -56,7 +58,7 @@ SHARED: Final = pytest.StashKey[Shared]()
 
 
 def share(items: Iterable[tuple[pytest.Function, Wanted]], is_ours: Callable[[Any], bool]) -> None:
-    """Have tests that ask for the same cluster of one scope get it from one fixture.  is_ours: of the plugin's own."""
+    """Give tests that request the same cluster in the same scope one fixture. `is_ours` identifies the plugin's."""
     found: dict[object, Shared] = {}
     for item, wanted in items:
         if wanted.scope == "function" or wanted.environment == "sim":

@@ -1,10 +1,10 @@
-"""Simulated tests, as seen from the pytest that was started: one pinned process a test file, one fork a run.
+"""The main pytest process's side of simulated tests, with one pinned process per test file and one fork per run.
 
-The files' processes are forked from one that is ready for any of them.
-Rule: a test's run depends on its file, its name and its seed: the process that it is forked from collects the whole
-file, whatever was selected, and has neither the terminal's nor any worker's settings.  A run that hangs, or whose
-process dies, is a failed report like any other.
-Knows nothing of what happens in there (`inside`).
+The per-file processes are forked from a common warmed process. A run that hangs or whose process dies becomes an
+ordinary failed report. The other side is in `sim_worker`.
+
+Invariant: a run depends only on its file, its test's name and its seed. The per-file process therefore collects the
+whole file, whichever tests were selected, and has no terminal or xdist settings.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from seatrial.pytest_plugin.hang_detector import LOOK_EVERY_S, REAL, Watch, of_t
 from seatrial.pytest_plugin.sim_worker import Order, Preparation, Ran
 from seatrial.sim.zygote import Died, ParentGone, Zygote, ZygoteFailed
 
-# What decides which tests run, what is shown and where reports go: none of it is that process's matter.
+# Options for test selection, output and reporting, which are reset in the per-file process.
 RESET: Final[dict[str, Any]] = {
     "keyword": "",
     "markexpr": "",
@@ -68,26 +68,26 @@ RESET: Final[dict[str, Any]] = {
     "pyargs": False,
     "randomly_reorganize": False,
 }
-# That process has imported more than a pytest that begins; it is no fault of the tests, whatever their filters say.
+# That process has imported more than a fresh pytest has, which must not fail tests with strict warning filters.
 NOT_WARNED_OF: Final = ("ignore::pytest.PytestAssertRewriteWarning", "ignore::pytest.PytestConfigWarning")
-KEPT_MAX: Final = 3  # processes at a time: each is some 100 MB, and tests come file by file
-ENDED_ITSELF: Final = "the process exited"  # and was not killed
+KEPT_MAX: Final = 3  # per-file processes at a time; each takes about 100 MB, and tests run file by file
+ENDED_ITSELF: Final = "the process exited"  # as opposed to being killed
 IN_VAIN: Final = "the test waits for something real, a thread, a lock or a socket, and virtual time stands still"
-DEADLINE_SLACK_S: Final = 10.0  # the process itself ends a run that takes too long, and says where it was
+DEADLINE_SLACK_S: Final = 10.0  # lets the process time out by itself first and dump its stack
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Lost:
-    """A run that nobody can tell of.  by_test: it ended the process itself."""
+    """A run that produced no reports. `by_test` means that the test hung or exited the process."""
 
     reason: str
     by_test: bool = False
 
 
 class Zygotes:
-    """One process for each of the files of which tests were run last; `close` ends them.
+    """The processes of the most recently used test files. `close` stops them.
 
-    paths: the module search path there.  passed_on: environment variables to be seen there.
+    `paths` is their module search path, and `passed_on` lists the environment variables that they inherit.
     """
 
     def __init__(
@@ -109,14 +109,14 @@ class Zygotes:
         self._numbers = count()
 
     def run(self, file: Path, order: Order) -> Ran | Lost:
-        """What became of one run, or why nobody knows."""
+        """Run one test and return its result, or the reason why there is none."""
         zygote = self._of(file)
         if isinstance(zygote, str):
             return Lost(reason=zygote)
         try:
             result = self._result(zygote, order)
         except ZygoteFailed as failed:
-            self._close(file)  # the next test of the file gets a new one
+            self._close(file)  # the file's next test gets a new process
             return Lost(reason=str(failed))
         if not isinstance(result, Died):
             return result
@@ -152,7 +152,7 @@ class Zygotes:
                     known = self._collected(file)
             except ZygoteFailed as failed:
                 known = str(failed)
-        self._by_file[file] = known  # the last used is the last
+        self._by_file[file] = known  # most recently used last
         return known
 
     def _collected(self, file: Path) -> Zygote:

@@ -1,10 +1,11 @@
-"""The inside of a simulated test: a pinned process that has collected one file, and forks for each run.
+"""The worker side of simulated tests: a pinned process that has collected one file and forks for each run.
 
-It is itself a fork of one that has imported and rehearsed what all files need.
-Rule: these processes do nothing but rehearse and collect; everything that a test or a fixture does happens in
-its fork, which ends without tidying up anything that dies with it.  What a bug may be planted in is imported after the
-planting.  What is wrong with the configuration, the pytest that was started has said.
-Knows nothing of who asks (`zygotes`), and nothing of selections, repetitions and reports to people.
+It is forked from a process that has imported and warmed up what all files need. The main process's side is in
+`sim_client`.
+
+Invariant: these processes only warm up and collect. All test and fixture code runs in the per-run fork, which exits
+without cleaning up what dies with it. Modules that a mutant may change are imported after it is applied. Configuration
+problems are not reported here, because the main pytest process has reported them.
 """
 
 from __future__ import annotations
@@ -32,15 +33,15 @@ if TYPE_CHECKING:
     from seatrial.pytest_plugin.settings import Wanted
 
 LEFT_OUT: Final = ("no:terminal", "no:xdist")
-# Whose part in a test's protocol is wanted here: others repeat tests, or limit their real time, and have done so.
+# The plugins that take part in the test protocol here. Repetition and timeouts are handled by the main process.
 IN_PROTOCOL: Final = ("warnings", "assertion", "seatrial-collector")
-# What has changed the process already is not imported again when a bug is planted.
+# These modules have already patched the process, so they are not reimported when a mutant is applied.
 KEPT: Final = ("seatrial.sim.sandbox", "seatrial.sim.shim", "seatrial.sim.launch", "seatrial.sim.zygote_server")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Preparation:
-    """What to collect, with the options of the command line (rootdir, ini file and temporary directory included)."""
+    """The file to collect and the pytest options, including the rootdir, ini file and temporary directory."""
 
     file: str
     option: dict[str, Any] = field(default_factory=dict)
@@ -48,7 +49,7 @@ class Preparation:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Order:
-    """One run.  stacks: the file for what runs where, if it takes longer than real_timeout_s."""
+    """A request for one run. If it exceeds `real_timeout_s`, its stack is dumped to the file `stacks`."""
 
     nodeid: str
     wanted: Wanted
@@ -60,13 +61,13 @@ class Order:
 
     @property
     def waits(self) -> Path:
-        """The file for what runs where, when somebody asks (`waiting`)."""
+        """The file to which the stack is dumped on request (see `hang_detector`)."""
         return Path(self.stacks).with_suffix(".waits")
 
 
 @dataclass(frozen=True, slots=True)
 class Warned:
-    """A warning, without its class: that may be one of the test file's own."""
+    """A warning whose category is given by name, because the class may be defined in the test file."""
 
     message: str
     category: str
@@ -76,14 +77,14 @@ class Warned:
 
 @dataclass(frozen=True, slots=True)
 class Ran:
-    """What became of a run: its serialised reports, and the warnings."""
+    """The result of a run: its serialised reports and its warnings."""
 
     reports: list[dict[str, Any]]
     warnings: list[Warned]
 
 
 class _Collector:
-    """A plugin of that pytest: once it has collected, it goes on as told, which does not return."""
+    """The worker's pytest plugin. After collection it calls `go_on`, which does not return."""
 
     def __init__(self, go_on: Callable[[], NoReturn]) -> None:
         self._go_on = go_on
@@ -95,7 +96,7 @@ class _Collector:
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_collection(self, session: pytest.Session) -> None:
-        if hasattr(session.config.option, "randomly_seed"):  # pytest-randomly's is another each time
+        if hasattr(session.config.option, "randomly_seed"):  # pytest-randomly would choose a new seed each time
             session.config.option.randomly_seed = 0
 
     @pytest.hookimpl(tryfirst=True)
@@ -114,12 +115,12 @@ class _Collector:
         if self.problems:
             raise pytest.UsageError("the file could not be collected")
         self.session = session
-        # Each run's directories lie in this one; without it each process would make one of its own, and sweep others'.
+        # Create the base temporary directory now, or each fork would create its own and delete the others'.
         session.config._tmp_path_factory.getbasetemp()  # type: ignore[attr-defined]
         self._go_on()
 
     def run(self, item: pytest.Item, order: Order) -> Ran:
-        """One run, as in any pytest: assertions are explained, and the filters of warnings hold."""
+        """Run one test, with pytest's usual assertion introspection and warning filters."""
         plugins = item.config.pluginmanager
         left_out = [plugin for name, plugin in plugins.list_name_plugin() if plugin and name not in IN_PROTOCOL]
         self._order = order
@@ -148,7 +149,7 @@ _collected: Final[list[_Collector]] = []
 
 
 def get_ready(mutant: str | None, go_on: Callable[[], NoReturn]) -> NoReturn:
-    """Have in memory what the tests of every file need, and go on as told: each file's process is forked from here."""
+    """Load what the tests of every file need and call `go_on`. The per-file processes are forked from here."""
     if mutant is not None:
         from seatrial.simtest.mutants.mutation import plant
         from seatrial.simtest.mutants.registry import MUTANTS
@@ -159,14 +160,14 @@ def get_ready(mutant: str | None, go_on: Callable[[], NoReturn]) -> NoReturn:
     from seatrial.pytest_plugin import sim_worker as as_planted
 
     as_planted.import_all()
-    # A planted bug may break a rehearsal, or never let it end; and what it ran would be taken for what the tests ran.
+    # A mutant could break or hang the warm-up, and coverage would attribute the warm-up's code to the tests.
     if mutant is None and not is_measured():
         _rehearse()
     go_on()
 
 
 def import_all() -> None:
-    """What is needed in every run, with the code as it is imported now."""
+    """Import everything that every run needs, with any mutant applied."""
     librdkafka.watch_imports()
     import seatrial.pytest_plugin.items  # noqa: F401
     from seatrial import scenario
@@ -175,7 +176,7 @@ def import_all() -> None:
 
 
 def collect(preparation: Preparation, go_on: Callable[[], NoReturn]) -> NoReturn:
-    """Be a pytest that collects a file and then goes on as told, with everything that it has in memory."""
+    """Collect a file with pytest, and then call `go_on` with the session in memory."""
     warnings.showwarning = _said_already
     left_out = [word for name in LEFT_OUT for word in ("-p", name)]
     config = pytest.Config.fromdictargs(preparation.option, [*left_out, preparation.file])
@@ -187,14 +188,14 @@ def collect(preparation: Preparation, go_on: Callable[[], NoReturn]) -> NoReturn
 
 
 def _said_already(*_: object, **__: object) -> None:
-    """In the place of `warnings.showwarning`, which pytest puts aside while it records what a test warns of."""
+    """Discard a warning. This replaces `warnings.showwarning`, which pytest bypasses when it records a test."""
 
 
 def _rehearse() -> None:
-    """Have what the forks will do done once."""
+    """Warm up the code paths that the forks will run."""
     from seatrial.scenario.warmup import rehearse
 
-    # What prevents it, the tests will meet and tell; it costs them nothing but time.
+    # The tests will hit and report the same problem, and skipping the warm-up only costs time.
     with contextlib.suppress(Exception):
         rehearse()
 
@@ -204,7 +205,7 @@ def _no_debugger(*_: object, **__: object) -> NoReturn:
 
 
 def run_item(order: Order) -> Ran:
-    """One run of one test in this process, which has to be a fork."""
+    """Run one test in this process, which must be a fork."""
     (collector,) = _collected
     item = collector.items.get(order.nodeid)
     if item is None:
@@ -215,8 +216,8 @@ def run_item(order: Order) -> Ran:
     pdb.set_trace = pytest.set_trace = _no_debugger
     with Path(order.stacks).open("w") as stacks, order.waits.open("w") as waits:
         faulthandler.register(TELL, file=waits)
-        # The kernel's timer and no thread's: one that comes to run when time is virtual already would take virtual
-        # for real time, and end a run that has just begun.
+        # Use a kernel timer. A timer thread that started after time became virtual would mistake virtual time for real
+        # time and kill a run that had just begun.
         faulthandler.register(signal.SIGALRM, file=stacks, chain=True)
         signal.setitimer(signal.ITIMER_REAL, order.real_timeout_s)
         try:

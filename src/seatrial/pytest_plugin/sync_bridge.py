@@ -1,8 +1,10 @@
-"""One event loop for the coroutines and the ordinary functions of a test on real processes.
+"""One event loop shared by the coroutines and the synchronous functions of a test on real processes.
 
-Rule: coroutines run in the thread of the test, as in any program; while an ordinary function runs, the loop goes on in
-a thread of its own, so that what was begun (records that are being sent, say) goes on too.  That thread lives
-as long as the loop: the kernel kills a node when the thread ends that started it (`node_process.die_with_parent`).
+Coroutines run in the test's thread, as in any program. While a synchronous function runs, the loop continues in a
+helper thread, so that background work such as sending records continues too.
+
+Invariant: the helper thread lives as long as the loop, because the kernel kills a node when the thread that started it
+exits (`die_with_parent`).
 """
 
 from __future__ import annotations
@@ -24,25 +26,23 @@ OURS = "seatrial.scenario."
 
 
 class TestLoop:
-    """The loop.  `close` it from the thread that made it."""
+    """A test's event loop. Call `close` from the thread that created it."""
 
     __test__ = False
 
     def __init__(self) -> None:
         self._runner = Runner()
         self._thread: Thread | None = None
-        self._turns: SimpleQueue[Event | None] = (
-            SimpleQueue()
-        )  # of the other thread, each set at its end; None: no more
+        self._turns: SimpleQueue[Event | None] = SimpleQueue()  # one event per turn of the helper thread; None stops it
         self._turn: Event | None = None
 
     def run(self, coroutine: Coroutine[Any, Any, Any]) -> Any:
-        """In this thread."""
+        """Run a coroutine in the calling thread."""
         self._stand_still()
         return self._runner.run(coroutine)
 
     def go_on(self) -> None:
-        """In the other thread, until something is `run` in this one."""
+        """Run the loop in the helper thread until the next call of `run`."""
         if self._thread is None:
             self._thread = Thread(target=self._take_turns, args=[self._runner.loop], name="cluster", daemon=True)
             self._thread.start()
@@ -52,18 +52,18 @@ class TestLoop:
 
     def _take_turns(self, loop: asyncio.AbstractEventLoop) -> None:
         while turn := self._turns.get():
-            with suppress(SystemExit, KeyboardInterrupt):  # of a task: it ends the turn, and not the thread
+            with suppress(SystemExit, KeyboardInterrupt):  # raised by a task; ends the turn but not the thread
                 loop.run_forever()
             turn.set()
 
     def call(self, coroutine: Coroutine[Any, Any, Any]) -> Any:
-        """From an ordinary function, in any thread."""
+        """Run a coroutine from a synchronous function, in any thread."""
         __tracebackhide__ = True
         self.go_on()
         try:
             return asyncio.run_coroutine_threadsafe(coroutine, self._runner.loop).result()
         except CheckFailed as failed:
-            raise failed.with_traceback(None) from None  # a verdict: how we came to it is no help
+            raise failed.with_traceback(None) from None  # the traceback adds nothing to a verdict
 
     def _stand_still(self) -> None:
         if self._turn is not None:
@@ -84,8 +84,10 @@ Call = Callable[[Coroutine[Any, Any, Any]], Any]
 
 
 class WithoutAwait:
-    """An object with coroutine methods, of which ordinary functions leave out the `await`: `cluster.kill(1)`, `with
-    cluster.isolate(1):`.  Coroutines find it as it is.
+    """A proxy that lets synchronous code call coroutine methods without `await`.
+
+    For example, `cluster.kill(1)` and `with cluster.isolate(1):` work directly. Inside a coroutine, the proxy returns
+    the original attributes.
     """
 
     def __init__(self, inner: Any, call: Call) -> None:
@@ -129,7 +131,7 @@ def _methods(value: Any) -> list[Any]:
 
 
 class _Entered:
-    """An asynchronous context, for `with`."""
+    """An adapter that lets `with` use an async context manager."""
 
     def __init__(self, context: AbstractAsyncContextManager[Any], call: Call) -> None:
         self._context = context

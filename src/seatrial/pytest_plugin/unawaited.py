@@ -1,8 +1,7 @@
-"""Finds coroutines that a test made and did not await: what they were to do was never done, and the test passed.
+"""Detect coroutines that a test created but never awaited, which would let it pass without doing their work.
 
-Rule: only what was called in the user's own files counts: libraries, and nodes that are killed, may leave coroutines.
-Who does it on purpose says so: `@pytest.mark.filterwarnings("ignore:coroutine")`.
-Knows nothing of clusters.
+Only coroutines created in the user's own files count, because libraries and killed nodes may leave some behind. To
+allow them deliberately, use `@pytest.mark.filterwarnings("ignore:coroutine")`.
 """
 
 from __future__ import annotations
@@ -27,16 +26,16 @@ _NOT_FAILED: Final = (pytest.skip.Exception, pytest.xfail.Exception)
 
 
 class NeverAwaited(Failed):
-    """The test passed, but a coroutine of its was not awaited."""
+    """The test passed, but one of its coroutines was never awaited."""
 
-    __module__ = "builtins"  # as pytest's own: it is shown by its name alone
+    __module__ = "builtins"  # like pytest's own exceptions, so that only its name is shown
 
 
 @contextmanager
 def nothing_forgotten(instead: str) -> Generator[None]:
-    """Raises NeverAwaited if anything was; an error that is raised anyway gets it as a note.
+    """Raise NeverAwaited if a coroutine is never awaited, or add a note if another exception is being raised.
 
-    instead: what to write.
+    `instead` is the advice to include in the message.
     """
     warned: list[warnings.WarningMessage] = []
     try:
@@ -60,7 +59,7 @@ def nothing_forgotten(instead: str) -> Generator[None]:
 
 @contextmanager
 def _origins_known() -> Generator[None]:
-    """Coroutines know where they were made."""
+    """Make coroutines record where they were created."""
     depth = sys.get_coroutine_origin_tracking_depth()
     sys.set_coroutine_origin_tracking_depth(max(1, depth))
     try:
@@ -70,7 +69,7 @@ def _origins_known() -> Generator[None]:
 
 
 def _is_ignored() -> bool:
-    """Whether a filter speaks of such warnings, and not of all, or of all of a kind."""
+    """Return whether a warning filter specifically ignores unawaited coroutines. Blanket filters do not count."""
     sample = NEVER_AWAITED.replace(".*", "f")
     return any(action == "ignore" and text is not None and text.match(sample) for action, text, *_ in warnings.filters)
 
@@ -83,7 +82,7 @@ def _told(warned: list[warnings.WarningMessage], instead: str) -> str:
 
 
 def _place(said: warnings.WarningMessage) -> str:
-    """Where the coroutine was made, with the line; nothing for other warnings, and for coroutines of libraries."""
+    """Describe where the coroutine was created. Return "" for other warnings and for library coroutines."""
     coroutine: Any = said.source
     origin = getattr(coroutine, "cr_origin", None)
     if said.category is not RuntimeWarning or not origin or "never awaited" not in str(said.message):
