@@ -28,7 +28,7 @@ def exit_status(system: str, directory: Path, *words: str) -> tuple[int, str]:
     ("system", "faults"),
     [
         ("hashicorp-raft", "kill,partition"),
-        ("nats", "kill,partition"),
+        ("nats", "kill:leader,partition"),
         ("pysyncobj", "kill:leader,isolate"),
         ("rabbitmq", "partition"),
         ("zookeeper", "kill,partition"),

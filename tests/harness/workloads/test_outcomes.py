@@ -131,6 +131,24 @@ def test_messages_of_rabbitmq() -> None:
     asyncio.run(scenario())
 
 
+@pytest.mark.skipif(find_spec("aio_pika") is None, reason="aio-pika is not installed: pip install aio-pika")
+@pytest.mark.parametrize("operation", ["dequeue", "drain"])
+def test_a_get_that_rabbitmq_rejects_cannot_excuse_a_lost_message(operation: str, monkeypatch) -> None:
+    from lying_rabbitmq import ANSWERS, Basic, Channel, lying_rabbitmq
+
+    async def scenario() -> None:
+        async with lying_rabbitmq(Liar(SEED)) as address:
+            workload = UserWorkload(Queue(), client=by_name("rabbitmq", None, {}).clients["queue"])
+            session = workload.client([Endpoint(node=1, at=Node(id=1, ports={"client": Address(*address)}))], 0, Rng(1))
+            with monkeypatch.context() as patch:
+                patch.setitem(ANSWERS, Basic.Get, Channel.Close(541, "INTERNAL_ERROR", 60, 70))
+                assert (await session.perform(Request(operation, "main"))).type is OpType.FAIL
+            assert (await session.perform(Request("dequeue", "main"))).type is OpType.OK
+            await session.close()
+
+    asyncio.run(scenario())
+
+
 def test_transactions_of_etcd_that_are_watched() -> None:
     async def scenario() -> None:
         liar = Liar(SEED)

@@ -36,7 +36,17 @@ MISMATCH = "mismatch"
 
 
 class Failed(Exception):
-    """Raised by a client's method: the operation surely did not happen, and never will."""
+    """Raised by a client's method when the operation definitely did not happen, and never will.
+
+    Args:
+        reconnect: Replace the client, as after any other error. By default its connection is used again.
+    """
+
+    reconnect = False
+
+    def __init__(self, *args: object, reconnect: bool = False) -> None:
+        super().__init__(*args)
+        self.reconnect = reconnect
 
 
 class Client:
@@ -97,6 +107,8 @@ class Session:
                 begun = True
                 answer = await connection.call(method_of(request), arguments_of(request))
         except Failed as error:
+            if error.reconnect or not begun:
+                await self.reconnect()
             return Completion(type=OpType.FAIL, error=str(error) or "refused", node=node)
         except Exception as error:
             text = f"no answer within {self._kind.timeout:g} s" if isinstance(error, TimeoutError) else ""

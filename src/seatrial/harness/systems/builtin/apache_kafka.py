@@ -4,7 +4,10 @@ seatrial run --system kafka --faults kill
 """
 
 import asyncio
+import json
+import shlex
 import shutil
+import struct
 from collections.abc import AsyncGenerator, Sequence
 from typing import Any
 
@@ -14,6 +17,7 @@ from kafka.structs import TopicPartition
 from seatrial.api import Driver, Effect, Fault, Node, Rng, Target
 
 JAVA = "java -Xmx384m -XX:+UseSerialGC -XX:TieredStopAtLevel=1"
+API_VERSIONS = struct.pack(">ihhih", 10, 18, 0, 1, 0)  # size, API key, version, correlation id, empty client id
 
 
 class Kafka(Driver):
@@ -54,9 +58,20 @@ class Kafka(Driver):
         (node.directory / "conf").write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
 
     def start(self, node: Node) -> list[object]:
-        conf = node.directory / "conf"
+        conf = shlex.quote(str(node.directory / "conf"))
         formatted = f"{JAVA} kafka.tools.StorageTool format --ignore-formatted -t c2VhdHJpYWwtdHJpYWxzYQ -c {conf}"
         return ["sh", "-c", f"{formatted} && exec {JAVA} kafka.Kafka {conf}"]
+
+    async def leader(self, node: Node) -> int | None:
+        """Return the active controller, as this node's KRaft state records it. The node must also be responding."""
+        reader, writer = await asyncio.open_connection(*node.address("peer"))
+        try:
+            writer.write(API_VERSIONS)
+            await reader.readexactly(4)
+        finally:
+            writer.close()
+        state = json.loads((node.directory / "logs" / "__cluster_metadata-0" / "quorum-state").read_text())
+        return int(state["leaderId"]) if state["leaderId"] in node.peers else None
 
 
 class MoveLeaders(Fault):

@@ -3,13 +3,14 @@
 seatrial run --system nats_jetstream.py:Nats --workload stream --client nats_streams.py:Stream --faults kill,partition
 """
 
+from contextlib import suppress
 from typing import Any
 
 from nats import connect
-from nats.errors import TimeoutError as NothingCame
+from nats.errors import TimeoutError as FetchTimeout
 from nats.js.api import AckPolicy, ConsumerConfig, RetentionPolicy, StreamConfig
 
-from seatrial.api import Client
+from seatrial.api import Client, Failed
 
 
 class Stream(Client):
@@ -46,7 +47,7 @@ class Stream(Client):
 
 
 class Queue(Stream):
-    """For the workload queue: what is not acknowledged within a second is given to somebody else."""
+    """The client for the workload `queue`. A message that is not acknowledged within a second is delivered again."""
 
     name, retention = "jobs", RetentionPolicy.WORK_QUEUE
 
@@ -58,16 +59,28 @@ class Queue(Stream):
     async def enqueue(self, key: str, value: int) -> None:
         await self.append(key, value)
 
-    async def dequeue(self, key: str, wait: float = 0.5) -> Any:
+    async def dequeue(self, key: str) -> Any:
         try:
-            (message,) = await self.jobs.fetch(1, timeout=wait)
-        except NothingCame:
+            message = await self.next_message()
+        except Exception as error:  # Nothing was acknowledged, so every message stays in the queue.
+            raise Failed(repr(error), reconnect=True) from error
+        if message is None:
             return None
         await message.ack_sync()
         return message.data
 
     async def drain(self, key: str) -> Any:
         taken = []
-        while (value := await self.dequeue(key, wait=2)) is not None:
-            taken.append(value)
+        while (message := await self.next_message(wait_for_redelivery=True)) is not None:
+            await message.ack_sync()
+            taken.append(message.data)
         return taken
+
+    async def next_message(self, *, wait_for_redelivery: bool = False) -> Any:
+        """Return a message, or None if the server confirms that none is waiting. A timeout alone proves nothing."""
+        while True:
+            with suppress(FetchTimeout):
+                return (await self.jobs.fetch(1, timeout=0.5))[0]
+            consumer = await self.jobs.consumer_info()
+            if not consumer.num_pending and not (wait_for_redelivery and consumer.num_ack_pending):
+                return None

@@ -30,6 +30,9 @@ class Registers(Client):
 
     write = read
 
+    async def close(self) -> None:
+        self.writer.close()
+
 
 class Dict(Driver):
     """A replicated dict of the Python library PySyncObj. Each node runs this file as a program."""

@@ -58,18 +58,18 @@ class Queue(Client):
             raise Failed(repr(error)) from error
 
     async def dequeue(self, key: str) -> Any:
-        message = await self.queue.get(fail=False, timeout=2)
+        message = await self.get()
         if message is None:
             return None
         await message.ack()
         return int(message.body)
 
     async def drain(self, key: str) -> Any:
-        """Until nothing has come for as long as a lost client may keep messages."""
+        """Take messages until the queue has been empty for longer than a lost client can hold one."""
         taken, last, loop = [], None, asyncio.get_running_loop()
         quiet_since = loop.time()
         while loop.time() < quiet_since + 2.5 * HEARTBEAT_S:
-            message = await self.queue.get(fail=False, timeout=2)
+            message = await self.get()
             if message is None:
                 await asyncio.sleep(0.1)
             else:
@@ -78,6 +78,13 @@ class Queue(Client):
         if last is not None:
             await last.ack(multiple=True)
         return taken
+
+    async def get(self) -> Any:
+        """Take a message without acknowledging it. After an error, closing the connection returns it to the queue."""
+        try:
+            return await self.queue.get(fail=False, timeout=2)
+        except Exception as error:
+            raise Failed(repr(error), reconnect=True) from error
 
     async def close(self) -> None:
         await self.connection.close()
