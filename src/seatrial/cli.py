@@ -89,6 +89,7 @@ def run(
     nodes: Annotated[int | None, Option(help="How many nodes.")] = None,
     workload: Annotated[str | None, Option(help="Comma-separated: see `seatrial list workloads`.")] = None,
     client: Annotated[str | None, Option(help="FILE.py:NAME: your client, driven by the workload kv.")] = None,
+    consistency: Annotated[str | None, Option(help="The level to check transactions at (the client's own).")] = None,
     read_from: Annotated[
         str | None, Option(help="leader, or followers: where the workload log reads (leader).")
     ] = None,
@@ -133,6 +134,7 @@ def run(
         "nodes": nodes,
         "workloads": None if workload is None else words(workload),
         "client": client,
+        "consistency": consistency,
         "read_from": read_from,
         "faults": None if faults is None else words(faults),
         "fault_duration_s": None if fault_duration is None else parse_duration_range(fault_duration),

@@ -20,9 +20,7 @@ from typing import Final
 import msgspec
 
 from seatrial.harness.systems import package_managers as managers
-from seatrial.harness.systems.package_managers import CannotInstall
-
-__all__ = ["CannotInstall", "Packages", "announce", "cached_pip", "environment", "install_pip", "unavailable"]
+from seatrial.harness.systems.package_managers import CannotInstall as CannotInstall
 
 MANIFEST: Final = ".seatrial-files.json"  # the size of each file that was installed
 PROBE_S: Final = 10.0
@@ -45,6 +43,10 @@ class Packages(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
 def announce(line: str) -> None:
     """Report progress on standard error."""
     print(line, file=sys.stderr, flush=True)
+
+
+def cache_directory() -> Path:
+    return Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache").absolute() / "seatrial" / "zoo"
 
 
 def unavailable(packages: Packages) -> str | None:
@@ -110,13 +112,12 @@ def _directories(place: Path, patterns: Sequence[str]) -> list[Path]:
 
 def _place(manager: str, names: Sequence[str]) -> Path:
     """Return the cache directory of these packages, which may not exist yet."""
-    cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache").absolute() / "seatrial" / "zoo"
     interpreter = [sys.version, sys.prefix] if manager == "pip" else []  # pip writes its path into scripts
     key = sha256(" ".join([*names, *interpreter]).encode())
     for directory in (Path(name) for name in names if manager == "go" or os.sep in name):
         for file in sorted(filter(Path.is_file, directory.rglob("*") if manager == "go" else directory.glob("*"))):
             key.update(file.read_bytes())
-    return cache / f"{manager}-{key.hexdigest()[:16]}"
+    return cache_directory() / f"{manager}-{key.hexdigest()[:16]}"
 
 
 def _install(

@@ -22,6 +22,7 @@ from seatrial.harness.cluster.status import UP, NodeStatus
 from seatrial.harness.node import Node
 from seatrial.harness.systems import installer
 from seatrial.harness.systems.installer import Packages
+from seatrial.harness.systems.unprivileged import as_nobody
 from seatrial.inputs import cancellation, plugins
 from seatrial.inputs.structs import struct_of
 
@@ -37,12 +38,13 @@ class Driver:
     }  # name -> number; `peer` is what the nodes talk to each other by
     # per_link: each node is told its own list of peers' addresses; per_destination: all are told one address of a node
     links: ClassVar[Literal["per_link", "per_destination"]] = "per_link"
+    unprivileged: ClassVar[bool] = False  # run the nodes as the user `nobody` if the harness is root
 
     client_ports: ClassVar[Sequence[str]] = ()  # of `ports`, those that clients alone use
     start_timeout: ClassVar[float | None] = None  # seconds for a node to be ready after its start; None: 20
     # Seconds until a silent leader is replaced. Generated faults last up to three times as long; None: under 2 s.
     failover_time: ClassVar[float | None] = None
-    clients: ClassVar[Mapping[str, type]] = {}  # workload -> its client; the first is tried where none is named
+    clients: Mapping[str, type] = {}  # workload -> its client; the first is tried where none is named
 
     def __init__(self, version: str | None = None, options: Mapping[str, Any] | None = None) -> None:
         self.version = version
@@ -143,6 +145,8 @@ class UserDriver:
             words = self._brought.start(node)
             if isinstance(words, str) or not words:
                 raise TypeError("start has to return a list, program first")
+            if self._brought.unprivileged:
+                words = as_nobody(words, node.directory)
             environment = {**self._found, **{n: str(value) for n, value in self._brought.environment(node).items()}}
         except Exception as error:
             raise Unavailable(f"node {node.id} cannot be started: {plugins.where(error)}") from error

@@ -25,6 +25,7 @@ from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.verdict import check_assumptions, document
 from seatrial.harness.workloads.base import Workload
 from seatrial.harness.workloads.registry import by_names
+from seatrial.harness.workloads.user_workload import check_at_level
 from seatrial.history import Json
 
 FULL = tuple(os.strerror(number).lower() for number in (errno.ENOSPC, errno.EDQUOT, errno.EFBIG))
@@ -83,7 +84,9 @@ def nearly_full(run: RunDirectory) -> str | None:
 def workloads_of(trial: Trial, driver: Driver) -> tuple[Workload, ...]:
     """Fresh ones, on real processes.  Raises ValueError."""
     names = ",".join(trial.workloads)
-    return by_names(names, read_from=trial.read_from, client=trial.client, clients=driver.clients)
+    workloads = by_names(names, read_from=trial.read_from, client=trial.client, clients=driver.clients)
+    check_at_level(workloads, trial.consistency)
+    return workloads
 
 
 def verdict_of_exits(exits: Sequence[NodeExited]) -> Verdict:

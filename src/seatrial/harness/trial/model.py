@@ -91,6 +91,7 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     unavailability_max_s: float | None = None
     read_from: Literal["leader", "followers"] = "leader"
     client: str | None = None
+    consistency: str | None = None  # the level that transactions are checked at; None: the client's own
     checkers: tuple[str, ...] = ()
     options: dict[str, str] = {}
     plan: tuple[dict[str, Any], ...] = ()
@@ -189,6 +190,8 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             command += ["--read-from", self.read_from]
         if self.client is not None:
             command += ["--client", self.client]
+        if self.consistency is not None:
+            command += ["--consistency", self.consistency]
         if self.faults:
             command += ["--faults", ",".join(self.faults)]
         if self.fault_duration_s is not None:

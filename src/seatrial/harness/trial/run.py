@@ -37,6 +37,7 @@ from seatrial.harness.trial.phases import Collected, CouldNotRun, carry_out, fil
 from seatrial.harness.trial.sizing import generated_plan
 from seatrial.harness.trial.verdict import write
 from seatrial.harness.workloads.base import Workload
+from seatrial.harness.workloads.user_workload import check_at_level
 from seatrial.history import Json
 from seatrial.inputs import cancellation, plugins
 
@@ -110,6 +111,7 @@ def plan_of(
             by_model(name)
         names = ",".join(trial.workloads)
         workloads = workloads_named(names) if workloads_named else workloads_of(trial, driver)
+        check_at_level(workloads, trial.consistency)
         drawn = generated_plan(trial, tells_leader=driver.tells_leader)
         plan = FaultPlan.from_data([*drawn.to_data(), *trial.plan]) if trial.plan else drawn
         for fault in plan.faults:

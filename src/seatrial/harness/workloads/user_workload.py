@@ -76,8 +76,13 @@ class UserWorkload:
         self._threads = threads
         self.name = plugins.kebab(type(brought).__name__)
         require_methods(self.name, self._kind, brought.methods)
+        self.consistency = self._kind.consistency
         self.clients = brought.clients
         self.rate = brought.rate if rate is None else rate
+
+    @property
+    def is_transactional(self) -> bool:
+        return any(isinstance(as_checker(checker), Transactional) for checker in self._brought.checkers)
 
     @property
     def _prefix(self) -> str:
@@ -119,12 +124,25 @@ class UserWorkload:
         return [ScopedChecker(self._judge(checker), self.name, self._prefix) for checker in self._brought.checkers]
 
     def _judge(self, brought: Any) -> Checker:
-        checker, level = as_checker(brought), self._kind.consistency
+        checker, level = as_checker(brought), self.consistency
         if not isinstance(checker, Transactional):
             return checker
         if level not in LEVELS:
             raise plugins.BadExtension(f"{self._kind.__name__}: {unknown('consistency level', level, LEVELS)}")
         return replace(checker, consistency=level)
+
+
+def check_at_level(workloads: Sequence[base.Workload], level: str | None) -> None:
+    """Check transactions at this level instead of their clients' own. Raises ValueError if that is not possible."""
+    if level is None:
+        return
+    if level not in LEVELS:
+        raise ValueError(unknown("consistency level", level, LEVELS))
+    chosen = [workload for workload in workloads if isinstance(workload, UserWorkload) and workload.is_transactional]
+    if not chosen:
+        raise ValueError("--consistency applies to transactions: add --workload txn, or omit it")
+    for workload in chosen:
+        workload.consistency = level
 
 
 class _Scripts:
