@@ -82,22 +82,23 @@ def test_our_own_cluster_keeps_what_only_its_leader_acknowledged(tmp_path: Path)
     assert (status, verdict["validity"]) == (0, "VALID"), why(verdict)
 
 
+ISOLATED_LEADER = ("--faults", "isolate:leader", "--fault-duration", "4s", "--duration", "60s")
+
+
 @pytest.mark.parametrize(
-    ("unsafe", "faults"),
-    [("stale-reads", "partition"), ("ack-before-commit", "partition:leader"), ("forget-vote", "kill,latency")],
+    ("unsafe", "words"),
+    [
+        ("stale-reads", ISOLATED_LEADER),
+        ("ack-before-commit", ISOLATED_LEADER),
+        ("forget-vote", ("--env", "sim", "--faults", "kill,latency", "--duration", "6s")),
+    ],
+    ids=["stale-reads", "ack-before-commit", "forget-vote"],
 )
-@pytest.mark.timeout(300)
-def test_a_planted_bug_is_caught(unsafe: str, faults: str, tmp_path: Path) -> None:
-    """Each seed may miss it, for the timing is the machine's; eight in a row would be a defect of the harness."""
-    for seed in range(1, 9):
-        status, verdict = run(
-            tmp_path / str(seed), "--workload", "log,kv", "--faults", faults, "--duration", "12s",
-            "--seed", str(seed), "--option", f"unsafe={unsafe}",
-        )  # fmt: skip
-        if status == 1:
-            assert any(checker["anomalies"] for checker in verdict["checkers"])
-            return
-    pytest.fail(f"{unsafe} was not caught by seeds 1 to 8")
+def test_a_planted_bug_is_caught(unsafe: str, words: tuple[str, ...], tmp_path: Path) -> None:
+    """An isolated leader always exposes the first two bugs. The third needs a race, so it runs in the simulator."""
+    status, verdict = run(tmp_path / "run", "--workload", "kv", "--seed", "1", "--option", f"unsafe={unsafe}", *words)
+    assert status == 1, why(verdict)
+    assert any(checker["anomalies"] for checker in verdict["checkers"])
 
 
 @pytest.mark.parametrize(("goes_on", "duration"), [(False, "150s"), (True, "3s")])
