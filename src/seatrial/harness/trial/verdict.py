@@ -19,6 +19,7 @@ from seatrial.harness.faults.plan import parse_kinds
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.report.client_errors import most_common_errors
 from seatrial.harness.rundir import RunDirectory, write_whole
+from seatrial.harness.trial.failover import untested_failover
 from seatrial.harness.trial.model import Trial
 from seatrial.history import FaultEvent, Json, OpType
 
@@ -53,7 +54,7 @@ def check_assumptions(trial: Trial, evidence: Evidence, unfinished: Sequence[str
     return Verdict(
         checker=ASSUMPTIONS,
         validity=Validity.UNKNOWN if problems or (missing and not excused) else Validity.VALID,
-        reason="; ".join([*problems, *missing]),
+        reason="; ".join(filter(None, [*problems, *missing, untested_failover(evidence)])),
         stats={"acknowledged": acknowledged, "unfinished": len(unfinished)},
     )
 

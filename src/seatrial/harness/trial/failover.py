@@ -1,0 +1,22 @@
+"""Report a run whose faults hit the leader without ever causing a failover."""
+
+from __future__ import annotations
+
+from seatrial.checkers.base import Evidence
+
+
+def untested_failover(evidence: Evidence) -> str | None:
+    """Return a remark if faults hit a leader and every group kept the leader that it started with."""
+    leaders: dict[str, int] = {}
+    for sample in evidence.statuses:
+        if sample.role == "leader" and leaders.setdefault(sample.group, sample.node) != sample.node:
+            return None
+    hits = sum(
+        event.type == "inject" and not set(event.targets).isdisjoint(leaders.values()) for event in evidence.faults
+    )
+    if not hits or len(evidence.nodes) < 2:
+        return None
+    return (
+        f"failover was not tested: the leader did not change under {hits} {'fault' if hits == 1 else 'faults'} "
+        "that hit it; use a longer --duration or --fault-duration"
+    )
