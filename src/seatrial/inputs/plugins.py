@@ -6,6 +6,7 @@ can import what lies beside it.  What goes wrong in it is told with its file and
 
 from __future__ import annotations
 
+import ast
 import importlib
 import importlib.util
 import re
@@ -84,6 +85,33 @@ def file_of(name: str) -> Path | None:
         return Path(name)
     match = _REFERENCE.fullmatch(name)
     return Path(match["source"]) if match and match["source"].endswith(".py") else None
+
+
+def local_imports(file: Path) -> list[Path]:
+    """Return the Python files beside `file` that it imports, directly or indirectly, without running any of them.
+
+    An imported package contributes all of its Python files.
+    """
+    found, waiting = {file}, [file]
+    while waiting:
+        for name in _imported_names(waiting.pop()):
+            module, package = file.with_name(f"{name}.py"), file.with_name(name)
+            is_package = (package / "__init__.py").is_file() and name != "seatrial"
+            new = set(package.rglob("*.py") if is_package else [module] if module.is_file() else []) - found
+            found |= new
+            waiting += new
+    return sorted(found - {file})
+
+
+def _imported_names(file: Path) -> set[str]:
+    """Return the top-level names of the absolute imports in a file."""
+    try:
+        nodes = list(ast.walk(ast.parse(file.read_bytes())))
+    except (SyntaxError, ValueError):
+        return set()  # the import itself reports the error, with its line
+    names = [alias.name for node in nodes if isinstance(node, ast.Import) for alias in node.names]
+    names += [node.module for node in nodes if isinstance(node, ast.ImportFrom) and node.module and not node.level]
+    return {name.partition(".")[0] for name in names}
 
 
 def where(error: BaseException) -> str:

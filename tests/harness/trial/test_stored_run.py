@@ -7,6 +7,7 @@ import pytest
 
 from seatrial.cli import run_arguments
 from seatrial.harness.rundir import RunDirectory
+from seatrial.harness.trial.model import Trial
 from seatrial.history import Op, OpType, to_json
 
 SIMULATED = ("log", "kv", "set", "groups", "consumers", "transactions", "compacted")
@@ -101,3 +102,21 @@ def test_control_characters_do_not_reach_the_terminal(target, tmp_path, capfd):
     printed = "".join(capfd.readouterr())
     assert "\\x1b[35m" in printed
     assert not set(printed) & set("\x1b\x07\x9b")
+
+
+def test_a_run_directory_keeps_the_local_files_that_a_driver_imports(tmp_path):
+    files = {
+        "driver.py": "import json, wire\n",
+        "wire.py": "import driver\ndef late():\n    from codec.frames import x\n",
+        "codec/__init__.py": "",
+        "codec/frames.py": "x = 1\n",
+        "unrelated.py": "",
+    }
+    for name, text in files.items():
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        (tmp_path / name).write_text(text)
+    run = tmp_path / "run"
+    run.mkdir()
+    Trial(system=f"{tmp_path}/driver.py:Store").keep(run)
+    assert {str(path.relative_to(run)) for path in run.rglob("*.py")} == files.keys() - {"unrelated.py"}
+    assert 'system = "driver.py:Store"' in (run / "trial.toml").read_text()

@@ -11,7 +11,7 @@ from typing import Any
 
 import httpx
 import pytest
-from tests.view.conftest import open_page
+from tests.harness.view.conftest import open_page
 
 pytestmark = [pytest.mark.slow, pytest.mark.external]
 

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import httpx
 import pytest
-from tests.view.conftest import open_page
+from tests.harness.view.conftest import open_page
 
 pytestmark = pytest.mark.slow
 

@@ -16,7 +16,7 @@ import msgspec
 
 from seatrial.inputs.durations import seconds
 from seatrial.inputs.files import toml_of
-from seatrial.inputs.plugins import file_of
+from seatrial.inputs.plugins import file_of, local_imports
 from seatrial.inputs.structs import struct_of
 from seatrial.inputs.suggestions import none_of
 
@@ -151,9 +151,9 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         )
 
     def keep(self, directory: Path) -> None:
-        """Write it to `directory` as trial.toml, with the Python files that it names: so it can be run again anywhere.
+        """Write trial.toml to `directory`, with the Python files that it names and the local files that they import.
 
-        A system's TOML stays where it is, beside the programs that it names.
+        The directory can then be replayed on another host. A system's TOML file stays beside the programs it names.
         """
 
         def kept(name: str) -> str:
@@ -162,10 +162,13 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
                 return name
             if file.suffix == ".toml":
                 return str(file.resolve())
-            copy = directory / file.name
-            if not copy.exists():
-                shutil.copy(file, copy)
-            same = copy.read_bytes() == file.read_bytes()
+            same = True
+            for source in (file, *local_imports(file)):
+                copy = directory / source.relative_to(file.parent)
+                if not copy.exists():
+                    copy.parent.mkdir(parents=True, exist_ok=True)
+                    shutil.copy(source, copy)
+                same &= copy.read_bytes() == source.read_bytes()
             return name.replace(str(file), file.name if same else str(file.resolve()), 1)
 
         self.renamed(kept).save(directory / "trial.toml")
