@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from tests.plugin.conftest import RunTests
+from tests.pytest_plugin.conftest import RunTests
 
 pytest_plugins = ["pytester"]
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]  # of a busy machine

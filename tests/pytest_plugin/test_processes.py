@@ -10,7 +10,7 @@ import time
 from pathlib import Path
 
 import pytest
-from tests.plugin.conftest import PLAIN, RunTests
+from tests.pytest_plugin.conftest import PLAIN, RunTests
 
 pytest_plugins = ["pytester"]
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]  # of a busy machine

@@ -5,7 +5,7 @@ from __future__ import annotations
 import shutil
 
 import pytest
-from tests.plugin.conftest import RunTests, properties_in
+from tests.pytest_plugin.conftest import RunTests, properties_in
 
 from seatrial.harness.local.netns.client import unavailable as without_namespaces
 

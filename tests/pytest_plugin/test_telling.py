@@ -8,7 +8,7 @@ import shlex
 from pathlib import Path
 
 import pytest
-from tests.plugin.conftest import RunTests, line_after, properties_in
+from tests.pytest_plugin.conftest import RunTests, line_after, properties_in
 
 from seatrial.pytest_plugin.flakes import Hunted, hunted_in, table, wilson
 from seatrial.pytest_plugin.runner import file_name

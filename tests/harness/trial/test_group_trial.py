@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from tests.trial.beginnings import assert_no_violation_in_a_beginning
+from tests.harness.trial.beginnings import assert_no_violation_in_a_beginning
 
 from seatrial.harness.rundir import RunDirectory
 from seatrial.harness.trial.model import Trial

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.trial.beginnings import assert_no_violation_in_a_beginning
+from tests.harness.trial.beginnings import assert_no_violation_in_a_beginning
 
 from seatrial.harness.rundir import RunDirectory
 from seatrial.harness.trial.model import BadTrial, Trial
