@@ -17,6 +17,7 @@ SERIALIZABLE: Final = "serializable"
 SESSION: Final = "strong-session-serializable"
 STRICT: Final = "strict-serializable"
 SNAPSHOT: Final = "snapshot-isolation"
+SESSION_SNAPSHOT: Final = "strong-session-snapshot-isolation"
 STRONG_SNAPSHOT: Final = "strong-snapshot-isolation"
 Objects = dict[str, Any]
 
@@ -136,8 +137,8 @@ def history_of(made: Sequence[Txn]) -> History:
 def is_explained(made: Sequence[Txn], level: str) -> bool:
     """Whether some order that the level allows gives every answer."""
     possible = [one for one in made if one.outcome is not OpType.FAIL]
-    if level in (SNAPSHOT, STRONG_SNAPSHOT):
-        return _Snapshots(possible, strong=level == STRONG_SNAPSHOT).search(0, (), {})
+    if level in (SNAPSHOT, SESSION_SNAPSHOT, STRONG_SNAPSHOT):
+        return _Snapshots(possible, level).search(0, (), {})
     return _serial(possible, level, 0, {}, set())
 
 
@@ -181,9 +182,9 @@ class _Snapshots:
     """Orders of beginnings and commits: who commits has seen all that was committed at its beginning, and nobody else
     has written the same keys since."""
 
-    def __init__(self, possible: Sequence[Txn], *, strong: bool) -> None:
+    def __init__(self, possible: Sequence[Txn], level: str) -> None:
         self.possible = possible
-        self.level = STRICT if strong else SERIALIZABLE
+        self.level = {SNAPSHOT: SERIALIZABLE, SESSION_SNAPSHOT: SESSION, STRONG_SNAPSHOT: STRICT}[level]
         self.writes = [{part[1] for part in one.asked if part[0] != "r"} for one in possible]
         self.seen: set[Any] = set()
 

@@ -344,6 +344,12 @@ def check(
         str | None,
         Option(help="Of transactions: strict-serializable, serializable, snapshot-isolation, read-committed, …"),
     ] = None,
+    initial: Annotated[
+        str | None, Option(help="The value that registers or counters start with, or the total of a bank, as JSON.")
+    ] = None,
+    durability: Annotated[
+        bool, Option("--durability", help="Also require that the last read of each key has every acknowledged write.")
+    ] = False,
     json: Json = False,
 ) -> int:
     """Check a stored history again."""
@@ -356,6 +362,8 @@ def check(
         report=report,
         json=json,
         consistency=consistency,
+        initial=initial,
+        durability=durability,
         time_limit_s=None if time_limit is None else parse_duration(time_limit),
         memory_limit_bytes=None if memory_limit is None else _size(memory_limit),
     )

@@ -274,7 +274,9 @@ def test_one_history_can_hold_registers_and_logs(tmp_path: Path) -> None:
 def test_where_another_model_knows_the_operations_it_is_named(tmp_path: Path) -> None:
     verdict = verdict_of(op(10, 20, 1, "txn", [["r", "x", None]], [["r", "x", []]]), tmp_path)
     assert verdict.validity is Validity.UNKNOWN
-    assert verdict.reason.endswith("; for txn there is --model list-append or rw-register")
+    assert verdict.reason.endswith(
+        "; for txn there is --model list-append or rw-register or multi-register or long-fork"
+    )
 
 
 def test_an_answer_of_a_wrong_shape_is_named(tmp_path: Path) -> None:

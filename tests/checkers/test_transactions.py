@@ -135,7 +135,8 @@ def test_anomaly_is_found_and_its_twin_is_valid(name: str) -> None:
 
 
 def test_every_anomaly_has_its_histories() -> None:
-    assert set(ANOMALIES) | {name + suffix for name in IN_ORDER for suffix in (PROCESS, REALTIME)} == set(CASES)
+    in_order = {name + suffix for name in IN_ORDER for suffix in (PROCESS, REALTIME)}
+    assert set(ANOMALIES) | in_order == {*CASES, "fractured-read", "non-monotonic-view"}  # see test_isolation_levels
 
 
 def test_levels_allow_what_they_are_known_to_allow() -> None:
@@ -227,7 +228,7 @@ def test_a_value_that_its_writer_read_before_is_older_than_none() -> None:
 def test_registers_are_ordered_by_when_their_values_were_seen() -> None:
     """Both writes are under way when 2, 1 and again 2 are read: no order of the writes explains that."""
     writes = [txn(0, 0, 20, "w x 1", registers=True), txn(1, 0, 20, "w x 2", registers=True)]
-    reads = [txn(2, 2 * n, 2 * n + 1, f"r x {seen}", registers=True) for n, seen in enumerate((2, 1, 2), 1)]
+    reads = [txn(2 + n, 2 * n, 2 * n + 1, f"r x {seen}", registers=True) for n, seen in enumerate((2, 1, 2), 1)]
     assert verdict_of([*writes, *reads[:2]], model="rw-register").validity is Validity.VALID
     (anomaly,) = verdict_of([*writes, *reads], "strong-snapshot-isolation", "rw-register").anomalies
     assert anomaly.name == "G-single-realtime"
@@ -285,7 +286,8 @@ def test_jepsens_histories_are_taken_as_they_are(form: str, tmp_path: Path, caps
             path.write_text("".join(json.dumps(line) + "\n" for line in lines))
         assert check_command(path, model="list-append", json=False) == status
     told = capsys.readouterr().out
-    assert "G-single-realtime: T1 comes before T2: T1 had ended when T2 began" in told
+    assert "G-single-realtime (stale read):\n" in told
+    assert "    T1 comes before T2: T1 had ended when T2 began\n" in told
     assert "T2, client 1: r 3 []" in told
     assert judge(load(path), "list-append", consistency="serializable").validity is Validity.VALID
 

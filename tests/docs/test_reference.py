@@ -12,8 +12,10 @@ import pytest
 
 from seatrial import checkers, pytest_plugin
 from seatrial.checkers.formats import loader
+from seatrial.checkers.registry import ALIASES as MODEL_ALIASES
 from seatrial.checkers.registry import MODELS, OPERATIONS
 from seatrial.checkers.txn import levels as isolation
+from seatrial.checkers.txn.levels import ALIASES as LEVEL_ALIASES
 from seatrial.cli import command_line
 from seatrial.harness import rundir
 from seatrial.harness.cluster.machine_faults import NEEDS, simulation_lacks
@@ -163,7 +165,11 @@ def page() -> str:
             "takes the order in which one client ran its transactions has a name with `-process`, one that takes the "
             "order of time one with `-realtime`: these are ruled out by the `strong-session-` and `strong-` levels of "
             "the same kind. Without the option it is `strict-serializable`. Elle's later versions call `G-single` and "
-            "`G-nonadjacent` `G-single-item` and `G-nonadjacent-item`.",
+            "`G-nonadjacent` `G-single-item` and `G-nonadjacent-item`. Other names of levels: "
+            + ", ".join(f"`{alias}` for `{level}`" for alias, level in LEVEL_ALIASES.items())
+            + ". Other names of models: "
+            + ", ".join(f"`{alias}` for `{model}`" for alias, model in MODEL_ALIASES.items())
+            + ".",
             table(
                 ("anomaly", "what", "ruled out from"),
                 [

@@ -7,7 +7,9 @@ OutOfBudget.  Whoever catches it tells what is known so far, which must not take
 from __future__ import annotations
 
 import contextlib
+import gc
 import os
+import resource
 import signal
 import sys
 import threading
@@ -31,16 +33,13 @@ def budget(*, seconds: float | None = None, memory_bytes: int | None = None) -> 
     if (seconds is None and memory_bytes is None) or threading.current_thread() is not threading.main_thread():
         yield
         return
-    import psutil  # only where there is a limit
-
     begun = time.monotonic() - _spent_s()
-    process = psutil.Process()
 
     def look(_signal: int, _frame: FrameType | None) -> None:
         reason = ""
         if seconds is not None and time.monotonic() - begun >= seconds:
             reason = f"out of time (limit {seconds:g} s)"
-        elif memory_bytes is not None and process.memory_info().rss >= memory_bytes:
+        elif memory_bytes is not None and _resident_bytes() >= memory_bytes:
             reason = f"out of memory (limit {memory_bytes / 1e6:,.0f} MB)"
         signal.setitimer(signal.ITIMER_REAL, _GRACE_S if reason else _TICK_S)
         if reason:
@@ -56,6 +55,36 @@ def budget(*, seconds: float | None = None, memory_bytes: int | None = None) -> 
         signal.signal(signal.SIGALRM, handler)
         if left:  # somebody else's timer goes on
             signal.setitimer(signal.ITIMER_REAL, max(left - (time.monotonic() - begun), 0.001), interval)
+
+
+@contextlib.contextmanager
+def paused_gc() -> Iterator[None]:
+    """Pause the cyclic garbage collector. Records hold no cycles, and scanning them can take half of the time."""
+    was_enabled = gc.isenabled()
+    gc.disable()
+    try:
+        yield
+    finally:
+        if was_enabled:
+            gc.enable()
+
+
+def default_memory_bytes() -> int:
+    """Return three quarters of the memory that the host, the container and `ulimit -v` allow."""
+    limits = [os.sysconf("SC_PHYS_PAGES") * resource.getpagesize(), resource.getrlimit(resource.RLIMIT_AS)[0]]
+    for path in ("/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes"):
+        with contextlib.suppress(OSError, ValueError):  # no such cgroup, or "max"
+            limits.append(int(Path(path).read_text()))
+    return min(limit for limit in limits if limit > 0) * 3 // 4
+
+
+def _resident_bytes() -> int:
+    try:
+        return int(Path("/proc/self/statm").read_text().split()[1]) * resource.getpagesize()
+    except OSError:  # not on Linux
+        import psutil
+
+        return int(psutil.Process().memory_info().rss)
 
 
 def _spent_s() -> float:

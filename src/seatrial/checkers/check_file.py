@@ -11,14 +11,17 @@ from dataclasses import replace
 from typing import Final
 
 from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict, run_checkers
+from seatrial.checkers.budget import OutOfBudget, paused_gc
+from seatrial.checkers.durability import Durability, with_lost_writes
 from seatrial.checkers.formats.loader import StoredHistory
 from seatrial.checkers.formats.records import StoredOp
 from seatrial.checkers.linear.checker import Linearizability
 from seatrial.checkers.linear.columns import REGISTER_OPERATIONS
-from seatrial.checkers.registry import MODELS, Model
+from seatrial.checkers.registry import MODELS, Model, starting_at, with_coverage
 from seatrial.checkers.registry import model as named
+from seatrial.checkers.txn import levels
 from seatrial.checkers.txn.checker import Transactional
-from seatrial.history import History
+from seatrial.history import History, Json
 from seatrial.inputs.suggestions import nearest
 
 # What else the names are that people give to the operations.
@@ -41,6 +44,8 @@ _ALSO_CALLED: Final[Mapping[str, str]] = {
     "produce": "append",
     "fetch": "poll",
 }
+_SUGGESTED: Final = {name: model for name, model in MODELS.items() if name != "durability"}
+_LOG_FAMILY: Final = frozenset({"append", "put", "consume", "transform"})
 _STALE_READ: Final = "stale-read"  # promises nothing, and so says nothing
 
 
@@ -49,13 +54,16 @@ def judge(
     model: str,
     *,
     consistency: str | None = None,
+    initial: Json = None,
+    durability: bool = False,
     seconds_max: float | None = None,
     memory_bytes_max: int | None = None,
 ) -> Verdict:
     """The verdict; its operations are numbered as in the file, and `detail["lines"]` says where they are.
 
-    `consistency`: of transactions.  A search for an order ends at the limits, or at those that it has of its own.
-    Raises UnknownModel.
+    `consistency` is the level of transactions, and `initial` the value that objects start with. `durability` makes
+    lost writes a violation. A search for an order ends at the given limits, or else at its own.
+    Raises UnknownModel, and ValueError for an initial value that the model cannot take.
     """
     known = named(model)
     undecided, unusable = dict(stored.undecided), set(stored.unusable)
@@ -68,12 +76,23 @@ def judge(
         unusable |= keys  # without a key it may have been any
     if unusable:
         history = history.select(lambda op: op.key not in unusable)
-    checker = known.checker()
+    checker = known.checker() if initial is None else starting_at(known.checker(), initial)
     if isinstance(checker, Linearizability):
         checker = checker.within(seconds_max, memory_bytes_max)
     if isinstance(checker, Transactional) and consistency is not None:
         checker = replace(checker, consistency=consistency)
+    level = levels.canonical(checker.consistency) if isinstance(checker, Transactional) else None
+    if level and levels.uses_real_time(level) and not stored.has_invocations:
+        undecided[None] = f"the history has no invocations, which {level} needs: try --consistency serializable"
     (verdict,) = run_checkers([checker], Evidence(history=history))
+    try:
+        verdict = with_coverage(verdict, history, checker)
+        if durability or (isinstance(checker, Transactional) and _may_hide_losses(verdict)):
+            verdict = _with_durability(verdict, Durability(initial), history, is_required=durability)
+    except OutOfBudget as limit:
+        undecided.setdefault(None, str(limit))
+    if not stored.has_invocations and "holds" in verdict.stats:
+        verdict = replace(verdict, stats=levels.without_real_time(verdict.stats))
     verdict = replace(
         verdict,
         anomalies=tuple(_located(anomaly, stored.ops) for anomaly in verdict.anomalies),
@@ -88,10 +107,26 @@ def judge(
     return replace(verdict, validity=validity, reason=f"{reasons[0]}{more}{also}")
 
 
+def _may_hide_losses(verdict: Verdict) -> bool:
+    """Return whether a write may be lost. None is if the history is known to be strictly serializable."""
+    return bool(verdict.stats.get("not") or verdict.stats.get("unproven"))
+
+
+def _with_durability(verdict: Verdict, checker: Durability, history: History, *, is_required: bool) -> Verdict:
+    with paused_gc():
+        (durable,) = run_checkers([checker], Evidence(history=history))
+    if not is_required:
+        notes = [f"{one.message}. --durability reports this as a violation" for one in durable.anomalies]
+        return replace(verdict, stats={**verdict.stats, "notes": notes}) if notes else verdict
+    if durable.validity is Validity.UNKNOWN and verdict.validity is Validity.VALID:
+        return replace(verdict, validity=Validity.UNKNOWN, reason=f"durability: {durable.reason}")
+    return with_lost_writes(verdict, durable)
+
+
 def _fitting(history: History, known: Model) -> str:
     """Where this model knows none of the operations: those that know them all."""
     names = {f for f, _ in history.first_of()}
-    fitting = [name for name, model in MODELS.items() if names and names <= model.operations]
+    fitting = [name for name, model in _SUGGESTED.items() if names and names <= model.operations]
     if not fitting or names & known.operations:
         return ""
     return f"; for {', '.join(sorted(names))} there is --model {' or '.join(fitting)}"
@@ -110,6 +145,8 @@ def _unknown_operations(history: History, name: str, known: Model) -> dict[str |
     elsewhere = frozenset[str]().union(*(model.operations for model in MODELS.values())) - {"get"}  # a read, misnamed
     of_others = {f for f in strange & elsewhere if (f in REGISTER_OPERATIONS) != of_registers}
     doubtful = strange if of_registers else strange - (elsewhere - of_others)
+    if not of_registers and not known.operations & _LOG_FAMILY:  # no other workload shares a key with these
+        doubtful, of_others = strange, strange & elsewhere
     own_keys = {key for f, key in history.first_of() if f in known.operations}
     found: dict[str | None, str] = {}
     for (f, key), index in history.first_of().items():
@@ -121,7 +158,7 @@ def _unknown_operations(history: History, name: str, known: Model) -> dict[str |
 def _unknown(f: str, name: str, known: Model) -> str:
     meant = _ALSO_CALLED.get(f.replace("_", "-")) or nearest(f, known.operations)
     hint = f"; did you mean {meant!r}?" if meant in known.operations else "."
-    others = [other for other, model in MODELS.items() if f in model.operations]
+    others = [other for other, model in _SUGGESTED.items() if f in model.operations]
     if others and f in _ALSO_CALLED and meant in known.operations:
         hint += f" As it is, it is for --model {' or '.join(others)}."
     elif others:

@@ -11,8 +11,9 @@ and each such drain any number.  Sorting aside, time grows with the length of th
 from __future__ import annotations
 
 from bisect import bisect_right
+from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
@@ -82,19 +83,23 @@ class Queue:
             return Verdict(checker=self.name, validity=Validity.UNKNOWN, reason=str(error))
         found: list[Anomaly] = []
         undecided: list[str] = []
+        counts: Counter[str] = Counter()
         for queue in queues.values():
             judged = _Judged(queue, evidence.history)
             rules = [judged.unexpected, judged.lost]
             rules += [judged.duplicated, judged.not_empty] if self.once else []
             rules += [judged.out_of_order] if self.ordered else []
             for rule in rules:
-                found += [anomaly for anomaly, _ in zip(rule(), range(_SHOWN_MAX), strict=False)]
+                for place, anomaly in enumerate(rule()):
+                    counts[anomaly.name] += anomaly.detail.get("lost", 1)
+                    found += [anomaly] if place < _SHOWN_MAX else []
             undecided += judged.undecided(once=self.once)
         elements = [element for queue in queues.values() for element in queue.elements.values()]
         told_empty = any(queue.drained >= 0 or (self.once and queue.empty) for queue in queues.values())
         if not told_empty and not any(element.taken for element in elements):
             undecided.append("nothing to check: nobody was given anything")
         stats: dict[str, Json] = {
+            "anomalies": dict(counts),
             "enqueued": sum(element.acknowledged for element in elements),
             "taken": sum(len(element.taken) for element in elements),
             "recovered": sum(bool(element.taken) and not element.acknowledged for element in elements),
@@ -191,7 +196,9 @@ class _Judged:
         perhaps = f"; dequeues without an answer may have taken {unanswered:,} of them" if unanswered else ""
         message = f"{what} acknowledged and never came out{perhaps}"
         ops = [op for element in missing[:_SHOWN_MAX] for op in (element.begin, element.end)]
-        yield self._anomaly("lost", message, [*ops, self.queue.drained])
+        times = [self.history[element.end].time_ns for element in missing]
+        detail = {"lost": len(missing) - unanswered, "first_ns": min(times), "last_ns": max(times)}
+        yield replace(self._anomaly("lost", message, [*ops, self.queue.drained]), detail=detail)
 
     def duplicated(self) -> Iterator[Anomaly]:
         for element in self.elements:

@@ -59,6 +59,11 @@ class RaftInvariants:
             return verdict(validity=Validity.INVALID, anomalies=tuple(shown), stats=stats)
         if not samples:
             return verdict(validity=Validity.UNKNOWN, reason="nothing to check: no node reported its status")
+        numbers = (
+            number for one in samples for number in (one.term, one.commit_index, one.last_applied, one.last_index)
+        )
+        if all(number is None for number in numbers):
+            return Verdict.skipped(self.name, "the nodes report no Raft term or index")
         return verdict(validity=Validity.VALID, stats=stats)
 
 

@@ -1,18 +1,21 @@
-"""Checkers by the names that users give them.
+"""The one registry of checker names, which `run`, `check` and pytest share.
 
-Rule: every checker that works without settings is here, with one line for `seatrial list checkers`.
-Knows nothing of trials: workloads name the checkers they need themselves.
+Invariant: every checker that works without settings is listed here, with one line for `seatrial list checkers`.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from functools import cache, partial
 from typing import Final
 
 from seatrial.checkers.availability import Availability
-from seatrial.checkers.base import Checker
+from seatrial.checkers.base import Checker, Verdict
 from seatrial.checkers.custom import as_checker
+from seatrial.checkers.durability import DURABLE_OPERATIONS, Durability
+from seatrial.checkers.eventual import EventualCounter, SetFull
+from seatrial.checkers.invariants import BANK_OPERATIONS, GENERATE, Bank, LongFork, UniqueIds
 from seatrial.checkers.kafka.compacted_log import COMPACTED_OPERATIONS, CompactedLog
 from seatrial.checkers.kafka.exactly_once import TRANSACTION_OPERATIONS, ExactlyOnce
 from seatrial.checkers.kafka.group_offsets import GROUP_OPERATIONS, GroupOffsets
@@ -21,6 +24,7 @@ from seatrial.checkers.kafka.log_sessions import TAIL, LogSessions
 from seatrial.checkers.kafka.partition_log import PartitionLog
 from seatrial.checkers.linear.checker import Linearizability
 from seatrial.checkers.linear.columns import REGISTER_OPERATIONS
+from seatrial.checkers.linear.multi_register import MultiRegister
 from seatrial.checkers.linear.string_kv import STRING_OPERATIONS, StringKv
 from seatrial.checkers.queues import QUEUE_OPERATIONS, QUEUES
 from seatrial.checkers.raft_invariants import RaftInvariants
@@ -32,6 +36,7 @@ from seatrial.checkers.txn.list_append import ListAppend
 from seatrial.checkers.txn.ops import TRANSACTION
 from seatrial.checkers.txn.rw_register import RwRegister
 from seatrial.checkers.watches import WATCH_OPERATIONS, Watches
+from seatrial.history import History, Json, OpType
 from seatrial.inputs import plugins
 from seatrial.inputs.suggestions import unknown
 
@@ -44,6 +49,7 @@ class Model:
     checker: Callable[[], Checker]
     operations: frozenset[str]  # the names that it knows; none: whatever there is
     by_key: bool = True  # each key is judged on its own
+    needs_invocations: bool = True  # False if a history of completions alone can be checked
 
 
 _TRANSACTIONS: Final = frozenset({TRANSACTION})
@@ -101,12 +107,49 @@ MODELS: Final[Mapping[str, Model]] = {
         lambda: Transactional(name="list-append", operations=ListAppend.operations, objects=ListAppend),
         _TRANSACTIONS,
         by_key=False,
+        needs_invocations=False,
     ),
     "rw-register": Model(
-        "the same of transactions that write and read several registers, also known as a multi-register",
+        "transactions that write unique values to registers and read them: the same anomalies and levels",
         lambda: Transactional(name="rw-register", operations=RwRegister.operations, objects=RwRegister),
         _TRANSACTIONS,
         by_key=False,
+        needs_invocations=False,
+    ),
+    "multi-register": Model(
+        "linearizable transactions on registers, in which values may repeat", MultiRegister, _TRANSACTIONS
+    ),
+    "long-fork": Model(
+        "keys that are written once: no two reads observe two writes in opposite orders",
+        LongFork,
+        _TRANSACTIONS,
+        by_key=False,
+        needs_invocations=False,
+    ),
+    "bank": Model(
+        "transfers between accounts: the total is constant and no balance is negative",
+        Bank,
+        BANK_OPERATIONS,
+        needs_invocations=False,
+    ),
+    "bank-with-overdrafts": Model(
+        "transfers between accounts: the total is constant",
+        lambda: Bank(overdrafts=True),
+        BANK_OPERATIONS,
+        needs_invocations=False,
+    ),
+    "unique-ids": Model("no ID is generated twice", UniqueIds, frozenset({GENERATE}), needs_invocations=False),
+    "set-full": Model(
+        "an eventually consistent set: reads may be stale, but nothing is lost", SetFull, ADDING_OPERATIONS
+    ),
+    "eventual-counter": Model(
+        "an eventually consistent counter: final reads include every acknowledged addition",
+        EventualCounter,
+        ADDING_OPERATIONS,
+        needs_invocations=False,
+    ),
+    "durability": Model(
+        "every acknowledged write to a list, register or set is in the final reads", Durability, DURABLE_OPERATIONS
     ),
     "watches": Model(
         "watches of a store, as etcd has them: every change comes once, whole and in order",
@@ -125,6 +168,22 @@ MODELS: Final[Mapping[str, Model]] = {
     ),
 }
 
+# Other names of the models: the names of their verdicts, and those that Maelstrom and elle-cli use.
+ALIASES: Final[Mapping[str, str]] = {
+    "linearizability": "kv",
+    "partition-log": "log",
+    "group-offsets": "groups",
+    "exactly-once": "transactions",
+    "compacted-log": "compacted",
+    "lin-kv": "kv",
+    "kafka": "log",
+    "g-set": "set-full",
+    "g-counter": "eventual-counter",
+    "pn-counter": "eventual-counter",
+    "txn-list-append": "list-append",
+    "txn-rw-register": "rw-register",
+}
+
 # What an operation's value is, in its request and, where it is another, in its ok.
 OPERATIONS: Final[Mapping[str, str]] = {
     "read": "ok: what was read; nothing, or null, where the key has no value; of a set `[element, …]`",
@@ -134,6 +193,8 @@ OPERATIONS: Final[Mapping[str, str]] = {
     '`"error": "mismatch"` does it also say that the value was not the expected one',
     "get": "ok: the string; empty, or null, where the key has none",
     "add": "an element that is added once; of a counter a number, which may be negative",
+    "transfer": '`{"from": account, "to": account, "amount": number}`; a `read` of a bank returns `{account: balance}`',
+    "generate": "ok: the new ID",
     "enqueue": "an element, another one each time",
     "dequeue": "ok: the element, or null where the queue was empty",
     "append": "a number or text of its own for each record; ok: `[offset, value]`, offset null where unknown. "
@@ -187,9 +248,55 @@ def model(name: str) -> Model:
     if plugins.is_reference(name):
         brought = as_checker(plugins.find(name))
         return Model(name, lambda: brought, frozenset(), by_key=False)
+    name = canonical(name)
+    if name in _OVER_THE_RUN:
+        raise UnknownModel(f"{name} needs the faults and node statuses of a run: check its directory without --model")
     if name not in MODELS:
         raise UnknownModel(unknown("model", name, MODELS, more=", or FILE.py:NAME for your own"))
     return MODELS[name]
+
+
+def canonical(name: str) -> str:
+    """Return the name that an alias stands for, or the name itself."""
+    return ALIASES.get(name, name)
+
+
+def starting_at(checker: Checker, initial: Json) -> Checker:
+    """Return the checker for objects with this initial value. Raises ValueError if it cannot have that value."""
+    match checker:
+        case Linearizability() | MultiRegister() | Durability():
+            return replace(checker, initial=initial)
+        case Transactional() if checker.objects is RwRegister:
+            return replace(checker, objects=partial(RwRegister, initial=initial))
+        case Adding(name="counter") | EventualCounter() | Bank():
+            numbers = initial.values() if isinstance(checker, Bank) and type(initial) is dict else [initial]
+            if not all(type(number) is int for number in numbers):
+                raise ValueError(f"the initial value of {checker.name} must be a whole number, not {initial!r}")
+            return replace(checker, initial=initial)
+    raise ValueError(f"{checker.name} takes no initial value; registers, counters and bank do")
+
+
+def with_coverage(verdict: Verdict, history: History, checker: Checker) -> Verdict:
+    """Return the verdict with the numbers of operations that a built-in checker examined and ignored."""
+    known = _operations_by_type().get(type(checker))
+    if known is None:
+        return verdict
+    strange = {f for f, _ in history.first_of()} - known
+    if verdict.examined is not None and not strange:
+        return verdict
+    requests = [op.f for op in history if op.type is OpType.INVOKE]
+    ignored = sum(f in strange for f in requests)
+    examined = len(requests) - ignored if verdict.examined is None else verdict.examined
+    return replace(verdict, examined=examined, ignored=ignored, unknown_operations=tuple(sorted(strange)))
+
+
+@cache
+def _operations_by_type() -> dict[type, frozenset[str]]:
+    found: dict[type, frozenset[str]] = {}
+    for one in MODELS.values():
+        kind = type(one.checker())
+        found[kind] = found.get(kind, frozenset()) | one.operations
+    return found
 
 
 def models() -> tuple[str, ...]:

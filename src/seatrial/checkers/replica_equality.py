@@ -14,14 +14,14 @@ Knows nothing of what a digest is made of.
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterable
 from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
 from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
-from seatrial.history import StatusSample
+from seatrial.history import Json, StatusSample
 
 _SHOWN_MAX: Final = 5
 
@@ -40,8 +40,9 @@ class ReplicaEquality:
             return verdict(validity=Validity.UNKNOWN, reason="nothing to check: no node reported its status")
         anomalies, compared = _divergences(evidence.statuses)
         behind = _behind_at_the_end(evidence)
-        stats = {"compared": compared, "divergences": len(anomalies), "behind": len(behind)}
+        stats: dict[str, Json] = {"compared": compared, "divergences": len(anomalies), "behind": len(behind)}
         if anomalies:
+            stats["anomalies"] = dict(Counter(anomaly.name for anomaly in anomalies))
             return verdict(validity=Validity.INVALID, anomalies=tuple(anomalies[:_SHOWN_MAX]), stats=stats)
         if behind:
             reason = "; ".join(anomaly.message for anomaly in behind[:_SHOWN_MAX])
@@ -49,7 +50,8 @@ class ReplicaEquality:
         if not compared and _held_twice(evidence.statuses):
             reason = "no two nodes ever gave a digest at the same applied index"
             return verdict(validity=Validity.UNKNOWN, reason=reason, stats=stats)
-        return verdict(validity=Validity.VALID, stats=stats)
+        not_checked = "" if compared else "no group has two replicas to compare"
+        return verdict(validity=Validity.VALID, stats=stats, not_checked=not_checked)
 
 
 def _held_twice(samples: Iterable[StatusSample]) -> bool:

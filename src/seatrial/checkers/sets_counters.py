@@ -42,6 +42,7 @@ class _Added:
     adds: list[_Operation] = field(default_factory=list)
     reads: list[_Operation] = field(default_factory=list)
     refused: list[_Operation] = field(default_factory=list)
+    initial: int = 0
 
 
 _Found: TypeAlias = tuple[str, str, Sequence[_Operation]]  # a name, a message, and the operations that show it
@@ -57,16 +58,20 @@ class Adding:
 
     name: str
     rule: Callable[[_Added], Iterator[_Found]]
+    initial: int = 0  # of a counter
 
     def check(self, evidence: Evidence) -> Verdict:
         added = _by_key(evidence.history)
         found: list[Anomaly] = []
         undecided = [] if any(here.reads for here in added.values()) else ["nothing to check: no read was answered"]
+        totals: Counter[str] = Counter()
         for key, here in added.items():
+            here.initial = self.initial
             counts: Counter[str] = Counter()
             try:
                 for name, message, shown_by in self.rule(here):
                     counts[name] += 1
+                    totals[name] += 1
                     if counts[name] > _SHOWN_MAX:
                         continue
                     ops = sorted({op for one in shown_by for op in (one.begin, one.end) if op < _NEVER})
@@ -80,6 +85,7 @@ class Adding:
             anomalies=tuple(found),
             reason="; ".join(undecided[:3]),
             stats={
+                "anomalies": dict(totals),
                 "adds": sum(len(here.adds) for here in added.values()),
                 "reads": sum(len(here.reads) for here in added.values()),
             },
@@ -176,8 +182,8 @@ def of_counter(here: _Added) -> Iterator[_Found]:
             raise BadValue(f"{shown(one.value)[:80]} is no number that a counter has")
     before = {sign: _Sums([one for one in here.adds if one.value * sign > 0]) for sign in (1, -1)}
     for read in here.reads:
-        least = before[1].surely(read) + before[-1].possibly(read)
-        most = before[1].possibly(read) + before[-1].surely(read)
+        least = here.initial + before[1].surely(read) + before[-1].possibly(read)
+        most = here.initial + before[1].possibly(read) + before[-1].surely(read)
         value = read.value or 0
         if not least <= value <= most:
             bounds = f"{least:,}" if least == most else f"between {least:,} and {most:,}"

@@ -63,6 +63,7 @@ class Watches:
             "events": told,
             "changes": len(order),
             **{name: len(all_of_it) for name, all_of_it in found.items()},
+            "anomalies": {name: len(all_of_it) for name, all_of_it in found.items()},
         }
         verdict = partial(Verdict, checker=self.name, stats=stats)
         if found:

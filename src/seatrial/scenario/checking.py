@@ -11,15 +11,14 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
+from seatrial.checkers import registry
 from seatrial.checkers.availability import Availability
 from seatrial.checkers.base import Checker, Evidence, Validity, Verdict, run_checkers
 from seatrial.checkers.custom import as_checker
-from seatrial.checkers.kafka.partition_log import PartitionLog
 from seatrial.checkers.linear.checker import Linearizability
 from seatrial.checkers.linear.columns import REGISTER_OPERATIONS
 from seatrial.checkers.raft_invariants import RaftInvariants
 from seatrial.checkers.replica_equality import ReplicaEquality
-from seatrial.checkers.sessions import Sessions
 from seatrial.history import History, Op, OpType
 from seatrial.inputs import plugins
 from seatrial.inputs.suggestions import unknown
@@ -29,10 +28,7 @@ from seatrial.scenario.key_value import STALE_READ
 CONFIGURATIONS_MAX = 300_000  # of a search: some 100 MB
 
 CHECKERS: Mapping[str, Callable[[], Checker]] = {
-    # Without numpy, which a simulated process has not imported.
-    "linearizability": lambda: Linearizability(configurations_max=CONFIGURATIONS_MAX, numpy_from=None),
-    "partition-log": PartitionLog,
-    "sessions": Sessions,
+    **{name: registry.MODELS[registry.canonical(name)].checker for name in (*registry.MODELS, *registry.ALIASES)},
     "raft-invariants": RaftInvariants,
     "replica-equality": ReplicaEquality,
     "availability": Availability,
@@ -50,7 +46,10 @@ def by_name(name: Any, *, atomic: bool) -> Checker:
         return as_checker(plugins.find(name))
     if name not in CHECKERS:
         raise ValueError(unknown("checker", name, CHECKERS))
-    return RaftInvariants(atomic=atomic) if name == "raft-invariants" else CHECKERS[name]()
+    checker = RaftInvariants(atomic=atomic) if name == "raft-invariants" else CHECKERS[name]()
+    if isinstance(checker, Linearizability):  # without NumPy, which a simulated process has not imported
+        return replace(checker, configurations_max=CONFIGURATIONS_MAX, numpy_from=None)
+    return checker
 
 
 def fitting(evidence: Evidence) -> list[str]:

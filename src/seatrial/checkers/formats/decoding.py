@@ -19,6 +19,11 @@ from pathlib import Path
 from typing import IO, Final, cast
 
 BLOCK_BYTES: Final = 1 << 18
+LINE_BYTES_MAX: Final = 256 << 20
+UNPACKED_BYTES_MAX: Final = 16 << 30
+EXPANSION_MAX: Final = 500  # unpacked bytes for each byte of the file, once there are more than LINE_BYTES_MAX
+DEPTH_MAX: Final = 200
+TOO_DEEP: Final = f"brackets are nested too deep (the limit is {DEPTH_MAX} levels)"
 
 
 class UnreadableHistory(ValueError):
@@ -35,11 +40,27 @@ class StoredText:
     def __init__(self, path: Path) -> None:
         self._path = path
         self.torn = False
+        self._is_packed = False
 
     def blocks(self) -> Iterator[bytes]:
-        """UTF-8 without a byte-order mark.  Raises OSError, UnreadableHistory."""
+        """Yield UTF-8 without a byte-order mark, within the limits. Raises OSError, UnreadableHistory."""
+        size = self._path.stat().st_size  # which is 0 for a pipe
+        allowed = min(UNPACKED_BYTES_MAX, max(LINE_BYTES_MAX, size * EXPANSION_MAX) if size else UNPACKED_BYTES_MAX)
+        total = length = 0
+        for block in self._decoded():
+            total += len(block)
+            end = max(block.rfind(b"\n"), block.rfind(b"\r"))
+            length = length + len(block) if end < 0 else len(block) - end - 1
+            if length > LINE_BYTES_MAX:
+                raise UnreadableHistory(f"a line is longer than the limit of {LINE_BYTES_MAX >> 20} MiB")
+            if self._is_packed and total > allowed:
+                raise UnreadableHistory(f"it unpacks to more than the limit of {allowed >> 20:,} MiB; unpack it first")
+            yield block
+
+    def _decoded(self) -> Iterator[bytes]:
         with self._path.open("rb") as file:
             plain = _decompressed(file)
+            self._is_packed = plain is not file
             first = self._read(plain)
             encoding = detect_encoding(first)
             if encoding in ("utf-8", "utf-8-sig"):

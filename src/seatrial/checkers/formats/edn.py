@@ -11,6 +11,7 @@ from typing import Any, Final
 
 import msgspec
 
+from seatrial.checkers.formats.decoding import DEPTH_MAX, TOO_DEEP
 from seatrial.history import Json
 
 _ATOM: Final = r"""[^\s,;"()\[\]{}]+"""
@@ -36,7 +37,6 @@ _REAL: Final = re.compile(r"([-+]?\d+(?=[.eEM])(?:\.\d*)?(?:[eE][-+]?\d+)?)M?")
 # Nearly all of a long history: a map without maps, text, comments or tags in it.
 _PLAIN: Final = re.compile(r"""\{([^{}"\\;#/\n]*)\}""")
 _KEYWORD: Final = re.compile(r":([^,\[\]]+)")
-_DEPTH_MAX: Final = 200
 _DROPPED: Final = object()  # the next value does not count
 _TRUNCATED: Final = "its end is missing"
 
@@ -67,8 +67,8 @@ def decode(text: str, position: int = 0) -> tuple[Json, int]:
         if kind is None or kind == "tag":
             continue
         if kind == "opened":
-            if len(outside) == _DEPTH_MAX:
-                raise json.JSONDecodeError("brackets inside brackets, too deep", text, token.start())
+            if len(outside) == DEPTH_MAX:
+                raise json.JSONDecodeError(TOO_DEEP, text, token.start())
             outside.append((word, values))
             values = []
             continue
@@ -120,8 +120,12 @@ def _collection(opened: str, values: list[Any]) -> Json:
 
 
 def _without_namespaces(value: Json) -> Json:
-    """A record's own fields, `:op/type` as `:type`."""
-    return {name.rpartition("/")[2]: field for name, field in value.items()} if isinstance(value, dict) else value
+    """Read `:op/type` as `:type`. Beside a plain `:type`, a key such as `:raw/value` is a different field."""
+    if not isinstance(value, dict) or "type" in value:
+        return value
+    own = next((name.removesuffix("type") for name in value if name.endswith("/type")), "")
+    names = sorted(value, key=lambda name: ("/" not in name, name.startswith(own)))  # the last one wins
+    return {name.rpartition("/")[2]: value[name] for name in names}
 
 
 def _single(kind: str, word: str) -> Json:

@@ -105,6 +105,8 @@ class PlainOps(Sequence[StoredOp]):
                 text += more
                 lines = text[: text.rfind(b"\n") + 1] if more else text
                 if not lines:
+                    if len(text) > _SAME_TIME_BYTES_MAX:
+                        raise NotPlain  # the general reader enforces the limit on a line
                     if more:
                         continue
                     return

@@ -46,20 +46,29 @@ taken for numbers. What was read as `""`, `"nil"` or `"null"` is no value, unles
 `cas` may have `{"from": 1, "to": 2}` for `[1, 2]`, and `acquire` and `release` of a lock are taken for one from null to
 `"held"` and back.
 
-**Transactions** are taken as Jepsen writes them: `:f :txn, :value [[:append 1 2] [:r 1 [1 2]]]`. They are judged by
-Adya's anomalies under Elle's names, at the level that `--consistency` names. Each value has to be written once a key.
-Of lists (`list-append`) all that is serializable is told exactly; registers (`rw-register`) tell less of their order,
-so that VALID says that none of the anomalies was found.
+**Transactions** have Jepsen's shape, `:value [[:append 1 2] [:r 1 [1 2]]]`, with any `:f` or none, and `:read` and
+`:write` may stand for `:r` and `:w`. They are checked for Adya's anomalies under Elle's names, at the level that
+`--consistency` names. Each value must be written to a key only once, except in `multi-register`. If reads leave the
+order of writes open, sets of up to 150 transactions are searched exactly and larger ones in windows; the verdict then
+says that it is not a proof. A history of completions alone is enough for levels without real time, and for `bank`,
+`unique-ids`, `long-fork` and `eventual-counter`. The model `log` also reads the Kafka workload of Jepsen and Maelstrom
+(`send`, `poll`, `txn`, `assign`, `subscribe`), without checking the atomicity of its transactions.
 
-**Limits.** `--time-limit` and `--memory-limit` hold for the whole check. What is undecided by then is UNKNOWN, and
-violations that were found are told. Without them, the search for an order stops after 60 s. Where every written value
-is different, no search is needed, and time grows with the length of the history alone.
+**Lost writes.** An isolation level without real time allows a last read that misses acknowledged writes. The check
+mentions such writes, and `--durability` makes them a violation. In a run they always are one.
+
+**Initial values.** `--initial` gives the value that registers and counters start with, as JSON. For `bank` it is the
+total or the opening balances; without it, every read must have the most common total.
+
+**Limits.** `--time-limit` and `--memory-limit` apply to the whole check. Anything undecided by then is UNKNOWN, and
+violations that were found are reported. By default the search for an order stops after 60 s, and the check may use
+three quarters of the memory available to the process. A line may be 256 MiB long, and values may be nested 200 levels
+deep. A compressed file may unpack to 256 MiB or 500 times its size, whichever is more, and to at most 16 GiB.
 """
 
 from __future__ import annotations
 
 import contextlib
-import gc
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
 from importlib.util import find_spec
@@ -67,6 +76,10 @@ from operator import is_
 from pathlib import Path
 from typing import Final, cast
 
+from msgspec.structs import replace
+
+from seatrial.checkers.budget import paused_gc
+from seatrial.checkers.formats import jepsen_kafka
 from seatrial.checkers.formats.decoding import UnreadableHistory
 from seatrial.checkers.formats.fast_jsonl import NotPlain, PlainOps
 from seatrial.checkers.formats.normalize import NOTHING, translate
@@ -82,7 +95,8 @@ from seatrial.checkers.linear.columns import (
     MalformedHistory,
     columns_as_they_end,
 )
-from seatrial.history import History, Op
+from seatrial.checkers.txn.ops import TRANSACTION
+from seatrial.history import History, Json, Op, OpType
 
 LOG_BYTES_MIN: Final = 1 << 20  # of a file with logs, from which importing NumPy pays
 HISTORY_NAMES: Final = ("history.jsonl", "history.edn", "history.txt", "jepsen.log")  # the most exact first
@@ -97,6 +111,7 @@ class StoredHistory:
     warnings: Sequence[str]
     undecided: dict[str | None, str]
     unusable: set[str | None]
+    has_invocations: bool = True  # False if the file has only completions, and the invocations were inferred
 
 
 def history_in(path: Path) -> Path:
@@ -110,12 +125,20 @@ def history_in(path: Path) -> Path:
     raise UnreadableHistory(f"it is a directory, and neither it nor its latest/ has {' or '.join(HISTORY_NAMES)}")
 
 
-def load(path: Path, operations: Collection[str] = ()) -> StoredHistory:
-    """Read a stored history, to judge these operations.  Raises OSError, UnreadableHistory."""
-    if path.is_file():  # and no pipe, which can be read but once
-        with contextlib.suppress(NotPlain), _without_collecting():
-            return _load_plain(path, operations)
+def load(path: Path, operations: Collection[str] = (), *, needs_invocations: bool = True) -> StoredHistory:
+    """Read a stored history for a model with these operations. Raises OSError, UnreadableHistory."""
+    with paused_gc():
+        if path.is_file():  # a pipe can be read only once
+            with contextlib.suppress(NotPlain):
+                return _load_plain(path, operations)
+        return _load_any(path, operations, needs_invocations=needs_invocations)
+
+
+def _load_any(path: Path, operations: Collection[str], *, needs_invocations: bool) -> StoredHistory:
     records = read_records(path)
+    has_invocations = needs_invocations or not records.ops or any(op.type is OpType.INVOKE for op in records.ops)
+    if not needs_invocations and all(op.client is None for op in records.ops):
+        _assign_clients(records.ops, has_invocations=has_invocations)
     for op in records.ops:
         if op.client is None:
             raise UnreadableHistory(f"{op.place} has no client (or process, as Jepsen calls it)")
@@ -123,25 +146,46 @@ def load(path: Path, operations: Collection[str] = ()) -> StoredHistory:
             op.client = key_text(op.client)
         if type(op.node) in (list, dict):
             op.node = key_text(op.node)
-    translate(records.ops)
+    is_kafka = jepsen_kafka.is_kafka(records.ops)
+    if not is_kafka:
+        translate(records.ops, transactions=TRANSACTION in operations)
     ops = put_in_order(records.ops)
+    if not has_invocations:
+        ops = _with_invocations(ops)
     pairs = pair(ops)
     ranked, requests = _ranked(ops, pairs)
+    if is_kafka:
+        ranked, requests = jepsen_kafka.expand(ranked, requests)
     # `StoredOp` has all that an `Op` has, and is made several times sooner.
     history = History.paired(cast(list[Op], ranked), requests)
-    return StoredHistory(history, ranked, records.warnings, pairs.undecided, pairs.unusable)
+    return StoredHistory(history, ranked, records.warnings, pairs.undecided, pairs.unusable, has_invocations)
 
 
-@contextlib.contextmanager
-def _without_collecting() -> Iterator[None]:
-    """Records hold no cycles, and to look for some among their values takes a fifth of the time."""
-    was_enabled = gc.isenabled()
-    gc.disable()
-    try:
-        yield
-    finally:
-        if was_enabled:
-            gc.enable()
+def _assign_clients(ops: Sequence[StoredOp], *, has_invocations: bool) -> None:
+    """Give each operation its own client. A completion gets one only if a single operation is in flight."""
+    pending: list[int] = []
+    for place, op in enumerate(ops):
+        if op.type is OpType.INVOKE:
+            pending.append(place)
+            op.client = place
+        elif not has_invocations or len(pending) == 1:
+            op.client = pending.pop() if pending else place
+
+
+def _with_invocations(completions: Sequence[StoredOp]) -> list[StoredOp]:
+    """Invoke each operation as early as possible, which is when its client's previous operation completed."""
+    first: list[StoredOp] = []
+    following: dict[int, StoredOp] = {}
+    previous: dict[Json, int] = {}
+    for place, op in enumerate(completions):
+        before = previous.get(op.client)
+        invocation = replace(op, type=OpType.INVOKE, time_ns=completions[before or 0].time_ns)
+        if before is None:
+            first.append(invocation)
+        else:
+            following[before] = invocation
+        previous[op.client] = place
+    return first + [one for place, op in enumerate(completions) for one in (op, following.get(place)) if one]
 
 
 def _load_plain(path: Path, operations: Collection[str]) -> StoredHistory:

@@ -6,10 +6,10 @@ Rule: only what can be meant in one way alone is changed, and in the whole histo
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Final
 
-from seatrial.checkers.formats.records import StoredOp, key_text
+from seatrial.checkers.formats.records import StoredOp, is_transaction, key_text
 from seatrial.checkers.txn.ops import READ as READ_PART
 from seatrial.checkers.txn.ops import TRANSACTION
 from seatrial.history import Json, OpType
@@ -17,16 +17,50 @@ from seatrial.history import Json, OpType
 _TAKEN: Final = [None, "held"]
 _LOCKS: Final = {"acquire": _TAKEN, "lock": _TAKEN, "release": _TAKEN[::-1], "unlock": _TAKEN[::-1]}
 _SWAPPED: Final = (("from", "to"), ("old", "new"), ("expected", "new"))
+# The usual names map to themselves, so that all transactions share one string for each.
+_PART_NAMES: Final = {"read": "r", "write": "w", ":r": "r", ":w": "w", ":append": "append", "append": "append"}
 NOTHING: Final = ("", "nil", "null", "None")
 _NUMBER: Final = re.compile(r"-?(0|[1-9]\d*)")
 
 
-def translate(ops: Sequence[StoredOp]) -> None:
-    """Change the events' keys and values to what this project's own records have."""
+def translate(ops: Sequence[StoredOp], *, transactions: bool = False) -> None:
+    """Convert keys and values to Seatrial's own shapes. With `transactions`, recognize one by its value alone."""
+    _take_transactions(ops, any_name=transactions)
     _take_keys_from_values(ops)
     _take_swaps(ops)
     _take_values_from_text(ops)
+    _take_elements_from_text(ops)
     _take_lists_from_text(ops)
+
+
+def _take_transactions(ops: Sequence[StoredOp], *, any_name: bool) -> None:
+    """Elle ignores `:f`, and Knossos writes `:read` and `:write` inside a transaction."""
+    names = {""}
+    if any_name:
+        names |= {op.f for op in ops if op.f != TRANSACTION and op.value and is_transaction(op.value)}
+    for op in ops:
+        if op.f in names:
+            op.f = TRANSACTION
+        if op.f != TRANSACTION or type(op.value) is not list:
+            continue
+        if len(op.value) == 2 and type(op.value[0]) is not list and is_transaction(op.value[1]):
+            op.key = key_text(op.value[0])  # of an `independent` workload
+            op.value = [[part[0], [op.value[0], part[1]], *part[2:]] for part in op.value[1]]
+        for part in op.value:
+            if type(part) is list and part and type(part[0]) is str:
+                part[0] = _PART_NAMES.get(part[0], part[0])
+
+
+def _take_elements_from_text(ops: Sequence[StoredOp]) -> None:
+    """Convert the text that a set, counter or queue returned to numbers, if only numbers were put in."""
+    if {type(op.value) for op in ops if op.f in ("add", "enqueue") and op.type is OpType.INVOKE} != {int}:
+        return
+    keys = {op.key for op in ops if op.f in ("add", "enqueue")}
+    answers = [op for op in ops if op.f in ("read", "dequeue", "drain") and op.type is OpType.OK and op.key in keys]
+    lists = [(op, op.value if type(op.value) is list else [op.value]) for op in answers if op.value is not None]
+    if all(type(one) is str and _NUMBER.fullmatch(one) for _, values in lists for one in values):
+        for op, values in lists:
+            op.value = [*map(int, values)] if type(op.value) is list else int(op.value)
 
 
 def _take_keys_from_values(ops: Sequence[StoredOp]) -> None:
@@ -69,20 +103,20 @@ def _take_values_from_text(ops: Sequence[StoredOp]) -> None:
 
 
 def _take_lists_from_text(ops: Sequence[StoredOp]) -> None:
-    """The same of transactions: what was written as numbers and read as text alone was numbers."""
-    parts = [
-        (op.type, part)
-        for op in ops
-        if op.f == TRANSACTION and type(op.value) is list
-        for part in op.value
-        if _is_part(part)
-    ]
-    read = [part for kind, part in parts if part[0] == READ_PART and kind is OpType.OK and part[2] is not None]
-    seen = [value for part in read for value in (part[2] if type(part[2]) is list else [part[2]])]
-    if not seen or type(seen[0]) is not str or not all(type(one) is str and _NUMBER.fullmatch(one) for one in seen):
+    """Convert the text that transactions read to numbers, if only numbers were written and only text was read."""
+
+    def parts(kind: OpType | None) -> Iterator[Json]:
+        chosen = (op for op in ops if op.f == TRANSACTION and type(op.value) is list and kind in (None, op.type))
+        return (part for op in chosen for part in op.value if _is_part(part))
+
+    def reads() -> Iterator[Json]:
+        return (part for part in parts(OpType.OK) if part[0] == READ_PART and part[2] is not None)
+
+    seen = (value for part in reads() for value in (part[2] if type(part[2]) is list else [part[2]]))
+    if not all(type(one) is str and _NUMBER.fullmatch(one) for one in seen):
         return
-    if all(type(part[2]) is int for _, part in parts if part[0] != READ_PART):
-        for part in read:
+    if all(type(part[2]) is int for part in parts(None) if part[0] != READ_PART):
+        for part in reads():
             part[2] = [int(one) for one in part[2]] if type(part[2]) is list else int(part[2])
 
 

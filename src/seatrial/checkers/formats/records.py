@@ -18,12 +18,15 @@ from typing import Final, TypeAlias
 import msgspec
 
 from seatrial.checkers.formats import csv_table, edn, jepsen_log
-from seatrial.checkers.formats.decoding import StoredText, UnreadableHistory
+from seatrial.checkers.formats.decoding import DEPTH_MAX, TOO_DEEP, StoredText, UnreadableHistory
 from seatrial.history import Json, OpType
 
 _BLANK: Final = b" \t\r\n\0"  # a power cut leaves zeros where the last lines were
+_PARTS: Final = ("r", "w", "append", "read", "write", ":r", ":w", ":append")
 _NOT_CLIENTS: Final = ("nemesis", ":nemesis")  # Jepsen writes down its faults between the operations
 _Decode: TypeAlias = Callable[[str, int], tuple[Json, int]]  # text and position: the value there, and where it ends
+_NOT_BRACKETS: Final = bytes(set(range(256)) - set(b"[]{}"))
+_AS_SQUARE: Final = bytes.maketrans(b"{}", b"[]")
 _BETWEEN: Final = re.compile(r"[\s,\[\]]*")
 
 
@@ -31,7 +34,7 @@ class StoredOp(msgspec.Struct, gc=False):
     """What `history.Op` is, as others write it: `process` and `time` are Jepsen's names, and keys may be lists."""
 
     type: OpType
-    f: str
+    f: str = ""  # Elle does not require it of a transaction
     client: Json = None
     time_ns: Json = None
     index: Json = None  # the file's own; its place in time once that is known
@@ -42,6 +45,7 @@ class StoredOp(msgspec.Struct, gc=False):
     process: Json = None
     time: Json = None
     timestamp: Json = None
+    final: Json = msgspec.field(default=None, name="final?")  # Maelstrom's mark on a read after recovery
     line: Json = None  # where it stands in the file, whatever the file says of it
     number: Json = None  # by which reports name it: the file's own index, or how many records come before it
 
@@ -122,16 +126,22 @@ def read_records(path: Path) -> StoredRecords:
             rest.append(block)
             continue
         whole = b"".join((*rest, ended, newline))
+        if whole.isspace():
+            line, rest = line + whole.count(b"\n"), [after]
+            continue
         try:
             ops = decoder.decode_lines(whole)
         except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
             ops = []
         count = whole.count(b"\n")
         lines = range(line, line + count) if len(ops) == count else _lines_with_text(whole, line)
-        if len(ops) != len(lines):
+        if len(ops) != len(lines) or not all(op.f or is_transaction(op.value) for op in ops):
             # An array, objects over several lines, or damage: slower, and exact about where.
             rest = [whole, after, *blocks]
             break
+        if _may_be_deep(whole):
+            for op, number in zip(ops, lines, strict=True):
+                _require_shallow(msgspec.structs.astuple(op), number)
         if not records.fields and ops:
             records.fields = tuple(json.loads(whole.split(b"\n", lines[0] - line + 1)[lines[0] - line]))
         records.add(ops, lines)
@@ -145,9 +155,31 @@ def read_records(path: Path) -> StoredRecords:
     return records
 
 
+def is_transaction(value: Json) -> bool:
+    """Return whether a value is a list of micro-operations, such as `[["r", "x", null]]`."""
+    return type(value) is list and all(type(part) is list and len(part) > 1 and part[0] in _PARTS for part in value)
+
+
+def _may_be_deep(text: bytes) -> bool:
+    """Return False if the brackets of a text rule out deep nesting. This is much faster than walking its values."""
+    brackets = text.translate(_AS_SQUARE, _NOT_BRACKETS)
+    for _ in range(8):
+        brackets = brackets.replace(b"[]", b"")
+    return brackets.count(b"[") > DEPTH_MAX // 2
+
+
+def _require_shallow(values: Iterable[Json], line: int) -> None:
+    for _ in range(DEPTH_MAX):
+        nested = [one.values() if type(one) is dict else one for one in values if type(one) in (list, dict)]
+        if not nested:
+            return
+        values = [inner for one in nested for inner in one]
+    raise UnreadableHistory(TOO_DEEP, line)
+
+
 def _unknown_fields(records: StoredRecords) -> str:
     """What may be the keys or times under another name, where there are none."""
-    unknown = [name for name in records.fields if name and name not in StoredOp.__struct_fields__]
+    unknown = [name for name in records.fields if name and name not in StoredOp.__struct_encode_fields__]
     if not unknown:
         return ""
     lacking = [
@@ -167,10 +199,14 @@ def _lines_with_text(text: bytes, first: int) -> Sequence[int]:
 
 def _scan(text: bytes, line: int, records: StoredRecords) -> None:
     """Append the records of a text that begins on this line, whatever is around them and however they are written."""
-    before = 0
+    before, may_be_deep = 0, _may_be_deep(text)
     for count, (number, value) in enumerate(_values(text, line, records), 1):
         if isinstance(value, dict):
             records.fields = records.fields or tuple(value)
+            if may_be_deep:
+                _require_shallow(value.values(), number)
+            if value.get("f") is None and (is_transaction(value.get("value")) or value.get("process") in _NOT_CLIENTS):
+                value["f"] = ""
             if lacking := [name for name in ("type", "f") if name not in value]:
                 why = f"no record of an operation: it has no {lacking[0]}, but {', '.join(value) or 'nothing'}"
                 raise UnreadableHistory(f"{why}.  An operation has two records, its request and its answer", number)
@@ -222,7 +258,7 @@ def _objects(
             value, position = decode(text, position)
         except (json.JSONDecodeError, RecursionError) as error:
             if not records.ops or not _is_torn(text[position:], decode):
-                why = error.msg if isinstance(error, json.JSONDecodeError) else "brackets inside brackets, too deep"
+                why = error.msg if isinstance(error, json.JSONDecodeError) else TOO_DEEP
                 raise UnreadableHistory(f"damaged: {why}", line) from error
             records.warnings.append(f"line {line} is cut off, as after a kill: judged up to the line before")
             return

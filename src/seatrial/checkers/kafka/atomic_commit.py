@@ -15,7 +15,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
-from itertools import chain, islice
+from itertools import chain
 from typing import Final, NamedTuple
 
 from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
@@ -52,8 +52,11 @@ class AtomicCommit:
             *(_offset(transactions, there, *pair) for pair in answered if pair[0].f in ("read-offset", "fence")),
             _refusals([over for _, over in pairs if over is not None and over.type is not OpType.OK]),
         )
-        if anomalies := tuple(islice(found, ANOMALIES_MAX)):
-            return Verdict(checker=self.name, validity=Validity.INVALID, anomalies=anomalies)
+        if anomalies := tuple(found):
+            stats = {"anomalies": dict(Counter(anomaly.name for anomaly in anomalies))}
+            return Verdict(
+                checker=self.name, validity=Validity.INVALID, anomalies=anomalies[:ANOMALIES_MAX], stats=stats
+            )
         if not is_whole:
             reason = "not all partitions were read in the end: a transaction may be lost"
             return Verdict(checker=self.name, validity=Validity.UNKNOWN, reason=reason)

@@ -10,6 +10,7 @@ Rule: a transaction of which nobody heard the outcome may be there or not, but w
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final, NamedTuple, TypedDict
 
@@ -70,6 +71,7 @@ class ExactlyOnce:
         }
         anomalies = tuple(_first_of_each(found))
         if anomalies:
+            stats["anomalies"] = dict(Counter(anomaly.name for anomaly in found))
             return Verdict(checker=self.name, validity=Validity.INVALID, anomalies=anomalies, stats=stats)
         if finished is None:
             reason = "nobody processed at last what was left, and read the whole output: an effect may be missing"

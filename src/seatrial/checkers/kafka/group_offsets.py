@@ -10,6 +10,7 @@ Knows nothing of clients.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple, TypedDict
 
@@ -66,7 +67,13 @@ class GroupOffsets:
             "of them again": sum(len(times) - 1 for times in given.values()),
         }
         if anomalies:
-            return Verdict(checker=self.name, validity=Validity.INVALID, anomalies=tuple(anomalies), stats=stats)
+            counts: Counter[str] = Counter()
+            listed = []
+            for anomaly in anomalies:
+                counts[anomaly.name] += 1
+                listed += [anomaly] if counts[anomaly.name] <= ANOMALIES_MAX else []
+            stats["anomalies"] = dict(counts)
+            return Verdict(checker=self.name, validity=Validity.INVALID, anomalies=tuple(listed), stats=stats)
         if not drains:
             reason = "nobody read at last what the group had left: a record that is missing may be there"
             return Verdict(checker=self.name, validity=Validity.UNKNOWN, reason=reason, stats=stats)
@@ -93,7 +100,6 @@ def _given(history: History) -> Mapping[tuple[str, int], list[tuple[int, Json]]]
 
 
 def _never_given(history: History, given: Mapping[tuple[str, int], Sequence[tuple[int, Json]]]) -> Iterator[Anomaly]:
-    lost = wrong = 0
     offsets = {(partition, str(value)): offset for (partition, offset), times in given.items() for _, value in times}
     for begun, over in _done(history):
         if begun.f != "append":
@@ -103,11 +109,11 @@ def _never_given(history: History, given: Mapping[tuple[str, int], Sequence[tupl
         if offset is None or offset < 0:  # its producer was not told
             offset = offsets.get((partition, str(value)), offset)
         times = given.get((partition, offset), ())
-        if not times and (lost := lost + 1) <= ANOMALIES_MAX:
+        if not times:
             message = f"value {value} was acknowledged at offset {offset} of {begun.key}, and the group never got it"
             yield Anomaly(name="never-delivered", message=message, ops=(begun.index, over.index), key=begun.key)
         others = [(index, other) for index, other in times if other != value]
-        if others and (wrong := wrong + 1) <= ANOMALIES_MAX:
+        if others:
             index, other = others[0]
             message = f"offset {offset} of {begun.key} was acknowledged for {value}, and the group got {other}"
             yield Anomaly(name="wrong-record", message=message, ops=(over.index, index), key=begun.key)
@@ -131,13 +137,13 @@ def _gone_back(commits: Mapping[str, list[_Seen]], views: Mapping[str, list[_See
     for partition in sorted(views):
         known = sorted([*commits.get(partition, ()), *views[partition]], key=lambda seen: seen.ended_ns)
         highest: _Seen | None = None
-        position = found = 0
+        position = 0
         for view in sorted(views[partition], key=lambda seen: seen.begun_ns):
             while position < len(known) and known[position].ended_ns < view.begun_ns:
                 if highest is None or known[position].offset > highest.offset:
                     highest = known[position]
                 position += 1
-            if highest is not None and view.offset < highest.offset and (found := found + 1) <= ANOMALIES_MAX:
+            if highest is not None and view.offset < highest.offset:
                 message = (
                     f"partition {partition}: the committed offset was {highest.offset}, and later it was {view.offset}"
                 )

@@ -20,7 +20,7 @@ from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
 from seatrial.checkers.kafka.log_columns import LogColumns, LogHistory
 from seatrial.checkers.kafka.log_order import VersionOrder
 from seatrial.checkers.kafka.log_records import Append, PartitionRecords, Read, Value, partitions
-from seatrial.history import History, OpType
+from seatrial.history import History, Json, OpType
 
 _SHOWN_MAX: Final = 5  # anomalies of one name in one partition; the rest are only counted
 
@@ -55,13 +55,14 @@ class PartitionLog:
                     shown.append(anomaly)
             counts += here
         acknowledged = sum(partition.acknowledged for partition in judged) + sum(log.acknowledged for log in sound)
-        stats = {
+        stats: dict[str, Json] = {
             "partitions": len(judged) + len(sound),
             "appends": sum(len(records.appends) for records in found.values()) + sum(log.sent for log in sound),
             "acknowledged": acknowledged,
             "reads": sum(len(records.reads) for records in found.values()) + sum(log.answered for log in sound),
             "anomalies": dict(counts),
         }
+        verdict = partial(verdict, examined=stats["appends"] + stats["reads"])
         if shown:
             return verdict(validity=Validity.INVALID, anomalies=tuple(shown), reason=undecided, stats=stats)
         if undecided:

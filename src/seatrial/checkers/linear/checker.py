@@ -107,7 +107,8 @@ class Linearizability:
         judged.judge({key: columns for key, columns in by_key.items() if key not in malformed})
         bad = [key for key, finding in judged.findings.items() if finding.linearizable is False]
         undecided = {key: finding for key, finding in judged.findings.items() if finding.linearizable is None}
-        stats = {
+        verdict = partial(verdict, examined=sum(map(len, by_key.values())))
+        stats: dict[str, Json] = {
             "keys": len(by_key),
             "operations": sum(map(len, by_key.values())),
             "keys_searched": sum(finding.method == "search" for finding in judged.findings.values()),
@@ -117,6 +118,7 @@ class Linearizability:
         reason = _undecided(undecided) if undecided else ""
         if bad:
             anomalies = tuple(judged.anomalies.values())
+            stats["anomalies"] = {"nonlinearizable": len(bad)}
             return verdict(validity=Validity.INVALID, anomalies=anomalies, reason=reason, stats=stats)
         return verdict(validity=Validity.UNKNOWN if undecided else Validity.VALID, reason=reason, stats=stats)
 

@@ -1,34 +1,41 @@
-"""The checker of transactions: is there an order of them, as strict as a consistency level asks, that explains every
-answer?
+"""The transaction checker: does some execution that an isolation level allows explain every response?
 
-Anomalies are those of Adya's thesis under the names that Elle gives them (Kingsbury and Alvaro, VLDB 14(3), 2020).
+Anomalies are those of Adya's thesis, under the names that Elle gives them (Kingsbury and Alvaro, VLDB 14(3), 2020).
+The checker looks for cycles among the dependencies that the reads prove, and then searches for an order of the writes
+that the reads leave open.
 
-Rule: an anomaly is told with the transactions that show it, and with the reason why each must come before the next.
-What nobody answered may have happened or not: it counts once somebody saw its effect.
+Invariant: an anomaly lists every transaction that its argument uses, and the reason for each edge. A transaction with
+an unknown outcome counts as committed once one of its writes is read.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import Final, Protocol
 
 from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
-from seatrial.checkers.budget import OutOfBudget
+from seatrial.checkers.budget import OutOfBudget, paused_gc
+from seatrial.checkers.txn import levels
 from seatrial.checkers.txn.cycles import cycles
-from seatrial.checkers.txn.graph import PROCESS, REALTIME, Dependencies, Edge
-from seatrial.checkers.txn.levels import STRONGEST, forbids, weakest_broken
+from seatrial.checkers.txn.graph import KIND_NAMES, PROCESS, REALTIME, Dependencies, Edge
+from seatrial.checkers.txn.levels import STRONGEST, forbids
 from seatrial.checkers.txn.ops import (
     Find,
     MalformedTransaction,
     Transaction,
     Transactions,
     described,
+    identity,
     shown,
+    shown_identity,
     transactions,
+    written,
 )
+from seatrial.checkers.txn.version_orders import Refutation, VersionOrders, explain_order
+from seatrial.checkers.txn.writes import Footprint
 from seatrial.history import History, Json
 
 _SHOWN_MAX: Final = 5  # anomalies of one name; the rest are only counted
@@ -36,7 +43,7 @@ _READABLE_MAX: Final = 8  # transactions of a cycle
 
 
 class Objects(Protocol):
-    """What the transactions worked on, and what it says about their order."""
+    """The objects that the transactions used, and the dependencies that they prove."""
 
     undecided: list[str]
     reads: int
@@ -45,10 +52,16 @@ class Objects(Protocol):
 
     def why(self, edge: Edge, source: str, target: str) -> str: ...
 
+    def find_fractured_reads(self, suspects: Collection[int], find: Find) -> None: ...
+
+    def levels_to_search(self, *, has_cycles: bool) -> Collection[str]: ...
+
+    def footprint(self, number: int) -> Footprint | None: ...
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Transactional:
-    """Transactions on objects of one kind, judged at a consistency level."""
+    """A checker of transactions on objects of one kind, at one isolation level."""
 
     name: str
     operations: frozenset[str]
@@ -57,12 +70,14 @@ class Transactional:
 
     def check(self, evidence: Evidence) -> Verdict:
         verdict = partial(Verdict, checker=self.name)
-        found = _Found(self.consistency, evidence.history)
+        found = _Found(levels.canonical(self.consistency), evidence.history)
         try:
-            known = transactions(evidence.history, self.operations)
-            objects = self.objects(known, found.add)
-            found.undecided += objects.undecided
-            found.look_for_cycles(known.possible, objects)
+            with paused_gc():
+                known = transactions(evidence.history, self.operations)
+                found.examined = len(known.possible) + len(known.aborted)
+                objects = self.objects(known, found.add)
+                found.undecided += objects.undecided
+                found.analyze(known.possible, objects)
             if not objects.reads:
                 found.undecided.append("nothing to check: no transaction that read anything was answered")
         except MalformedTransaction as error:
@@ -71,19 +86,23 @@ class Transactional:
             found.undecided.append(str(limit))
         reason = "; ".join(found.undecided[:3])
         validity = Validity.INVALID if found.shown else Validity.UNKNOWN if reason else Validity.VALID
-        return verdict(validity=validity, anomalies=tuple(found.shown), reason=reason, stats=found.stats())
+        return verdict(
+            validity=validity, anomalies=tuple(found.shown), reason=reason, stats=found.stats(), examined=found.examined
+        )
 
 
 class _Found:
-    """What is known so far: it stands whenever time or memory runs out."""
+    """The findings so far, which remain valid if time or memory runs out."""
 
     def __init__(self, consistency: str, history: History) -> None:
         self.shown: list[Anomaly] = []
         self.undecided: list[str] = []
+        self.examined = 0
         self._consistency = consistency
         self._history = history
         self._counts: Counter[str] = Counter()
         self._transactions = 0
+        self._unproven: set[str] = set()
 
     def add(
         self,
@@ -91,13 +110,13 @@ class _Found:
         message: str,
         involved: Sequence[Transaction],
         key: Json = None,
-        because: Sequence[str] = (),
+        argument: Mapping[str, Json] | None = None,
     ) -> None:
         self._counts[name] += 1
-        if self._counts[name] > _SHOWN_MAX or not forbids(self._consistency, name):
+        if not self._is_listed(name, self._counts[name]):
             return
-        ops = sorted(index for one in involved for index in (one.begin, one.completion) if index is not None)
-        detail: dict[str, Json] = {"because": [*because]} if because else {}
+        ops = sorted({index for one in involved for index in (one.begin, one.completion) if index is not None})
+        detail: dict[str, Json] = {"known_as": levels.familiar_name(name), **(argument or {})}
         detail["core"] = [_row(f"T{place}", one) for place, one in enumerate(involved, 1)]
         self.shown.append(
             Anomaly(
@@ -110,16 +129,37 @@ class _Found:
             )
         )
 
-    def look_for_cycles(self, possible: Sequence[Transaction], objects: Objects) -> None:
+    def _is_listed(self, name: str, count: int) -> bool:
+        return count <= _SHOWN_MAX and forbids(self._consistency, name)
+
+    def analyze(self, possible: Sequence[Transaction], objects: Objects) -> None:
         self._transactions = len(possible)
         graph = Dependencies(len(possible))
         objects.connect(graph)
         for before, after in _successive(possible):
             graph.add(before, after, PROCESS)
         graph.add_times([(one.begin, one.end) for one in possible])
+        tangled = graph.tangled()
+        self._add_cycles(graph, tangled, possible, objects)
+        # A fractured read is also a cycle. It is listed only if the level allows that cycle.
+        objects.find_fractured_reads([n for n in tangled if n < graph.count], self._count if self.shown else self.add)
+        orders = VersionOrders(possible, objects.footprint)
+        self._unproven = orders.unproven
+        for refutation in orders.refutations(objects.levels_to_search(has_cycles=bool(tangled)), [*self._counts]):
+            if self.shown:
+                self._count(refutation.name)
+            else:
+                self._add_refutation(refutation, orders)
+
+    def _count(self, name: str, *_: object) -> None:
+        self._counts[name] += 1
+
+    def _add_cycles(
+        self, graph: Dependencies, tangled: Sequence[int], possible: Sequence[Transaction], objects: Objects
+    ) -> None:
         long: list[tuple[str, list[Edge]]] = []
         try:
-            for name, cycle in cycles(graph):
+            for name, cycle in cycles(graph, tangled):
                 if len(cycle) > _READABLE_MAX:
                     long.append((name, cycle))
                 else:
@@ -127,30 +167,76 @@ class _Found:
         finally:
             for name, cycle in long:
                 if self.shown:
-                    self._counts[name] += 1  # what is shown says it in fewer words
+                    self._count(name)  # a shorter argument is listed already
                 else:
                     self._add_cycle(name, cycle, possible, objects)
 
     def _add_cycle(self, name: str, cycle: list[Edge], possible: Sequence[Transaction], objects: Objects) -> None:
+        if not self._is_listed(name, self._counts[name] + 1):
+            self._count(name)
+            return
         first = min(range(len(cycle)), key=lambda place: possible[cycle[place].source].begin)
         cycle = cycle[first:] + cycle[:first]
         names = {edge.source: f"T{place}" for place, edge in enumerate(cycle, 1)}
-        because = [
-            f"{names[edge.source]} comes before {names[edge.target]}: {_why(edge, names, possible, objects)}"
+        edges = [
+            _edge(names[edge.source], names[edge.target], edge.kind, _why(edge, names, possible, objects))
             for edge in cycle
         ]
+        because = [*map(_sentence, edges)]
         message = "; ".join(because[:_READABLE_MAX])
         if len(because) > _READABLE_MAX:
             message += f"; and so on through {len(because)} transactions, back to T1"
-        self.add(name, message, [possible[edge.source] for edge in cycle], because=because)
+        involved = [possible[edge.source] for edge in cycle]
+        argument: dict[str, Json] = {"because": because, "edges": edges}
+        if name == "G-single" and _is_lost_update(involved):
+            argument["known_as"] = levels.familiar_name("lost-update")
+        self.add(name, message, involved, argument=argument)
+
+    def _add_refutation(self, refutation: Refutation, orders: VersionOrders) -> None:
+        names = {number: f"T{place}" for place, number in enumerate(refutation.members, 1)}
+        because: list[str] = []
+        cases: list[dict[str, Json]] = []
+        for assumed, cycle in refutation.cases:
+            condition = " and ".join(
+                f"{names[link.source]} wrote {shown_identity(link.key)} before {names[link.target]}"
+                for link in assumed
+                if link.key is not None
+            )
+            edges = [_edge(names[one.source], names[one.target], one.kind, orders.explain(one, names)) for one in cycle]
+            cases.append({"if": condition, "edges": edges})
+            because += [f"If {condition}, there is this cycle:"] if condition else []
+            because += map(_sentence, edges)
+        argument = {"because": because, "edges": cases[-1]["edges"], "cases": cases}
+        lead = "every order of the writes leads to a cycle. " if len(cases) > 1 else ""
+        message = lead + "; ".join(because).replace(":; ", ": ")
+        self.add(refutation.name, message, [orders.transactions[number] for number in names], argument=argument)
 
     def stats(self) -> dict[str, Json]:
+        broken = levels.weakest_broken(tuple(self._counts))
+        holding = () if self.undecided else levels.strongest_holding(tuple(self._counts))
+        unproven = [one for one in (self._consistency, *holding) if levels.implied(one) & self._unproven]
         return {
             "consistency": self._consistency,
             "transactions": self._transactions,
             "anomalies": dict(self._counts),
-            "not": [*weakest_broken(tuple(self._counts))],
+            "not": [*broken],
+            "holds": [*holding],
+            "unproven": [*dict.fromkeys(unproven)],
         }
+
+
+def _edge(source: str, target: str, kind: int, why: str) -> dict[str, Json]:
+    return {"from": source, "to": target, "kind": KIND_NAMES[kind], "why": why}
+
+
+def _sentence(edge: Mapping[str, Json]) -> str:
+    return f"{edge['from']} comes before {edge['to']}: {edge['why']}"
+
+
+def _is_lost_update(involved: Sequence[Transaction]) -> bool:
+    """Return whether every transaction of a cycle writes the one key that they have in common."""
+    used = set.intersection(*({identity(part[1]) for part in one.operations} for one in involved))
+    return len(used) == 1 and all(used & {identity(key) for key, _ in written(one)} for one in involved)
 
 
 def _row(name: str, one: Transaction) -> dict[str, Json]:
@@ -165,20 +251,18 @@ def _row(name: str, one: Transaction) -> dict[str, Json]:
 
 
 def _successive(possible: Sequence[Transaction]) -> Iterator[tuple[int, int]]:
-    """Each client's transactions, one after the other; after one that nobody answered, none surely follows."""
+    """Yield the consecutive transactions of each client. Nothing follows one with an unknown outcome."""
     latest: dict[int, int] = {}
     for number, one in enumerate(possible):
         before = latest.get(one.client)
         if before is not None and (end := possible[before].end) is not None and end < one.begin:
             yield before, number
-        if one.is_ok:
+        if one.end is not None:
             latest[one.client] = number
 
 
 def _why(edge: Edge, names: dict[int, str], possible: Sequence[Transaction], objects: Objects) -> str:
     source, target = names[edge.source], names[edge.target]
-    if edge.kind == PROCESS:
-        return f"client {possible[edge.source].client} ran one after the other"
-    if edge.kind == REALTIME:
-        return f"{source} had ended when {target} began"
+    if edge.kind in (PROCESS, REALTIME):
+        return explain_order(edge.kind, possible[edge.source], source, target)
     return objects.why(edge, source, target)

@@ -14,11 +14,11 @@ from itertools import islice
 from typing import Final
 
 from seatrial.checkers.txn.graph import (
+    BY_SESSION,
     BY_TIME,
     PROCESS,
     REALTIME,
     RW,
-    UNREAD,
     WR,
     WW,
     Dependencies,
@@ -28,23 +28,20 @@ from seatrial.checkers.txn.graph import (
 )
 
 TRIED_MAX: Final = 24  # edges of one set of transactions through which a short cycle is looked for
-SETS_MAX: Final = 8  # of transactions that come before each other, of each kind
+SHORTENED_MAX: Final = 8  # components of each kind that get this effort; any cycle will do to count the others
 _ORDERS: Final[Sequence[frozenset[int]]] = (frozenset(), frozenset({PROCESS}), frozenset({PROCESS, REALTIME}))
 
 
-def cycles(graph: Dependencies) -> Iterator[tuple[str, list[Edge]]]:
-    """Cycles with their names, the worst first; of each kind only some."""
-    nodes = graph.cyclic()
-    everything = frozenset({WW, WR, RW, UNREAD, PROCESS, REALTIME, BY_TIME})
-    tangled = [node for knot in graph.components(nodes, everything) for node in knot]
+def cycles(graph: Dependencies, tangled: Sequence[int]) -> Iterator[tuple[str, list[Edge]]]:
+    """Yield named cycles, the worst first: one of each kind for every strongly connected component."""
     told: set[frozenset[Edge]] = set()
     for order in _ORDERS if tangled else ():
-        anti = {RW, BY_TIME} if REALTIME in order else {RW}
+        anti = {RW, BY_SESSION, BY_TIME} if REALTIME in order else {RW, BY_SESSION} if order else {RW}
         for needed, kinds, apart in (
             ({WW}, {WW}, False),
             ({WR}, {WW, WR}, False),
-            (anti, {WW, WR, UNREAD} | anti, True),
-            (anti, {WW, WR, UNREAD} | anti, False),
+            (anti, {WW, WR} | anti, True),
+            (anti, {WW, WR} | anti, False),
         ):
             # What the order adds is new; without it, what these kinds have and the ones before had not.
             through = order | (anti & kinds - {RW}) if order else needed
@@ -57,11 +54,12 @@ def cycles(graph: Dependencies) -> Iterator[tuple[str, list[Edge]]]:
 def _some(
     graph: Dependencies, nodes: Sequence[int], kinds: Collection[int], through: Collection[int], *, apart: bool
 ) -> Iterator[list[Edge]]:
-    """A short cycle of each of the first sets of transactions that come before each other by edges of these kinds."""
-    for knot in islice(graph.components(nodes, kinds, apart=apart), SETS_MAX):
+    """Yield a short cycle for each component that is strongly connected by edges of these kinds."""
+    for place, knot in enumerate(graph.components(nodes, kinds, apart=apart)):
+        tried = TRIED_MAX if place < SHORTENED_MAX else 1
         inside = {state // 2 for state in knot} if apart else set(knot)
-        edges = [*islice(graph.edges(knot, through, apart=apart), TRIED_MAX)]
-        edges = edges or [*islice(graph.edges(knot, kinds, apart=apart), TRIED_MAX)]
+        edges = [*islice(graph.edges(knot, through, apart=apart), tried)]
+        edges = edges or [*islice(graph.edges(knot, kinds, apart=apart), tried)]
         found = [cycle for edge in edges if (cycle := graph.cycle(edge, inside, kinds, apart=apart))]
         assert found, "each edge inside such a set lies on a cycle"
         yield min(found, key=lambda cycle: (anti_count(cycle), len(cycle)))
@@ -70,11 +68,11 @@ def _some(
 def name_of(cycle: Sequence[Edge]) -> str:
     """What Adya and Elle call it."""
     kinds = {edge.kind for edge in cycle}
-    count = anti_count(cycle) or int(UNREAD in kinds)
+    count = anti_count(cycle)
     if count:
         name = "G-single" if count == 1 else "G2-item" if has_adjacent(cycle) else "G-nonadjacent"
     else:
         name = "G1c" if WR in kinds else "G0"
     if kinds & {REALTIME, BY_TIME}:
         return f"{name}-realtime"
-    return f"{name}-process" if PROCESS in kinds else name
+    return f"{name}-process" if kinds & {PROCESS, BY_SESSION} else name

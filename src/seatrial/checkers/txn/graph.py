@@ -18,12 +18,13 @@ RW: Final = 2  # the first read what the second's write follows
 BY_TIME: Final = 3  # as RW, where only the order in time says what follows what
 PROCESS: Final = 4  # the same client ran them one after the other
 REALTIME: Final = 5  # the first had ended before the second began
-UNREAD: Final = 6  # the second wrote what nobody read, so that it follows the first one's write unless it was lost
+BY_SESSION: Final = 6  # as RW, where only the order of one client's transactions orders the versions
 _PASS: Final = 7  # from a node that stands for no transaction: the edge goes on as the kind that it began with
 _BITS: Final = 3
 _KIND: Final = (1 << _BITS) - 1
-_ANTI: Final = frozenset({RW, BY_TIME})
+_ANTI: Final = frozenset({RW, BY_TIME, BY_SESSION})
 _ORDERS: Final = frozenset({PROCESS, REALTIME})
+KIND_NAMES: Final = ("ww", "wr", "rw", "rw", "process", "realtime", "rw")  # by kind, as Elle labels edges
 
 
 class Edge(NamedTuple):
@@ -106,6 +107,11 @@ class Dependencies:
                 if not incoming[target]:
                     free.append(target)
         return [node for node, count in enumerate(incoming) if count] if len(free) < len(out) else []
+
+    def tangled(self) -> list[int]:
+        """Return the nodes that lie on a cycle."""
+        nodes = self.cyclic()
+        return [node for component in self.components(nodes, range(_PASS)) for node in component] if nodes else []
 
     def components(self, nodes: Iterable[int], kinds: Collection[int], *, apart: bool = False) -> list[list[int]]:
         """Sets of nodes that reach each other by edges of these kinds; only those with more than one state.

@@ -8,7 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 from functools import cache
-from typing import Final
+from typing import Any, Final
+
+from seatrial.inputs.suggestions import unknown
 
 STRONGEST: Final = "strict-serializable"
 
@@ -33,6 +35,23 @@ _IMPLIES: Final[Mapping[str, tuple[str, ...]]] = {
 }
 LEVELS: Final = tuple(_IMPLIES)
 
+# Other names of the levels, as Elle and Adya write them.
+ALIASES: Final[Mapping[str, str]] = {
+    "strong-serializable": STRONGEST,
+    "conflict-serializable": "serializable",
+    "PL-1": "read-uncommitted",
+    "PL-2": "read-committed",
+    "PL-CS": "cursor-stability",
+    "PL-2.99": "repeatable-read",
+    "PL-SI": "snapshot-isolation",
+    "PL-3": "serializable",
+    "PL-SS": STRONGEST,
+    "strong-session-PL-1": "strong-session-read-uncommitted",
+    "strong-session-PL-2": "strong-session-read-committed",
+    "strong-PL-1": "strong-read-uncommitted",
+    "strong-PL-2": "strong-read-committed",
+}
+
 _READ_COMMITTED: Final = ("read-committed",)
 
 # Each anomaly with what it is, and the weakest levels that rule it out.
@@ -50,6 +69,11 @@ ANOMALIES: Final[Mapping[str, tuple[str, tuple[str, ...]]]] = {
     "incompatible-order": ("two lists were read of which neither can have become the other", _READ_COMMITTED),
     "future-read": ("a transaction read what it wrote only afterwards", _READ_COMMITTED),
     "lost-update": ("two transactions read the same value and both wrote upon it", ("cursor-stability",)),
+    "non-monotonic-view": (
+        "a transaction saw a write of another one, and a later read missed a write of that one",
+        ("monotonic-atomic-view",),
+    ),
+    "fractured-read": ("a transaction saw some writes of another one and missed others", ("read-atomic",)),
     "internal": ("a transaction's reads contradict what it read and wrote before", ("read-atomic",)),
     "G-single": (
         "a cycle with one read that lacks what another transaction of the cycle wrote (read skew)",
@@ -70,6 +94,37 @@ _WITH_ORDER: Final[Mapping[str, tuple[str, str]]] = {
 }
 PROCESS: Final = "-process"  # the same cycle, which takes the order of one client's transactions
 REALTIME: Final = "-realtime"  # or that of time
+_FAMILIAR: Final[Mapping[str, str]] = {
+    "G0": "write cycle",
+    "G1a": "aborted read",
+    "G1b": "intermediate read",
+    "G1c": "circular information flow",
+    "G-single": "read skew",
+    "G-single-process": "stale read within a session",
+    "G-single-realtime": "stale read",
+    "G-nonadjacent": "long fork",
+    "G2-item": "write skew",
+    "lost-update": "lost update",
+}
+
+
+def canonical(level: str) -> str:
+    """Return the name in LEVELS of a level. Raises ValueError for an unknown level."""
+    name = level.removeprefix(":")
+    name = ALIASES.get(name, name)
+    if name not in _IMPLIES:
+        raise ValueError(unknown("consistency level", level, LEVELS))
+    return name
+
+
+def familiar_name(anomaly: str) -> str:
+    """Return the common name of an anomaly, or an empty string if it has no other name."""
+    return _FAMILIAR.get(anomaly) or _FAMILIAR.get(anomaly.removesuffix(PROCESS).removesuffix(REALTIME), "")
+
+
+def uses_real_time(level: str) -> bool:
+    """Return whether the level depends on when each transaction was invoked."""
+    return "strong-read-uncommitted" in implied(level)
 
 
 def ruled_out_by(anomaly: str) -> tuple[str, ...]:
@@ -86,6 +141,7 @@ def implied(level: str) -> frozenset[str]:
     return frozenset({level}).union(*map(implied, _IMPLIES[level]))
 
 
+@cache
 def forbids(level: str, anomaly: str) -> bool:
     """Whether a system of this level never shows the anomaly."""
     return not implied(level).isdisjoint(ruled_out_by(anomaly))
@@ -95,3 +151,32 @@ def weakest_broken(anomalies: Collection[str]) -> tuple[str, ...]:
     """The levels that these anomalies disprove, without those that imply another such one."""
     broken = {level for level in LEVELS if any(forbids(level, anomaly) for anomaly in anomalies)}
     return tuple(level for level in LEVELS if level in broken and implied(level) & broken == {level})
+
+
+def strongest_holding(anomalies: Collection[str]) -> tuple[str, ...]:
+    """Return the levels that allow these anomalies, without those that another such level implies."""
+    holding = [level for level in LEVELS if not any(forbids(level, anomaly) for anomaly in anomalies)]
+    return tuple(level for level in holding if sum(level in implied(other) for other in holding) == 1)
+
+
+def describe(stats: Mapping[str, Any]) -> list[str]:
+    """Return lines that name the level checked and the levels that hold and fail, from the stats of a verdict."""
+    if "holds" not in stats:
+        return []
+    unproven = [level for level in stats["holds"] if level in stats["unproven"]]
+    lists = (
+        ("Level checked", [stats["consistency"]]),
+        ("Strongest levels that hold", [level for level in stats["holds"] if level not in unproven]),
+        ("No anomaly found (not a proof, because the order of writes was searched only in part)", unproven),
+        ("Weakest levels that fail", stats["not"]),
+    )
+    return [f"{title}: {', '.join(names)}" for title, names in lists if names]
+
+
+def without_real_time(stats: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the stats of a verdict without the claim that a level with real time holds."""
+    holding = {weaker for level in stats["holds"] for weaker in implied(level) if not uses_real_time(weaker)}
+    strongest = [
+        level for level in LEVELS if sum(level in implied(other) for other in holding) == 1 and level in holding
+    ]
+    return {**stats, "holds": strongest, "unproven": strongest if stats["unproven"] else []}

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, field
-from itertools import pairwise
+from itertools import pairwise, permutations
 from typing import Final
 
-from seatrial.checkers.txn.graph import RW, UNREAD, WR, WW, Dependencies, Edge
+from seatrial.checkers.txn.graph import RW, WR, WW, Dependencies, Edge
+from seatrial.checkers.txn.levels import LEVELS
 from seatrial.checkers.txn.ops import (
     READ,
     Find,
@@ -16,10 +17,11 @@ from seatrial.checkers.txn.ops import (
     Transactions,
     identity,
     shown,
+    shown_identity,
     value_of,
     written,
 )
-from seatrial.checkers.txn.writes import NOBODY, Known, TransactionObjects
+from seatrial.checkers.txn.writes import NOBODY, UNORDERED, Known, TransactionObjects
 from seatrial.history import Json
 
 APPEND: Final = "append"
@@ -34,8 +36,17 @@ class _List(Known):
     updates: list[tuple[int, int]] = field(default_factory=list)  # length as read, and who then appended
     is_ordered: bool = True  # every list is a beginning of the longest, which has nothing twice
     places: dict[Identity, int] = field(default_factory=dict)  # of values in the longest
-    # By place in the longest: who appended the first value that is there or further on.
-    following: list[int] = field(default_factory=list)
+    order: list[int] = field(default_factory=list)  # the writer of each value in the longest
+    unread: list[int] = field(default_factory=list)  # committed writers of values that no read contains
+    previous: dict[Identity, Identity] = field(default_factory=dict)  # the value that the same writer appended before
+
+
+def _own_reads(here: _List, number: int) -> Iterator[list[Json]]:
+    """Yield the reads of the transaction that is being entered."""
+    for reader, read in reversed(here.reads):
+        if reader != number:
+            return
+        yield read
 
 
 class ListAppend(TransactionObjects[_List]):
@@ -48,39 +59,39 @@ class ListAppend(TransactionObjects[_List]):
 
     def _enter(self, number: int, one: Transaction) -> None:
         known: dict[Identity, list[Json]] = {}  # as last read
-        since: dict[Identity, list[Json]] = {}  # what it appended after that
-        latest: dict[Identity, Identity] = {}  # the last value that it appended
-        is_ok = one.is_ok
+        since: dict[Identity, list[Json]] = {}  # the values appended after that read
+        latest: dict[Identity, Identity] = {}  # the last value appended
+        is_ok, objects = one.end is not None, self._objects
         for part in one.operations:
-            here, name, value = self._object(part[1]), identity(part[1]), value_of(part)
+            key, value = part[1], part[2] if len(part) == 3 else None
+            name = key if type(key) is int or type(key) is str else identity(key)
+            here = objects.get(name) or self._object(key)
             if part[0] == APPEND:
-                appended = identity(value)
+                appended = value if type(value) is int else identity(value)
                 here.writers[appended] = NOBODY if appended in here.writers else number
                 if name in latest:
                     here.followed.add(latest[name])
+                    here.previous[appended] = latest[name]
                 elif name in known:
                     here.updates.append((len(known[name]), number))
                 latest[name] = appended
-                if is_ok:
-                    since.setdefault(name, []).append(value)
-                    if name in known and value in known[name]:
-                        here.ahead.append((number, value))
-                continue
-            if not is_ok:
-                continue
-            read = [] if value is None else value
-            if type(read) is not list:
-                self.undecided.append(f"{shown(part[1])} was read as {shown(value)}, which is no list")
-                continue
-            self.reads += 1
-            own = since.pop(name, [])
-            before = known.get(name)
-            if read != (before if before is not None else read[: max(len(read) - len(own), 0)]) + own:
-                self._disagree(here, one, read, before, own)
-            known[name] = read
-            here.reads.append((number, read))
-            if here.reader == NOBODY or len(read) > len(here.longest):
-                here.longest, here.reader = read, number
+                since.setdefault(name, []).append(value)
+                if name in known and any(value in read for read in _own_reads(here, number)):
+                    here.ahead.append((number, value))
+            elif is_ok:
+                read = [] if value is None else value
+                if type(read) is not list:
+                    self.undecided.append(f"{shown(key)} was read as {shown(value)}, which is not a list")
+                    continue
+                self.reads += 1
+                if name in latest or name in known:
+                    own, before = since.pop(name, []), known.get(name)
+                    if read != (before if before is not None else read[: max(len(read) - len(own), 0)]) + own:
+                        self._disagree(here, one, read, before, own)
+                known[name] = read
+                here.reads.append((number, read))
+                if len(read) > len(here.longest) or here.reader == NOBODY:
+                    here.longest, here.reader = read, number
 
     def _disagree(
         self, here: _List, one: Transaction, read: list[Json], before: list[Json] | None, own: list[Json]
@@ -103,7 +114,8 @@ class ListAppend(TransactionObjects[_List]):
             message = f"T1 read {shown(value)} of {shown(here.key)} before it appended it itself"
             self._find("future-read", message, here, self._all[number])
         longest = here.longest
-        names = [identity(value) for value in longest]
+        names = [value if type(value) is int else identity(value) for value in longest]
+        here.order = [here.writers.get(name, NOBODY) for name in names]
         here.places = {name: place for place, name in enumerate(names)}
         if len(here.places) < len(names):
             here.is_ordered = False
@@ -113,32 +125,28 @@ class ListAppend(TransactionObjects[_List]):
         for number, read in here.reads:
             if read != longest[: len(read)]:
                 self._incompatible(here, number, read)
-        if here.reader != NOBODY:
+        if NOBODY in here.order:
             self._sources(here, here.reader, longest)
+        else:
+            for writer in here.order:
+                self._happened[writer] = True
         if here.is_ordered:
-            self._turned_round(here, names)
+            self._check_program_order(here)
             self._lost_updates(here)
-        for number, read in here.reads:
+        for number, read in here.reads if here.followed else ():
             last = identity(read[-1]) if read else ""
             if read and last in here.followed and (writer := here.writers[last]) != number:
                 message = f"T1 read {shown(here.key)} up to {shown(read[-1])}, behind which T2 appended more to it"
                 self._find("G1b", message, here, self._all[number], self._all[writer])
 
-    def _turned_round(self, here: _List, names: Sequence[Identity]) -> None:
-        """What one transaction appended stands as it appended it."""
-        writers = here.writers
-        own = [
-            (one, behind) for one, behind in pairwise(names) if one in writers and writers[one] == writers.get(behind)
-        ]
-        appended = {value: place for place, value in enumerate(writers)} if own else {}
-        for one, following in own:
-            if appended[one] > appended[following]:
-                value = shown(here.longest[here.places[following]])
-                message = (
-                    f"T1 read {shown(here.key)} with {value} behind {shown(one)}, and T2 had appended {value} first"
-                )
-                involved = self._all[here.reader], self._all[writers[one]]
-                self._find("incompatible-order", message, here, *involved)
+    def _check_program_order(self, here: _List) -> None:
+        """Check that the appends of each transaction appear in the order in which it made them."""
+        for value, earlier in here.previous.items():
+            if value in here.places and here.places.get(earlier, UNORDERED) > here.places[value]:
+                first, second = shown_identity(earlier), shown_identity(value)
+                found = f"{first} behind {second}" if earlier in here.places else f"{second} but without {first}"
+                message = f"T1 read {shown(here.key)} with {found}, and T2 had appended {first} first"
+                self._find("incompatible-order", message, here, self._all[here.reader], self._all[here.writers[value]])
                 return
 
     def _incompatible(self, here: _List, number: int, read: list[Json]) -> None:
@@ -176,14 +184,21 @@ class ListAppend(TransactionObjects[_List]):
                 self._find("phantom", message, here, reader)
 
     def _lost_updates(self, here: _List) -> None:
-        """Two that read the same list and then appended: the later one did not see what it appended to."""
+        """Report the transactions that read a list and then appended to a later version of it."""
         first: dict[int, int] = {}
+        updates = set(here.updates)
         for length, number in here.updates:
             other = first.setdefault(length, number)
             if other != number:
                 read = shown(here.longest[:length])
                 message = f"T1 and T2 both read {shown(here.key)} as {read}, and then both appended to it"
                 self._find("lost-update", message, here, self._all[other], self._all[number])
+                continue
+            other = here.order[length] if length < len(here.order) else NOBODY
+            if other not in (number, NOBODY) and (length, other) not in updates:
+                read = shown(here.longest[:length])
+                message = f"T1 read {shown(here.key)} as {read} and then appended to it, but T2 appended in between"
+                self._find("lost-update", message, here, self._all[number], self._all[other])
 
     def connect(self, graph: Dependencies) -> None:
         """Add what comes before what."""
@@ -191,35 +206,66 @@ class ListAppend(TransactionObjects[_List]):
             self._connect(here, graph)
 
     def _connect(self, here: _List, graph: Dependencies) -> None:
-        writers = here.writers
-        order = [writers.get(identity(value), NOBODY) for value in here.longest]
-        last: list[int] = []  # who read a list behind which nothing is known to follow
-        if here.is_ordered:
-            for before, after in pairwise(writer for writer in order if writer != NOBODY):
-                graph.add(before, after, WW)
-            following = here.following = [*order, NOBODY]
-            for place in range(len(order) - 1, -1, -1):
-                if following[place] == NOBODY:
-                    following[place] = following[place + 1]
+        writers, order, add = here.writers, here.order, graph.add
+        if not here.is_ordered:
+            for number, read in here.reads:
+                if read and (writer := writers.get(identity(read[-1]), NOBODY)) != NOBODY:
+                    add(writer, number, WR)
+            return
+        known = [writer for writer in order if writer != NOBODY]
+        for before, after in pairwise(known):
+            add(before, after, WW)
+        following = [*order, NOBODY]  # by place: the writer of the first value that is there or further on
+        for place in range(len(order) - 1, -1, -1) if len(known) < len(order) else ():
+            if following[place] == NOBODY:
+                following[place] = following[place + 1]
+        last: list[int] = []  # the readers of the whole known list
         for number, read in here.reads:
-            if read:
-                writer = order[len(read) - 1] if here.is_ordered else writers.get(identity(read[-1]), NOBODY)
-                if writer != NOBODY:
-                    graph.add(writer, number, WR)
-            if here.is_ordered:
-                if (writer := here.following[len(read)]) == NOBODY:
-                    last.append(number)
-                else:
-                    graph.add(number, writer, RW)
-        if last:
-            # What was appended and never read came after all that was read.
-            unread = {
-                writer for value, writer in writers.items() if value not in here.places and self._happened[writer]
-            }
-            graph.add_all(last, sorted(unread), RW)
-            latest = next((writer for writer in reversed(order) if writer != NOBODY), NOBODY)
-            for writer in unread if latest != NOBODY and here.is_ordered else ():
-                graph.add(latest, writer, UNREAD)
+            if read and (writer := order[len(read) - 1]) != NOBODY:
+                add(writer, number, WR)
+            if (writer := following[len(read)]) == NOBODY:
+                last.append(number)
+            else:
+                add(number, writer, RW)
+        # A committed append that no read contains follows every append that was read.
+        unread = {writers[value] for value in writers.keys() - here.places.keys()}
+        here.unread = sorted(writer for writer in unread if self._happened[writer])
+        graph.add_all(last, here.unread, RW)
+        graph.add_all(known[-1:], here.unread, WW)
+
+    def find_fractured_reads(self, suspects: Collection[int], find: Find) -> None:
+        """Report the transactions that see one append of another transaction and miss a second one."""
+        for number in suspects:
+            one = self._all[number]
+            reads = [
+                (here, len(read))
+                for part in (one.operations if one.is_ok else ())
+                if part[0] == READ and type(read := value_of(part) or []) is list
+                if (here := self._objects.get(identity(part[1]))) is not None and here.is_ordered
+            ]
+            for (seen_at, (seen, length)), (missed_at, (missed, end)) in permutations(enumerate(reads), 2):
+                torn = {*missed.order[end:], *missed.unread}.intersection(seen.order[:length]) - {number, NOBODY}
+                if torn:
+                    message = (
+                        f"T1 read an append of T2 to {shown(seen.key)}, but read {shown(missed.key)} as "
+                        f"{shown(missed.longest[:end])}, without the append of T2"
+                    )
+                    name = "non-monotonic-view" if seen_at < missed_at else "fractured-read"
+                    find(name, message, (one, self._all[min(torn)]), missed.key)
+
+    def levels_to_search(self, *, has_cycles: bool) -> Collection[str]:
+        """Return the levels that the graph alone does not decide. Only unread appends have an unknown order."""
+        if has_cycles and any(len(here.unread) > 1 for here in self._objects.values()):
+            return [level for level in LEVELS if level.endswith(("snapshot-isolation", "cursor-stability"))]
+        return ()
+
+    def _rank(self, here: _List, value: Json) -> int | None:
+        return here.places.get(identity(value), UNORDERED) if here.is_ordered else None
+
+    def _source(self, here: _List, read: Json) -> int | None:
+        if not here.is_ordered or type(read or []) is not list:
+            return None
+        return here.writers.get(identity(read[-1])) if read else NOBODY
 
     def why(self, edge: Edge, source: str, target: str) -> str:
         """Why one transaction comes before the other, in words that call them by these names."""
@@ -239,14 +285,6 @@ class ListAppend(TransactionObjects[_List]):
                 read = value_of(part)
                 if part[0] == READ and read and self._writer(part[1], read[-1]) == edge.source:
                     return f"{target} read {shown(read[-1])} of {shown(part[1])}, which {source} had appended"
-        elif edge.kind == UNREAD:
-            for key, value in written(second):
-                here = self._objects.get(identity(key))
-                if here is not None and here.is_ordered and identity(value) not in here.places:
-                    last = next((one for one in reversed(here.longest) if identity(one) in here.writers), None)
-                    if last is not None and here.writers[identity(last)] == edge.source:
-                        appended = f"{target} appended {shown(value)} to {shown(key)}"
-                        return f"{appended}, and nobody read it, not even behind {shown(last)} of {source}"
         else:
             for key, value in written(first):
                 here = self._objects.get(identity(key))
@@ -259,6 +297,13 @@ class ListAppend(TransactionObjects[_List]):
                         return f"{appended} behind {shown(value)} of {source}"
                     if writer not in (NOBODY, edge.source):
                         break
+            for key, value in written(second):
+                here = self._objects.get(identity(key))
+                if here is not None and here.is_ordered and identity(value) not in here.places:
+                    last = next((one for one in reversed(here.longest) if identity(one) in here.writers), None)
+                    if last is not None and here.writers[identity(last)] == edge.source:
+                        appended = f"{target} appended {shown(value)} to {shown(key)}"
+                        return f"{appended}, and a read that ends with {shown(last)} of {source} does not contain it"
         raise AssertionError(f"no reason for {edge}")
 
     def _writer(self, key: Json, value: Json) -> int:

@@ -107,6 +107,11 @@ def shown(value: Json) -> str:
     return json.dumps(value, ensure_ascii=False)
 
 
+def shown_identity(name: Identity) -> str:
+    """Format the key or value that an identity stands for."""
+    return name[0] if isinstance(name, tuple) else shown(name)
+
+
 def described(transaction: Transaction) -> str:
     """Its operations, as a message has them: `append x 1, r x [1]`."""
     return ", ".join(" ".join((part[0], *map(_plain, part[1:]))) for part in transaction.operations)

@@ -1,18 +1,20 @@
-"""Transactions that write registers and read them: a read tells whose write it saw, and nothing of those before it.
+"""Transactions that write and read registers. A read identifies its writer, but none of the earlier writers.
 
-What is known of the order of writes: all of them follow the initial value, null; who reads a value and writes another
-wrote the next one; and where time counts, a value that was seen before another one was is the older.
-
-Rule: what this finds is so; that there is no order at all may also have reasons that it does not look for.
+The version order is known only in part. Every write follows the initial value, null. A transaction that reads a value
+and writes another one wrote a later version. If the level includes session order or real time, a value that was
+observed before another one is older. The exact search covers the remaining orders.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_right
+from collections.abc import Collection
 from dataclasses import dataclass, field
+from itertools import permutations
 from typing import Final, NamedTuple
 
-from seatrial.checkers.txn.graph import BY_TIME, RW, WR, Dependencies, Edge
+from seatrial.checkers.txn.graph import BY_SESSION, BY_TIME, RW, WR, Dependencies, Edge
+from seatrial.checkers.txn.levels import LEVELS
 from seatrial.checkers.txn.ops import (
     READ,
     Find,
@@ -21,14 +23,14 @@ from seatrial.checkers.txn.ops import (
     Transactions,
     identity,
     shown,
+    shown_identity,
     value_of,
     written,
 )
-from seatrial.checkers.txn.writes import NOBODY, Known, TransactionObjects
+from seatrial.checkers.txn.writes import NOBODY, UNORDERED, Footprint, Known, TransactionObjects
 from seatrial.history import Json
 
 WRITE: Final = "w"
-_NULL: Final = identity(None)
 _NEVER: Final = 1 << 60
 _BESIDE_MAX: Final = 64  # values seen at the same time as another one that are held against it
 
@@ -38,6 +40,8 @@ class _Register(Known):
     readers: dict[Identity, list[int]] = field(default_factory=dict)
     ahead: list[int] = field(default_factory=list)  # who wrote a value that it had read before
     updates: dict[Identity, list[int]] = field(default_factory=dict)  # by value: who read it and wrote another
+    # By two values that one client observed in this order: that client.
+    sessions: dict[tuple[Identity, Identity], Json] = field(default_factory=dict)
 
 
 class _Seen(NamedTuple):
@@ -53,7 +57,8 @@ class RwRegister(TransactionObjects[_Register]):
 
     operations = frozenset({WRITE, READ})
 
-    def __init__(self, history: Transactions, find: Find) -> None:
+    def __init__(self, history: Transactions, find: Find, initial: Json = None) -> None:
+        self._initial = identity(initial)
         super().__init__(history, find, _Register)
 
     def _enter(self, number: int, one: Transaction) -> None:
@@ -84,12 +89,14 @@ class RwRegister(TransactionObjects[_Register]):
                 known[name] = value
 
     def _is_told_apart(self, here: _Register) -> bool:
-        if _NULL in here.writers or _NULL in here.aborted:
-            self.undecided.append(f"null was written to {shown(here.key)}, as if nothing had been")
+        if self._initial in here.writers or self._initial in here.aborted:
+            self.undecided.append(
+                f"{shown_identity(self._initial)} was written to {shown(here.key)}, and is its initial value"
+            )
             return False
         for value, writer in here.writers.items():
             if writer == NOBODY:
-                self.undecided.append(f"{_text(value)} was written to {shown(here.key)} more than once")
+                self.undecided.append(f"{shown_identity(value)} was written to {shown(here.key)} more than once")
                 return False
         return True
 
@@ -104,19 +111,21 @@ class RwRegister(TransactionObjects[_Register]):
                 self._happened[writer] = True
                 others = [number for number in readers if number != writer]
                 if value in here.followed and others:
-                    message = f"T1 read {_text(value)} of {shown(here.key)}, which T2 wrote over before it ended"
+                    message = (
+                        f"T1 read {shown_identity(value)} of {shown(here.key)}, which T2 wrote over before it ended"
+                    )
                     self._find("G1b", message, here, self._all[others[0]], self._all[writer])
             elif value in here.aborted:
                 message = (
-                    f"T1 read {_text(value)} of {shown(here.key)}, which T2 had written, and T2 surely was aborted"
+                    f"T1 read {shown_identity(value)} of {shown(here.key)}, which T2 had written, and T2 was aborted"
                 )
                 self._find("G1a", message, here, reader, here.aborted[value])
-            elif value != _NULL:
-                message = f"T1 read {_text(value)} of {shown(here.key)}, which nobody ever tried to write"
+            elif value != self._initial:
+                message = f"T1 read {shown_identity(value)} of {shown(here.key)}, which nobody ever tried to write"
                 self._find("phantom", message, here, reader)
         for value, updating in here.updates.items():
             for other in updating[1:]:
-                message = f"T1 and T2 both read {_text(value)} of {shown(here.key)}, and then both wrote it"
+                message = f"T1 and T2 both read {shown_identity(value)} of {shown(here.key)}, and then both wrote it"
                 self._find("lost-update", message, here, self._all[updating[0]], self._all[other])
 
     def connect(self, graph: Dependencies) -> None:
@@ -131,8 +140,55 @@ class RwRegister(TransactionObjects[_Register]):
                             graph.add(reader, writer, RW)
                 graph.add_all(readers, here.updates.get(value, ()), RW)
             writers = sorted({writer for writer in here.writers.values() if self._happened[writer]})
-            graph.add_all(here.readers.get(_NULL, ()), writers, RW)
+            graph.add_all(here.readers.get(self._initial, ()), writers, RW)
             self._connect_by_time(here, graph)
+            self._connect_by_session(here, graph)
+
+    def _connect_by_session(self, here: _Register, graph: Dependencies) -> None:
+        """Order the values that one client observed in consecutive transactions."""
+        seen = sorted(
+            (
+                (number, value)
+                for value, writer in here.writers.items()
+                if value not in here.followed
+                for number in (writer, *here.readers.get(value, ()))
+                if self._all[number].is_ok
+            ),
+            key=lambda one: (one[0], here.writers[one[1]] == one[0]),
+        )
+        latest: dict[Json, tuple[int, Identity]] = {}
+        newer: dict[Identity, list[int]] = {}
+        for number, value in seen:
+            one = self._all[number]
+            end, old = latest.get(one.client, (_NEVER, value))
+            if old != value and end < one.begin and (old, value) not in here.sessions:
+                here.sessions[old, value] = one.client
+                newer.setdefault(old, []).append(here.writers[value])
+            latest[one.client] = (one.end or _NEVER, value)
+        for old, writers in newer.items():
+            graph.add_all(here.readers.get(old, ()), writers, BY_SESSION)
+
+    def find_fractured_reads(self, suspects: Collection[int], find: Find) -> None:
+        """Report reads of an initial value beside a write of the same transaction. The search finds the other cases."""
+        for number in suspects:
+            reads = (self.footprint(number) or Footprint([], {})).reads
+            for (seen_at, seen), (missed_at, missed) in permutations(enumerate(reads), 2):
+                source = self.footprint(seen.writer) if missed.writer == NOBODY != seen.writer else None
+                if source is not None and missed.key in source.writes:
+                    keys = shown_identity(seen.key), shown_identity(missed.key)
+                    message = f"T1 read the write of T2 to {keys[0]}, but missed its write to {keys[1]}"
+                    name = "non-monotonic-view" if seen_at < missed_at else "fractured-read"
+                    find(name, message, (self._all[number], self._all[seen.writer]), self._objects[missed.key].key)
+
+    def levels_to_search(self, *, has_cycles: bool) -> Collection[str]:
+        """Return the levels that the graph alone does not decide."""
+        return LEVELS if any(len(here.writers) > 1 for here in self._objects.values()) or has_cycles else ()
+
+    def _rank(self, here: _Register, value: Json) -> int | None:
+        return UNORDERED
+
+    def _source(self, here: _Register, read: Json) -> int | None:
+        return NOBODY if identity(read) == self._initial else here.writers.get(identity(read))
 
     def _seen(self, here: _Register) -> list[_Seen]:
         """All values but the initial one, by when somebody last began who saw them."""
@@ -182,6 +238,12 @@ class RwRegister(TransactionObjects[_Register]):
                     continue
                 if edge.kind == RW and part[0] == READ and self._is_next(here, identity(old), edge.target):
                     return f"{source} read {shown(old)} of {shown(key)}, and {target} wrote {shown(value)} over it"
+                if edge.kind == BY_SESSION and part[0] == READ and (identity(old), identity(value)) in here.sessions:
+                    client = here.sessions[identity(old), identity(value)]
+                    return (
+                        f"{source} read {shown(old)} of {shown(key)}, which is older than {shown(value)} of {target}: "
+                        f"client {client} observed them in that order"
+                    )
                 if edge.kind == BY_TIME and self._is_older(here, identity(old), identity(value)):
                     saw = f"{source} {'read' if part[0] == READ else 'wrote'} {shown(old)} of {shown(key)}"
                     return (
@@ -191,12 +253,8 @@ class RwRegister(TransactionObjects[_Register]):
         raise AssertionError(f"no reason for {edge}")
 
     def _is_next(self, here: _Register, old: Identity, writer: int) -> bool:
-        return old == _NULL or writer in here.updates.get(old, ()) or here.writers.get(old) == writer
+        return old == self._initial or writer in here.updates.get(old, ()) or here.writers.get(old) == writer
 
     def _is_older(self, here: _Register, old: Identity, new: Identity) -> bool:
         times = {one.value: one for one in self._seen(here)}
         return old in times and new in times and times[old].first < times[new].last
-
-
-def _text(value: Identity) -> str:
-    return value[0] if isinstance(value, tuple) else shown(value)

@@ -9,12 +9,28 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import ClassVar, Final, Generic, TypeVar
+from typing import ClassVar, Final, Generic, NamedTuple, TypeVar
 
-from seatrial.checkers.txn.ops import Find, Identity, Transaction, Transactions, identity, written
+from seatrial.checkers.txn.ops import READ, Find, Identity, Transaction, Transactions, identity, value_of, written
 from seatrial.history import Json
 
 NOBODY: Final = -1
+UNORDERED: Final = 1 << 60  # the rank of a write whose place in the version order no read reveals
+
+
+class Read(NamedTuple):
+    """A read of another transaction's write, or of the initial version if `writer` is NOBODY."""
+
+    key: Identity
+    writer: int
+    is_overwritten: bool = False  # it is the reader's last read of the key before its first write of it
+
+
+class Footprint(NamedTuple):
+    """The reads of a committed transaction in program order, and the rank of its write to each key."""
+
+    reads: list[Read]
+    writes: dict[Identity, int]
 
 
 @dataclass(slots=True)
@@ -62,6 +78,37 @@ class TransactionObjects(ABC, Generic[T]):
 
     def _find(self, name: str, message: str, here: T, *involved: Transaction) -> None:
         self._tell(name, message, involved, here.key)
+
+    def footprint(self, number: int) -> Footprint | None:
+        """Return what a transaction read and wrote, or None if it is not known to have committed."""
+        if not self._happened[number]:
+            return None
+        one = self._all[number]
+        reads: list[Read] = []
+        writes: dict[Identity, int] = {}
+        latest: dict[Identity, int] = {}  # by key, the place in `reads` of the last read
+        for part in one.operations:
+            key = identity(part[1])
+            here = self._objects.get(key)
+            if here is None:
+                continue
+            if part[0] != READ:
+                if key not in writes and (rank := self._rank(here, value_of(part))) is not None:
+                    writes[key] = rank
+                    if key in latest:
+                        reads[latest[key]] = reads[latest[key]]._replace(is_overwritten=True)
+            elif one.is_ok and (writer := self._source(here, value_of(part))) is not None and writer != number:
+                latest[key] = len(reads)
+                reads.append(Read(key, writer))
+        return Footprint(reads, writes)
+
+    @abstractmethod
+    def _rank(self, here: T, value: Json) -> int | None:
+        """Return the place of a write in the version order, UNORDERED, or None if the reads contradict each other."""
+
+    @abstractmethod
+    def _source(self, here: T, read: Json) -> int | None:
+        """Return the writer of the version that was read, NOBODY for the initial one, or None if there is none."""
 
     @abstractmethod
     def _enter(self, number: int, one: Transaction) -> None:

@@ -17,6 +17,7 @@ from rich.panel import Panel
 from rich.table import Table
 from rich.text import Text
 
+from seatrial.checkers import verdict_text
 from seatrial.harness.report.summary import (
     NOT_CHECKED,
     CheckerSummary,
@@ -165,8 +166,10 @@ def _checkers(summary: RunSummary) -> Table:
 
 def _remark(checker: CheckerSummary) -> str:
     reason = checker.reason.strip().rpartition("\n")[2]  # the last line of a traceback
-    found = plural(len(checker.anomalies), "anomaly", "anomalies") + " listed" if checker.anomalies else ""
-    return "; ".join(filter(None, dict.fromkeys((found, checker.not_checked, reason, checker.coverage))))
+    count = verdict_text.anomaly_count(checker.stats, len(checker.anomalies)) if checker.anomalies else 0
+    found = plural(count, "anomaly", "anomalies") + " found" if count else ""
+    first = "; ".join(filter(None, dict.fromkeys((found, checker.not_checked, reason, checker.coverage))))
+    return "\n".join((first, *verdict_text.remarks(checker.stats)))
 
 
 def _client_errors(summary: RunSummary) -> list[Text | Table]:
@@ -187,7 +190,10 @@ def _anomalies(summary: RunSummary) -> list[Text | Table]:
     found = summary.anomalies
     lines: list[Text | Table] = [Text()] if found else []
     for _, anomaly in found[:ANOMALIES_SHOWN]:
-        lines.append(Text.assemble((printable_line(anomaly.name), "bold red"), f"  {printable(anomaly.message)}"))
+        title = printable_line(verdict_text.title(anomaly.name, anomaly.detail))
+        message = "" if "because" in anomaly.detail else f"  {printable(anomaly.message)}"
+        lines.append(Text.assemble((title, "bold red"), message))
+        lines += [Text(f"  {printable_line(line)}") for line in verdict_text.argument(anomaly.detail)]
     if len(found) > ANOMALIES_SHOWN:
         lines.append(Text(f"and {len(found) - ANOMALIES_SHOWN:,} more in the report", style="dim"))
     return lines

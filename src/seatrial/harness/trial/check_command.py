@@ -9,20 +9,21 @@ from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Final
 
+from seatrial.checkers import verdict_text
 from seatrial.checkers.base import Checker, Validity, Verdict, merge
-from seatrial.checkers.budget import OutOfBudget, budget
+from seatrial.checkers.budget import OutOfBudget, budget, default_memory_bytes
 from seatrial.checkers.check_file import judge
 from seatrial.checkers.formats.decoding import UnreadableHistory
 from seatrial.checkers.formats.loader import StoredHistory, history_in, load
-from seatrial.checkers.registry import UnknownModel, by_model
+from seatrial.checkers.registry import UnknownModel, by_model, starting_at
 from seatrial.checkers.registry import model as model_named
 from seatrial.checkers.txn.checker import Transactional
-from seatrial.checkers.txn.levels import LEVELS
+from seatrial.checkers.txn.levels import canonical
 from seatrial.exit_status import EXIT_STATUS, UNKNOWN, complain
 from seatrial.harness.rundir import RunDirectory
 from seatrial.harness.trial.model import BadTrial
+from seatrial.history import Json
 from seatrial.inputs.plugins import BadExtension
-from seatrial.inputs.suggestions import unknown
 from seatrial.inputs.terminal import printable
 
 _LISTED_MAX: Final = 50
@@ -36,6 +37,8 @@ def check_command(
     report: Path | None = None,
     json: bool,
     consistency: str | None = None,
+    initial: str | None = None,
+    durability: bool = False,
     time_limit_s: float | None = None,
     memory_limit_bytes: int | None = None,
 ) -> int:
@@ -44,18 +47,19 @@ def check_command(
     Returns the exit status. Raises BadTrial for bad input.
     """
     run = RunDirectory(path) if (path / "trial.toml").exists() and (path / "history.jsonl").exists() else None
-    if run is not None and model is None and consistency is None:
+    if run is not None and model is None and consistency is None and initial is None and not durability:
         return _check_run(run, json, allow_code, report, time_limit_s, memory_limit_bytes)
     model = model or "kv"
     warnings: Sequence[str] = ()
     events, stored = 0, None
     try:
-        known = by_model(model)
+        known, named = by_model(model), model_named(model)
         if consistency is not None:
             _require_level(consistency, known)
+        start = None if initial is None else _initial_value(initial, known)
         path = history_in(path)
-        with budget(seconds=time_limit_s, memory_bytes=memory_limit_bytes):
-            stored = load(path, model_named(model).operations)
+        with budget(seconds=time_limit_s, memory_bytes=memory_limit_bytes or default_memory_bytes()):
+            stored = load(path, named.operations, needs_invocations=named.needs_invocations)
             warnings, events = stored.warnings, len(stored.ops)
             if run is not None:
                 stored, consistency = _as_in_run(run, stored, known, consistency, allow_code)
@@ -63,21 +67,18 @@ def check_command(
                 stored,
                 model,
                 consistency=consistency,
+                initial=start,
+                durability=durability,
                 seconds_max=time_limit_s,
                 memory_bytes_max=memory_limit_bytes,
             )
     except (UnknownModel, BadExtension) as error:
         raise BadTrial(str(error)) from error
-    except OutOfBudget as limit:
-        verdict = Verdict(checker=known.name, validity=Validity.UNKNOWN, reason=f"{limit}, before anything was decided")
+    except (OutOfBudget, MemoryError) as limit:
+        reason = f"{str(limit) or 'out of memory'}, before anything was decided"
+        verdict = Verdict(checker=known.name, validity=Validity.UNKNOWN, reason=reason)
     except (OSError, UnreadableHistory) as error:
-        line = f":{error.line}" if isinstance(error, UnreadableHistory) and error.line is not None else ""
-        why = error.strerror if isinstance(error, OSError) and error.strerror else str(error)
-        reason = f"cannot check {path}{line}: {why}"
-        complain(reason)
-        if json:
-            print(json_library.dumps({"validity": Validity.UNKNOWN.name, "reason": reason, "history": str(path)}))
-        return UNKNOWN
+        return _unreadable(path, error, json=json)
     for warning in warnings:
         print(printable(f"seatrial: {path}: {warning}"), file=sys.stderr)
     if merge([verdict]) is not verdict.validity:  # the only checker had nothing to examine
@@ -95,6 +96,16 @@ def check_command(
     return EXIT_STATUS[verdict.validity.name]
 
 
+def _unreadable(path: Path, error: OSError | UnreadableHistory, *, json: bool) -> int:
+    line = f":{error.line}" if isinstance(error, UnreadableHistory) and error.line is not None else ""
+    why = error.strerror if isinstance(error, OSError) and error.strerror else str(error)
+    reason = f"cannot check {path}{line}: {why}"
+    complain(reason)
+    if json:
+        print(json_library.dumps({"validity": Validity.UNKNOWN.name, "reason": reason, "history": str(path)}))
+    return UNKNOWN
+
+
 def _check_run(
     run: RunDirectory, json: bool, allow_code: bool, report: Path | None, seconds: float | None, memory: int | None
 ) -> int:
@@ -104,7 +115,7 @@ def _check_run(
     from seatrial.harness.trial.stored_run import as_check_result, check_run
 
     try:
-        with budget(seconds=seconds, memory_bytes=memory):
+        with budget(seconds=seconds, memory_bytes=memory or default_memory_bytes()):
             verdict = check_run(run, allow_code=allow_code)
     except (OSError, ValueError, OutOfBudget) as error:
         reason = f"cannot check {run.root}: {error}"
@@ -139,25 +150,43 @@ def _as_in_run(
 def _require_level(consistency: str, checker: Checker) -> None:
     if not isinstance(checker, Transactional):
         raise BadTrial("--consistency is of transactions: for the models list-append and rw-register")
-    if consistency not in LEVELS:
-        raise BadTrial(unknown("consistency level", consistency, LEVELS))
+    try:
+        canonical(consistency)
+    except ValueError as error:
+        raise BadTrial(str(error)) from error
+
+
+def _initial_value(text: str, checker: Checker) -> Json:
+    """Parse `--initial` as JSON, or else take it as a string. Raises BadTrial if the checker cannot start with it."""
+    try:
+        value = None if text == "nil" else json_library.loads(text)
+    except (ValueError, RecursionError):
+        value = text
+    try:
+        starting_at(checker, value)
+    except ValueError as error:
+        raise BadTrial(f"--initial: {error}") from error
+    return value
 
 
 def _describe(path: Path, events: int, verdict: Verdict) -> str:
     lines = [f"{verdict.validity.name}  {verdict.checker}: {path} ({events:,} events)"]
     if verdict.reason:
         lines.append(f"  {verdict.reason}")
+    if verdict.ignored:
+        names = ", ".join(verdict.unknown_operations)
+        lines.append(f"  Operations examined: {verdict.examined or 0:,}. Ignored: {verdict.ignored:,} ({names}).")
+    lines += [f"  {line}" for line in verdict_text.remarks(verdict.stats)]
+    if (count := verdict_text.anomaly_count(verdict.stats, len(verdict.anomalies))) > len(verdict.anomalies):
+        lines.append(f"  {count:,} violations in all")
     for anomaly in verdict.anomalies:
         where = "".join(f", {name} {value}" for name, value in (("key", anomaly.key), ("node", anomaly.node)) if value)
-        lines.append(f"  {anomaly.name}{where}: {anomaly.message}")
+        message = "" if "because" in anomaly.detail else f" {anomaly.message}"
+        lines.append(f"  {verdict_text.title(anomaly.name, anomaly.detail)}{where}:{message}")
+        lines += [f"    {line}" for line in verdict_text.argument(anomaly.detail)]
         if anomaly.ops:
             lines.append(f"    operations {_listed(anomaly.ops)}")
             lines.append(f"    lines {_listed(anomaly.detail['lines'])}")
-        lines += [
-            f"    {row['transaction']}, client {row['client']}: {row['value']}"
-            for row in anomaly.detail.get("core", ())
-            if "transaction" in row
-        ]
     return printable("\n".join(lines))
 
 

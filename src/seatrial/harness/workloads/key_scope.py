@@ -9,16 +9,24 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 
-from seatrial.checkers.base import Checker, Evidence, Verdict
+from seatrial.checkers.base import Checker, Evidence, Validity, Verdict
+from seatrial.checkers.durability import Durability, with_lost_writes
+from seatrial.checkers.linear.checker import Linearizability
+from seatrial.checkers.registry import with_coverage
+from seatrial.checkers.txn.checker import Transactional
 
 
 @dataclass(frozen=True, slots=True)
 class ScopedChecker:
-    """`checker`, seeing only operations whose key begins with `prefix`; its verdict is named after the workload."""
+    """A checker that sees only the operations whose key begins with `prefix`, named after the workload.
+
+    The verdict on registers or transactions also reports the acknowledged writes that the final reads miss.
+    """
 
     checker: Checker
     workload: str
     prefix: str
+    has_final_reads: bool = True
 
     @property
     def name(self) -> str:
@@ -26,4 +34,12 @@ class ScopedChecker:
 
     def check(self, evidence: Evidence) -> Verdict:
         owned = evidence.history.select(lambda op: op.key is not None and op.key.startswith(self.prefix))
-        return replace(self.checker.check(replace(evidence, history=owned)), checker=self.name)
+        evidence, checker = replace(evidence, history=owned), self.checker
+        verdict = with_coverage(checker.check(evidence), owned, checker)
+        # A linearizable history has lost no write. An isolation level may hold although it has.
+        if self.has_final_reads and evidence.duration_ns:
+            if isinstance(checker, Transactional):
+                verdict = with_lost_writes(verdict, Durability().check(evidence))
+            elif isinstance(checker, Linearizability) and verdict.validity is Validity.INVALID:
+                verdict = with_lost_writes(verdict, Durability(checker.initial).check(evidence))
+        return replace(verdict, checker=self.name)

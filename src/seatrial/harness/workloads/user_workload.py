@@ -14,7 +14,7 @@ from typing import Any, ClassVar
 from seatrial.checkers.base import Checker
 from seatrial.checkers.custom import as_checker
 from seatrial.checkers.txn.checker import Transactional
-from seatrial.checkers.txn.levels import LEVELS
+from seatrial.checkers.txn.levels import canonical
 from seatrial.env import Rng
 from seatrial.harness.workloads import base
 from seatrial.harness.workloads.base import Completion, Endpoint, Request, SetupFailed, Unsupported
@@ -24,7 +24,6 @@ from seatrial.harness.workloads.kv_register import KvWorkload
 from seatrial.harness.workloads.user_client import Client, Session, arguments_of, method_of
 from seatrial.history import OpType
 from seatrial.inputs import plugins
-from seatrial.inputs.suggestions import unknown
 
 SETUP_PAUSE_S = 0.2
 
@@ -121,15 +120,17 @@ class UserWorkload:
         return [request for each in wanted for request in _everywhere(each, endpoints, any_node=self._kind.any_node)]
 
     def checkers(self) -> Sequence[Checker]:
-        return [ScopedChecker(self._judge(checker), self.name, self._prefix) for checker in self._brought.checkers]
+        has_final = type(self._brought).final is not Workload.final
+        return [ScopedChecker(self._judge(one), self.name, self._prefix, has_final) for one in self._brought.checkers]
 
     def _judge(self, brought: Any) -> Checker:
         checker, level = as_checker(brought), self.consistency
         if not isinstance(checker, Transactional):
             return checker
-        if level not in LEVELS:
-            raise plugins.BadExtension(f"{self._kind.__name__}: {unknown('consistency level', level, LEVELS)}")
-        return replace(checker, consistency=level)
+        try:
+            return replace(checker, consistency=canonical(level))
+        except ValueError as error:
+            raise plugins.BadExtension(f"{self._kind.__name__}: {error}") from error
 
 
 def check_at_level(workloads: Sequence[base.Workload], level: str | None) -> None:

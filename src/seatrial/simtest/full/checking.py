@@ -37,7 +37,7 @@ def judge(
     """Return all violations that the records show. `retains` means that the topics have a retention time or size."""
     evidence = Evidence(history=history, statuses=samples, duration_ns=duration_ns)
     checkers: tuple[Checker, ...] = (
-        ScopedChecker(Linearizability(), "kv", PREFIX),
+        ScopedChecker(Linearizability(), "kv", PREFIX, has_final_reads=False),
         ScopedChecker(PartitionLog(asked_only=not retains), "log", "t"),
         ScopedChecker(GroupOffsets(), "groups", f"{GROUPS_TOPIC}/"),
         ScopedChecker(ExactlyOnce(), "transactions", TRANSACTIONS_PREFIX),

@@ -1,0 +1,164 @@
+"""Durability: every acknowledged write is present in the final reads.
+
+Isolation levels without real time allow a read to be ordered in the past, so they cannot reveal a lost commit. This
+check is independent of the level. It covers lists, registers and sets, inside or outside transactions.
+
+Invariant: a write is lost only if every final read of its key misses it, so one lagging replica causes no report.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Final, NamedTuple
+
+from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
+from seatrial.checkers.txn.ops import READ, TRANSACTION, Identity, identity, shown, shown_identity, value_of
+from seatrial.history import Json, Op, OpType
+
+LOST_WRITE: Final = "lost-write"
+DURABLE_OPERATIONS: Final = frozenset({TRANSACTION, "read", "write", "cas", "delete", "add"})
+_EXAMPLES_MAX: Final = 5
+_NEVER: Final = 1 << 60
+
+
+class _Access(NamedTuple):
+    """One read or write of a key. `ended` is None for a write with an unknown outcome."""
+
+    begun: Op
+    ended: Op | None
+    value: Json
+
+
+@dataclass(slots=True)
+class _Key:
+    accumulates: bool = False  # a list or a set, as opposed to a register
+    writes: list[_Access] = field(default_factory=list)
+    reads: list[_Access] = field(default_factory=list)
+
+
+@dataclass(frozen=True, slots=True)
+class Durability:
+    """The checker of lost writes. `initial` is the value of a register before its first write."""
+
+    initial: Json = None
+    name = "durability"
+
+    def check(self, evidence: Evidence) -> Verdict:
+        keys = _accesses(evidence)
+        quiet = max((one.begun.index for here in keys.values() for one in here.writes), default=-1)
+        lost: list[tuple[Identity, _Access, _Access]] = []
+        checked = 0
+        for key, here in keys.items():
+            if final := _final_reads(here.reads, quiet, evidence.duration_ns):
+                due = [one for one in here.writes if one.ended and one.ended.index < final[-1].begun.index]
+                checked += len(due)
+                missing = _missing_elements(due, final) if here.accumulates else self._overwritten(due, here, final)
+                lost += [(key, write, final[-1]) for write in missing]
+        stats: dict[str, Json] = {"acknowledged": checked, "anomalies": {LOST_WRITE: len(lost)} if lost else {}}
+        if not checked:
+            reason = "nothing to check: no acknowledged write is followed by a final read of its key"
+            return Verdict(checker=self.name, validity=Validity.UNKNOWN, reason=reason, stats=stats)
+        anomalies = (_anomaly(lost, checked),) if lost else ()
+        validity = Validity.INVALID if lost else Validity.VALID
+        return Verdict(checker=self.name, validity=validity, anomalies=anomalies, stats=stats)
+
+    def _overwritten(self, due: Sequence[_Access], here: _Key, final: Sequence[_Access]) -> list[_Access]:
+        """Return the writes to a register that began after its final value had been acknowledged."""
+        values = {identity(read.value) for read in final}
+        ends = [one.ended.index if one.ended else _NEVER for one in here.writes if identity(one.value) in values]
+        if not ends and not values <= {identity(None), identity(self.initial)}:
+            return []  # a value that was never written is a different anomaly
+        latest = max(ends, default=-1)
+        return [one for one in due if one.begun.index > latest]
+
+
+def with_lost_writes(verdict: Verdict, durability: Verdict) -> Verdict:
+    """Return the verdict of another checker, extended by the lost writes that `Durability` found."""
+    if not durability.anomalies:
+        return verdict
+    counts = {**verdict.stats.get("anomalies", {}), **durability.stats["anomalies"]}
+    return replace(
+        verdict,
+        validity=Validity.INVALID,
+        anomalies=(*verdict.anomalies, *durability.anomalies),
+        stats={**verdict.stats, "anomalies": counts},
+    )
+
+
+def _accesses(evidence: Evidence) -> dict[Identity, _Key]:
+    keys: dict[Identity, _Key] = defaultdict(_Key)
+    ok, fail = OpType.OK, OpType.FAIL
+    for begun, ended in evidence.history.pairs():
+        if ended is not None and ended.type is not ok:
+            if ended.type is fail:
+                continue
+            ended = None
+        for part in _parts(begun, ended):
+            if part[0] != READ:
+                here = keys[identity(part[1])]
+                here.accumulates |= part[0] != "w"
+                here.writes.append(_Access(begun, ended, value_of(part)))
+            elif ended is not None:
+                keys[identity(part[1])].reads.append(_Access(begun, ended, value_of(part)))
+    return keys
+
+
+def _parts(begun: Op, ended: Op | None) -> Iterator[Sequence[Json]]:
+    """Yield an operation as the parts of a transaction."""
+    if begun.f == TRANSACTION:
+        parts = begun.value if ended is None or ended.value is None else ended.value
+        yield from (part for part in parts if type(part) is list and len(part) > 1) if type(parts) is list else ()
+    elif begun.f == "read":
+        yield READ, begun.key, ended and ended.value
+    elif begun.f in ("write", "delete"):
+        yield "w", begun.key, begun.value if begun.f == "write" else None
+    elif begun.f == "cas" and isinstance(begun.value, list | tuple) and len(begun.value) == 2:
+        yield "w", begun.key, begun.value[1]
+    elif begun.f == "add":
+        yield "add", begun.key, begun.value
+
+
+def _final_reads(reads: Sequence[_Access], quiet: int, duration_ns: int) -> Sequence[_Access]:
+    """Return the reads that began after the last write and the fault phase, or, in a file, the key's last read."""
+    if not duration_ns:
+        return reads[-1:]
+    return [one for one in reads if one.begun.index > quiet and one.begun.time_ns >= duration_ns]
+
+
+def _missing_elements(due: Sequence[_Access], final: Sequence[_Access]) -> list[_Access]:
+    if any(type(read.value) not in (list, type(None)) for read in final):
+        return []  # a counter, whose additions cannot be identified
+    present = {identity(element) for read in final for element in read.value or ()}
+    return [one for one in due if identity(one.value) not in present]
+
+
+def _anomaly(lost: Sequence[tuple[Identity, _Access, _Access]], checked: int) -> Anomaly:
+    rows = sorted(((write.ended or write.begun, key, write, read) for key, write, read in lost), key=_acknowledged)
+    first, last = rows[0][0], rows[-1][0]
+    examples = rows[:_EXAMPLES_MAX]
+    listed = ", ".join(
+        shown(write.value) + ("" if key == identity(None) else f" to {shown_identity(key)}")
+        for _, key, write, _ in examples
+    )
+    span = _moment(first) if first is last else f"{_moment(first)} to {_moment(last)}"
+    more = f" and {len(rows) - len(examples):,} more" if len(rows) > len(examples) else ""
+    ops = {op.index for _, _, write, read in examples for op in (*write[:2], *read[:2]) if op is not None}
+    return Anomaly(
+        name=LOST_WRITE,
+        message=f"{len(rows):,} of {checked:,} acknowledged writes {'is' if len(rows) == 1 else 'are'} missing from "
+        f"the final reads (acknowledged at {span}): {listed}{more}",
+        ops=tuple(sorted(ops)),
+        time_ns=first.time_ns,
+        detail={"lost": len(rows), "acknowledged": checked, "first_ns": first.time_ns, "last_ns": last.time_ns},
+    )
+
+
+def _acknowledged(row: tuple[Op, Identity, _Access, _Access]) -> int:
+    return row[0].index
+
+
+def _moment(op: Op) -> str:
+    """Format the time of a run's event. The unit of time in another tool's file is unknown, so name the line."""
+    return f"{op.time_ns / 1e9:.3f} s" if isinstance(op, Op) else op.place

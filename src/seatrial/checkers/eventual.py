@@ -1,0 +1,134 @@
+"""Checkers of eventually consistent sets and counters. A read may be stale, but the final state must be complete."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from typing import Final
+
+from seatrial.checkers.base import Evidence, Verdict
+from seatrial.checkers.findings import Findings
+from seatrial.checkers.sets_counters import ADD, READ
+from seatrial.checkers.txn.ops import Identity, identity, shown, shown_identity
+from seatrial.history import History, Json, Op, OpType
+
+_SUMS_MAX: Final = 1 << 20  # width of the range in which the possible values of a counter are enumerated
+
+
+@dataclass(slots=True)
+class _Operations:
+    """The operations on one key, in the order of invocation."""
+
+    acknowledged: list[tuple[Op, Op]] = field(default_factory=list)
+    indeterminate: list[Op] = field(default_factory=list)
+    reads: list[tuple[Op, Op]] = field(default_factory=list)
+
+
+def _by_key(history: History) -> list[_Operations]:
+    found: dict[str | None, _Operations] = defaultdict(_Operations)
+    for begun, ended in history.pairs():
+        if begun.f in (ADD, READ) and ended is not None and ended.type is OpType.OK:
+            (found[begun.key].reads if begun.f == READ else found[begun.key].acknowledged).append((begun, ended))
+        elif begun.f == ADD and (ended is None or ended.type is OpType.INFO):
+            found[begun.key].indeterminate.append(begun)
+    return [*found.values()]
+
+
+class SetFull:
+    """Jepsen's `set-full`: an element that was acknowledged or read before the last read began is in that read."""
+
+    name = "set-full"
+
+    def check(self, evidence: Evidence) -> Verdict:
+        found, stats = Findings(self.name), Counter[str]()
+        for here in _by_key(evidence.history):
+            if odd := next((end for _, end in here.reads if type(end.value) not in (list, type(None))), None):
+                found.undecided.append(f"{odd.place}: a set is read as a list, not as {shown(odd.value)[:80]}")
+            elif here.reads:
+                self._check_set(here, found, stats)
+        if not stats["stable"]:
+            found.undecided.append("nothing to check: the last read contains no element")
+        return found.verdict(stats)
+
+    def _check_set(self, here: _Operations, found: Findings, stats: Counter[str]) -> None:
+        attempted = {identity(op.value) for op in (*here.indeterminate, *(begun for begun, _ in here.acknowledged))}
+        events = [(ended, begun) for begun, ended in (*here.acknowledged, *here.reads)]
+        known: dict[Identity, Op] = {}  # the first response that proves each element
+        for ended, begun in sorted(events, key=lambda pair: pair[0].index):
+            if begun.f == ADD:
+                known.setdefault(identity(begun.value), ended)
+                continue
+            elements = Counter(map(identity, ended.value or ()))
+            if len(elements) < len(ended.value or ()):
+                element, times = elements.most_common(1)[0]
+                found.add("duplicated", f"a read contains {shown_identity(element)} {times} times", begun, ended)
+            for element in sorted(elements.keys() - known.keys(), key=str):
+                known[element] = ended
+                if element not in attempted:
+                    found.add("unexpected", f"{shown_identity(element)} was read but never added", begun, ended)
+        begun, ended = here.reads[-1]
+        final = set(map(identity, ended.value or ()))
+        stats["stable"] += len(final)
+        for element, proof in known.items():
+            if element not in final and proof.index < begun.index:
+                how = "acknowledged" if proof.f == ADD else "read"
+                message = f"{shown_identity(element)} was {how} before the last read began, and is missing from it"
+                found.add("lost", message, proof, begun, ended)
+            elif element not in final:
+                stats["never_read"] += 1
+
+
+@dataclass(frozen=True, slots=True)
+class EventualCounter:
+    """Maelstrom's counters: a final read is the sum of all acknowledged additions and some indeterminate ones."""
+
+    initial: Json = 0
+    name = "eventual-counter"
+
+    def check(self, evidence: Evidence) -> Verdict:
+        found, checked = Findings(self.name), 0
+        for here in _by_key(evidence.history):
+            certain, final = [begun for begun, _ in here.acknowledged], _final_reads(here, evidence.duration_ns)
+            numbers = (*certain, *here.indeterminate, *(ended for _, ended in final if ended.value is not None))
+            if odd := next((op for op in numbers if type(op.value) is not int), None):
+                found.undecided.append(f"{odd.place}: a counter needs whole numbers, not {shown(odd.value)[:80]}")
+                continue
+            if not final:
+                found.undecided.append("nothing to check: no read is marked as final or follows the last addition")
+            deltas = [op.value for op in here.indeterminate]
+            least = self.initial + sum(op.value for op in certain) + sum(delta for delta in deltas if delta < 0)
+            width, sums = sum(map(abs, deltas)), _subset_sums(deltas)
+            checked += len(final)
+            for begun, ended in final:
+                value = ended.value or 0
+                if not 0 <= value - least <= width:
+                    bounds = f"between {least:,} and {least + width:,}" if width else f"{least:,}"
+                    found.add("out-of-bounds", f"the final read is {value:,}, but must be {bounds}", begun, ended)
+                elif not sums >> min(value - least, _SUMS_MAX) & 1:
+                    message = f"the final read is {value:,}, which no choice of the indeterminate additions gives"
+                    found.add("impossible-sum", message, begun, ended)
+        if not checked and not found.undecided:
+            found.undecided.append("nothing to check: the history has no final read")
+        return found.verdict({"final_reads": checked})
+
+
+def _subset_sums(deltas: Sequence[int]) -> int:
+    """Return the possible sums above the least one as a bit set. All bits are set if there are too many to list."""
+    if sum(map(abs, deltas)) >= _SUMS_MAX:
+        return -1
+    sums = 1
+    for delta in deltas:
+        sums |= sums << abs(delta)
+    return sums
+
+
+def _final_reads(here: _Operations, duration_ns: int) -> list[tuple[Op, Op]]:
+    """Return the reads marked `final?`, or else each client's last read if it follows all additions and faults."""
+    if marked := [pair for pair in here.reads if any(getattr(op, "final", None) for op in pair)]:
+        return marked
+    quiet = max((op.index for op in (*here.indeterminate, *(ended for _, ended in here.acknowledged))), default=-1)
+    late = [
+        pair for pair in here.reads if pair[0].index > quiet and (not duration_ns or pair[0].time_ns >= duration_ns)
+    ]
+    return [*{begun.client: (begun, ended) for begun, ended in late}.values()]

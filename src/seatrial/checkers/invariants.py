@@ -1,0 +1,133 @@
+"""Checkers of Jepsen workloads whose guarantee is an invariant of the responses: bank, unique IDs and long fork."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator
+from dataclasses import dataclass
+from itertools import product
+from typing import Final
+
+from seatrial.checkers.base import Evidence, Verdict
+from seatrial.checkers.findings import Findings
+from seatrial.checkers.txn.ops import (
+    READ,
+    Identity,
+    MalformedTransaction,
+    identity,
+    shown,
+    shown_identity,
+    transactions,
+    value_of,
+    written,
+)
+from seatrial.history import History, Json, Op, OpType
+
+BANK_OPERATIONS: Final = frozenset({"transfer", "read"})
+GENERATE: Final = "generate"
+
+
+def _responses(history: History, f: str) -> Iterator[Op]:
+    return (op for op in history if op.f == f and op.type is OpType.OK)
+
+
+@dataclass(frozen=True, slots=True)
+class Bank:
+    """Transfers between accounts: every read of all balances has the same total.
+
+    `initial` is that total, or the opening balance of each account. Without it, the most common total is expected.
+    """
+
+    initial: Json = None
+    overdrafts: bool = False
+    name = "bank"
+
+    def check(self, evidence: Evidence) -> Verdict:
+        found = Findings(self.name)
+        reads: list[tuple[Op, dict[str, Json]]] = []
+        for op in _responses(evidence.history, "read"):
+            balances = _balances(op.value)
+            if balances is None:
+                found.undecided.append(f"{op.place}: a read returns {{account: balance}}, not {shown(op.value)[:80]}")
+            elif None in balances.values():
+                account = next(account for account, balance in balances.items() if balance is None)
+                found.add("nil-balance", f"account {account} has no balance", op)
+            else:
+                reads.append((op, balances))
+        totals = Counter((op.key, sum(balances.values())) for op, balances in reads)
+        usual = {key: total for (key, total), _ in reversed(totals.most_common())}
+        opening = self.initial if isinstance(self.initial, dict) else None
+        given = sum(opening.values()) if opening else self.initial
+        for op, balances in reads:
+            total, expected = sum(balances.values()), usual[op.key] if given is None else given
+            if opening and (strange := sorted(balances.keys() - opening.keys())):
+                found.add("unexpected-account", f"account {strange[0]} was read but never opened", op)
+            elif total != expected:
+                source = "most reads have" if given is None else "the accounts began with"
+                found.add("wrong-total", f"the balances add up to {total:,}, but {source} {expected:,}", op)
+            elif not self.overdrafts and min(balances.values(), default=0) < 0:
+                account = min(balances, key=balances.__getitem__)
+                found.add("negative-balance", f"account {account} has the balance {balances[account]:,}", op)
+        if not reads:
+            found.undecided.append("nothing to check: no read returned balances")
+        return found.verdict({"reads": len(reads)})
+
+
+def _balances(value: Json) -> dict[str, Json] | None:
+    """Return the balances in a map, a list of pairs or a list of numbers, or None for any other value."""
+    if type(value) is list:
+        is_pairs = all(type(one) is list and len(one) == 2 for one in value)
+        value = {str(account): balance for account, balance in (value if is_pairs else enumerate(value))}
+    if type(value) is dict and all(type(one) in (int, float, type(None)) for one in value.values()):
+        return value
+    return None
+
+
+class UniqueIds:
+    """No two acknowledged `generate` operations return the same value."""
+
+    name = "unique-ids"
+
+    def check(self, evidence: Evidence) -> Verdict:
+        found = Findings(self.name)
+        first: dict[tuple[str | None, Identity], Op] = {}
+        for op in _responses(evidence.history, GENERATE):
+            if (other := first.setdefault((op.key, identity(op.value)), op)) is not op:
+                found.add("duplicated", f"the ID {shown(op.value)} was returned more than once", other, op)
+        if not first:
+            found.undecided.append("nothing to check: no ID was generated")
+        return found.verdict({"distinct": len(first)})
+
+
+class LongFork:
+    """Each key is written once, and no two reads observe two writes in opposite orders."""
+
+    name = "long-fork"
+
+    def check(self, evidence: Evidence) -> Verdict:
+        found, history = Findings(self.name), evidence.history
+        try:
+            possible = transactions(history, (READ, "w")).possible
+        except MalformedTransaction as error:
+            found.undecided.append(str(error))
+            return found.verdict({})
+        writes = Counter(identity(key) for one in possible for key, _ in written(one))
+        twice = [key for key, count in writes.items() if count > 1]
+        found.undecided += [f"{shown_identity(key)} was written more than once" for key in twice]
+        witnesses: dict[tuple[Identity, Identity], Op] = {}  # by a key that a read saw and one that it did not
+        reads = 0
+        for one in possible:
+            if one.end is None or any(part[0] != READ for part in one.operations):
+                continue
+            reads += 1
+            values = {key: value_of(part) for part in one.operations if writes[key := identity(part[1])] < 2}
+            seen = [key for key, value in values.items() if value is not None]
+            for key, missed in product(seen, [key for key, value in values.items() if value is None]):
+                if (key, missed) not in witnesses and (other := witnesses.get((missed, key))):
+                    a, b = shown_identity(missed), shown_identity(key)
+                    message = f"one read saw the write to {a} but not to {b}, and another saw {b} but not {a}"
+                    found.add("long-fork", message, other, history[one.end])
+                witnesses.setdefault((key, missed), history[one.end])
+        if not reads:
+            found.undecided.append("nothing to check: no read-only transaction completed")
+        return found.verdict({"reads": reads})

@@ -1,0 +1,147 @@
+"""Apply the exact search to a history: choose the subsets and the levels to search, and explain a refutation."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple
+
+from seatrial.checkers.txn import levels
+from seatrial.checkers.txn.graph import PROCESS, REALTIME, RW, WR, WW
+from seatrial.checkers.txn.ops import Identity, Transaction, shown_identity
+from seatrial.checkers.txn.search import Case, Isolation, Link, Polygraph, Rules, SearchTooLong
+from seatrial.checkers.txn.writes import NOBODY, UNORDERED, Footprint
+
+WHOLE_MAX: Final = 150  # transactions that are searched as one set
+WINDOW: Final = 48  # consecutive transactions of a larger set that are searched together
+OVERLAP: Final = 16
+SEARCHED_MAX: Final = 10_000  # transactions of a history that are searched at all
+
+# The levels that depend on the version order, weakest first, each with the anomaly that a refutation shows.
+_LEVELS: Final[Mapping[str, tuple[Rules, str]]] = {
+    "monotonic-atomic-view": (Rules(Isolation.VIEW), "non-monotonic-view"),
+    "read-atomic": (Rules(Isolation.ATOMIC), "fractured-read"),
+    "cursor-stability": (Rules(Isolation.CURSOR), "lost-update"),
+    "snapshot-isolation": (Rules(Isolation.SNAPSHOT), "G-single"),
+    "repeatable-read": (Rules(Isolation.SERIAL), "G2-item"),
+    "strong-session-snapshot-isolation": (Rules(Isolation.SNAPSHOT, PROCESS), "G-single-process"),
+    "strong-session-serializable": (Rules(Isolation.SERIAL, PROCESS), "G2-item-process"),
+    "strong-snapshot-isolation": (Rules(Isolation.SNAPSHOT, REALTIME), "G-single-realtime"),
+    levels.STRONGEST: (Rules(Isolation.SERIAL, REALTIME), "G2-item-realtime"),
+}
+
+
+class Refutation(NamedTuple):
+    """A proof that no version order satisfies a level."""
+
+    name: str
+    cases: list[Case]
+
+    @property
+    def members(self) -> list[int]:
+        return sorted({end for case in self.cases for link in (*case.assumed, *case.cycle) for end in link[:2]})
+
+
+@dataclass(slots=True)
+class VersionOrders:
+    """The search over one history. `unproven` collects the levels that it could not decide completely."""
+
+    transactions: Sequence[Transaction]
+    footprint: Callable[[int], Footprint | None]
+    unproven: set[str] = field(default_factory=set)
+
+    def refutations(self, wanted: Collection[str], anomalies: Collection[str]) -> Iterator[Refutation]:
+        """Yield at most one refutation for each wanted level that the known anomalies do not rule out already."""
+        found = [*anomalies]
+
+        def undecided() -> list[str]:
+            return [one for one in _LEVELS if one in wanted and not any(levels.forbids(one, name) for name in found)]
+
+        open_levels = undecided()
+        for members in self._subsets(open_levels) if open_levels else ():
+            holding: set[str] = set()
+            failing = []
+            for level in reversed(open_levels):
+                if level not in holding:
+                    try:
+                        if Polygraph(members, self.transactions, _LEVELS[level][0]).has_order():
+                            holding |= levels.implied(level)
+                        else:
+                            failing.append(level)
+                    except SearchTooLong:
+                        self.unproven.add(level)
+            for level in reversed(failing):
+                if level in open_levels:
+                    rules, name = _LEVELS[level]
+                    cases = Polygraph(members, self.transactions, rules).refute()
+                    if any(sum(link.kind == RW for link in case.cycle) > 1 for case in cases):
+                        name = name.replace("G-single", "G-nonadjacent")
+                    yield Refutation(name, cases)
+                    found.append(name)
+                    open_levels = undecided()
+
+    def _subsets(self, open_levels: Collection[str]) -> Iterator[dict[int, Footprint]]:
+        """Yield the whole history if it is small, and otherwise its components, in windows if they are large."""
+        count = len(self.transactions)
+        known = {number: one for number in range(min(count, SEARCHED_MAX)) if (one := self.footprint(number))}
+        if count > SEARCHED_MAX:
+            self.unproven.update(open_levels)
+        components = [[*known]] if len(known) <= WHOLE_MAX else _components(known)
+        if len(components) > 1:  # a session, or time under snapshot isolation, can close a cycle across components
+            self.unproven.update(one for one in open_levels if one.startswith("strong-"))
+        for component in components:
+            if len(component) <= WHOLE_MAX:
+                yield {number: known[number] for number in component}
+                continue
+            self.unproven.update(open_levels)
+            for first in range(0, len(component) - OVERLAP, WINDOW - OVERLAP):
+                window = component[first : first + WINDOW]
+                sources = {read.writer for number in window for read in known[number].reads} & known.keys()
+                members = {number: known[number] for number in sorted({*window, *sources})}
+                if any(UNORDERED in one.writes.values() for one in members.values()):
+                    yield members
+
+    def explain(self, link: Link, names: Mapping[int, str]) -> str:
+        """Return the reason for one edge of a refutation."""
+        source, target = names[link.source], names[link.target]
+        if link.key is None:
+            return explain_order(link.kind, self.transactions[link.source], source, target)
+        key = shown_identity(link.key)
+        if link.kind == WW:
+            return f"{target} wrote {key} after {source}"
+        if link.kind == WR:
+            return f"{target} read the version of {key} that {source} wrote"
+        footprint = self.footprint(link.source)
+        assert footprint is not None
+        is_initial = any(read.key == link.key and read.writer == NOBODY for read in footprint.reads)
+        return f"{source} read {'the initial' if is_initial else 'a'} version of {key}, which {target} overwrote"
+
+
+def explain_order(kind: int, first: Transaction, source: str, target: str) -> str:
+    """Return the reason for an edge of session order or real-time order."""
+    if kind == PROCESS:
+        return f"client {first.client} ran one after the other"
+    return f"{source} had ended when {target} began"
+
+
+def _components(footprints: Mapping[int, Footprint]) -> list[list[int]]:
+    """Group the transactions that are connected by the keys they use."""
+    keys = {number: {*one.writes, *(read.key for read in one.reads)} for number, one in footprints.items()}
+    users: dict[Identity, list[int]] = defaultdict(list)
+    for number, used in keys.items():
+        for key in used:
+            users[key].append(number)
+    seen: set[int] = set()
+    found = []
+    for root in footprints:
+        if root in seen:
+            continue
+        seen.add(root)
+        component = [root]
+        for number in component:  # which grows meanwhile
+            new = {other for key in keys[number] for other in users.pop(key, ())} - seen
+            seen |= new
+            component += new
+        found.append(sorted(component))
+    return found

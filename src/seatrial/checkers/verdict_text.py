@@ -1,0 +1,43 @@
+"""Format the parts of a verdict as lines of plain text."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from seatrial.checkers.txn import levels
+from seatrial.history import Json
+
+
+def anomaly_count(stats: Mapping[str, Json], listed: int) -> int:
+    """Return the number of anomalies that a checker found, of which its verdict lists only the first few."""
+    counts = stats.get("anomalies")
+    if isinstance(counts, dict):
+        level = stats.get("consistency")
+        # A verdict on transactions also counts the anomalies that its level allows.
+        counts = sum(count for name, count in counts.items() if level is None or _is_violation(level, name))
+    return max(listed, counts if isinstance(counts, int) else 0)
+
+
+def _is_violation(level: str, name: str) -> bool:
+    is_isolation = name.removesuffix(levels.PROCESS).removesuffix(levels.REALTIME) in levels.ANOMALIES
+    return not is_isolation or levels.forbids(level, name)
+
+
+def remarks(stats: Mapping[str, Json]) -> list[str]:
+    """Return the isolation levels that hold and fail, and the checker's notes."""
+    return [*levels.describe(stats), *(f"Note: {note}." for note in stats.get("notes", ()))]
+
+
+def title(name: str, detail: Mapping[str, Json]) -> str:
+    """Return the name of an anomaly, followed by its familiar name if it has one."""
+    known_as = detail.get("known_as")
+    return f"{name} ({known_as})" if known_as and known_as != name.replace("-", " ") else name
+
+
+def argument(detail: Mapping[str, Json]) -> list[str]:
+    """Return one line for each transaction that an anomaly involves, and one for each edge of its cycles."""
+    rows = [row for row in detail.get("core", ()) if "transaction" in row]
+    return [
+        *(f"{row['transaction']}, client {row['client']}: {row['value']}" for row in rows),
+        *detail.get("because", ()),
+    ]
