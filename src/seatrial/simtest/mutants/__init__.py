@@ -1,1 +1,1 @@
-"""Bugs planted in the server's source, to show that the simulator finds them."""
+"""Mutants: deliberate bugs in the server's source, which show that the simulator detects real ones."""

@@ -1,10 +1,11 @@
-"""The hunt for planted bugs: the proof that the simulator finds bugs.
+"""Run a mutation testing campaign, which checks that the simulator detects each mutant.
 
     results = hunt_mutants("all", seeds_max=2000, jobs=2, progress=print)
 
-For each mutant a fresh process plants it and runs cases, seed after seed, until one is INVALID; then another runs the
-untouched code on that very case, which must be VALID: otherwise it is not the planted bug that was seen.
-Rule: a mutant counts as found only where both hold.  About the real process: it starts and watches others.
+For each mutant, a new process applies it and runs cases until one is INVALID. A second process then runs the same case
+on the unmodified code.
+
+Invariant: a mutant counts as detected only if that second run is VALID. Otherwise the failure had another cause.
 """
 
 from __future__ import annotations
@@ -25,16 +26,20 @@ from seatrial.simtest.mutants.mutation import Mutant
 from seatrial.simtest.mutants.registry import chosen
 
 SEEDS_MAX: Final = 2_000
-SECONDS_MAX: Final = 1_800.0  # for one mutant
-_STOP_S: Final = 60.0  # beyond its own limit, a hunting process is given so long to end
+SECONDS_MAX: Final = 1_800.0  # per mutant
+_STOP_S: Final = 60.0  # the grace period for a worker process after its own time limit
 
 
 class MutantResult(msgspec.Struct, frozen=True, kw_only=True):
-    """What became of the hunt for one mutant.
+    """The result of the search for one mutant.
 
-    found: some case was INVALID with it, and the same case VALID without it.  seed: of that case.  seconds: until
-    then, running cases.  violation: which promise was broken.  case: the case, as TOML.  problem: why the hunt itself
-    failed, or what is wrong with the untouched code on that case; "" where nothing is.
+    Attributes:
+        found: Whether a case was INVALID with the mutant and VALID without it.
+        seed: The seed of that case.
+        seconds: The time spent running cases.
+        violation: The name of the violated invariant.
+        case: The case as TOML.
+        problem: Why the search itself failed, or how the unmodified code failed on that case. Otherwise "".
     """
 
     name: str
@@ -51,7 +56,7 @@ class MutantResult(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class HuntFailed(Exception):
-    """A hunting process ended without a result."""
+    """A worker process ended without a result."""
 
 
 def hunt_mutants(
@@ -63,9 +68,9 @@ def hunt_mutants(
     jobs: int = 1,
     progress: Callable[[MutantResult], None] | None = None,
 ) -> list[MutantResult]:
-    """Hunt the named mutants ("all": every one), `jobs` at a time; results in the order of the tables.
+    """Search for the named mutants, or "all", `jobs` at a time, and return the results in catalogue order.
 
-    progress: called with each result as it comes.  Raises UnknownMutant.
+    `progress` is called with each result as it arrives. Raises UnknownMutant.
     """
     mutants = chosen(names)
 
@@ -109,7 +114,7 @@ async def _hunt(mutant: Mutant, first_seed: int, seeds_max: int, seconds_max: fl
 
 
 async def _untouched_problem(mutant: Mutant, case: str) -> str:
-    """What is wrong with the code without the bug on this case; "" where it is VALID, as it must be."""
+    """Run the case on the unmodified code. Return "" if it is VALID, and otherwise a description of the failure."""
     with tempfile.TemporaryDirectory(prefix="seatrial-mutant-") as directory:
         path = Path(directory) / "case.toml"
         path.write_text(case)
@@ -120,14 +125,14 @@ async def _untouched_problem(mutant: Mutant, case: str) -> str:
 
 
 async def _hunting_process(arguments: list[str], seconds_max: float) -> dict[str, Any]:
-    """The result of one `python -m seatrial.simtest.mutants.worker`.  Raises HuntFailed."""
+    """Run `python -m seatrial.simtest.mutants.worker` and return its result. Raises HuntFailed."""
     process = await asyncio.create_subprocess_exec(
         sys.executable,
         *("-m", "seatrial.simtest.mutants.worker", *arguments),
         stdin=asyncio.subprocess.DEVNULL,
         stdout=asyncio.subprocess.PIPE,
         stderr=asyncio.subprocess.PIPE,
-        process_group=0,  # with what it forks
+        process_group=0,  # so that its forks can be killed with it
     )
     try:
         async with asyncio.timeout(seconds_max):

@@ -1,8 +1,7 @@
-"""How the cases of a mutant's hunt are drawn: the swarm's own, or a family that leads where its bug can show.
+"""The case generators for mutants: the default swarm, and families that target specific bugs.
 
-Random search is no proof, and some bugs need what most seeds do not have: two leaders that both serve, a snapshot of
-many chunks, a partition in the very milliseconds of a change.
-Rule: the table of mutants says which family found each of them.  Knows nothing of how cases are run.
+Some bugs need conditions that most random seeds do not produce, such as two leaders that both serve, a snapshot of many
+chunks, or a partition within milliseconds of a membership change. Each mutant names the family that detects it.
 """
 
 from __future__ import annotations
@@ -21,7 +20,7 @@ Draw: TypeAlias = Callable[[int, Level], Case]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Family:
-    """Cases by seed.  meaning: what they have in common, as a sentence for the table."""
+    """A generator of cases from seeds. `meaning` describes them in one sentence for the mutant table."""
 
     meaning: str
     draw: Draw

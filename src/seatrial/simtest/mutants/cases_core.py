@@ -1,9 +1,8 @@
-"""Families of cases at the core level, that lead where a bug of Raft can show.
+"""Case families at the core level that target specific Raft bugs.
 
-In steered families elections happen when the plan says so (`campaign`), because timers are long and nothing else
-unseats a leader.
-Rule: a family is still a search by seed: it fixes what its bug needs, and draws the rest; every case is within budget.
-Knows nothing of how cases are run.
+In steered families, elections happen only at `campaign` faults, because the timeouts are long and nothing else deposes
+a leader. Each family fixes the conditions that its bug needs and randomizes the rest, and every case stays within the
+fault budget.
 """
 
 from __future__ import annotations
@@ -35,7 +34,7 @@ _QUICK_DISK: Final = Disk(sync_us=(100, 150), unsynced="lost")
 
 
 def rival_leaders(seed: int, level: Level) -> Case:
-    """Again and again a node is cut off, leader or not, and another is made leader: the old one knows nothing of it."""
+    """Repeatedly isolate a node and elect another, so that an isolated leader does not know that it was replaced."""
     rng = Rng(seed).child("rival leaders")
     nodes = rng.choice((3, 3, 5))
     faults = [campaign(5_000, 1)]
@@ -69,7 +68,7 @@ def rival_leaders(seed: int, level: Level) -> Case:
 
 
 def leases(seed: int, level: Level) -> Case:
-    """Reads by lease at a leader that is cut off, clocks that differ as much as they may, and rivals that hurry."""
+    """Serve lease reads at an isolated leader, with maximum clock drift and rivals that campaign early."""
     rng = Rng(seed).child("leases")
     timeout_us, leader = 1_000_000, 1
     faults = [campaign(5_000, leader)]
@@ -106,14 +105,14 @@ def leases(seed: int, level: Level) -> Case:
 
 
 def figure_8(seed: int, level: Level) -> Case:
-    """The five servers of Raft's figure 8, step by step, with the moments of the cuts drawn."""
+    """Reproduce figure 8 of the Raft paper on five servers, with randomized partition times."""
     rng = Rng(seed).child("figure 8")
     jitter = rng.child("moments").integer
     second, third, fourth = 400_000, 700_000, 1_000_000
-    again = third + 10_000  # in its first attempt node 1 meets the term of node 5's election
+    again = third + 10_000  # node 1's first attempt only learns the term of node 5's election
     faults = [
         campaign(5_000, 1),
-        # (a, b) The leader's entries reach node 2 alone; nodes 3 and 4 elect node 5, whose entries reach nobody.
+        # (a, b) The leader's entries reach only node 2. Nodes 3 and 4 elect node 5, whose entries reach no node.
         cut(300_000, 900_000, between((1, 2), (5,))),
         cut(300_000, 390_000, between((1, 2), (3, 4))),
         campaign(second, 5),
@@ -150,7 +149,7 @@ def figure_8(seed: int, level: Level) -> Case:
 
 
 def many_chunks(seed: int, level: Level) -> Case:
-    """Snapshots of many chunks, over a network that repeats and loses, to nodes that crash and leaders that change."""
+    """Send multi-chunk snapshots over a lossy, duplicating network while nodes crash and leaders change."""
     rng = Rng(seed).child("many chunks")
     nodes = 3
     faults = [campaign(5_000, 1)]
@@ -186,7 +185,7 @@ def many_chunks(seed: int, level: Level) -> Case:
 
 
 def split_changes(seed: int, level: Level) -> Case:
-    """Changes of members at a leader cut off with the new nodes, while the others elect a leader of their own."""
+    """Change members at a leader that is partitioned with the new nodes, while the others elect their own leader."""
     rng = Rng(seed).child("split changes")
     faults = [
         campaign(5_000, 1),
@@ -215,7 +214,7 @@ def split_changes(seed: int, level: Level) -> Case:
             faults.append(change(cut_us + rng.integer(-4_000, 4_000), 60_000, "add-voter", rng.choice((4, 5))))
         faults += [campaign(cut_us + 80_000, rng.choice(others)), campaign(cut_us + 200_000, leader)]
         if rng.chance(0.5):
-            faults.append(kill(cut_us + 150_000, 20_000, leader))  # or it goes on leading, and cannot be elected anew
+            faults.append(kill(cut_us + 150_000, 20_000, leader))  # otherwise it stays leader and cannot be re-elected
         if rng.chance(0.3):
             faults.append(kill(cut_us + 370_000, 20_000, rng.integer(1, 5)))
         at_us = cut_us + 450_000
@@ -234,7 +233,7 @@ def split_changes(seed: int, level: Level) -> Case:
 
 
 def late_hand_over(seed: int, level: Level) -> Case:
-    """The order to take over is under way for so long that it was given up, and more was committed meanwhile."""
+    """Delay TimeoutNow until the transfer has been aborted and more entries have been committed."""
     rng = Rng(seed).child("late hand-over")
     faults = [campaign(5_000, 1)]
     for at_us in range(500_000, 4_500_000, 1_000_000):
@@ -255,7 +254,7 @@ def late_hand_over(seed: int, level: Level) -> Case:
 
 
 def lost_campaigns(seed: int, level: Level) -> Case:
-    """A node is told to take over, and nobody hears it ask for votes: it is in a later term than all others."""
+    """Transfer leadership to a node whose vote requests are lost, which leaves it in a later term than the others."""
     rng = Rng(seed).child("lost campaigns")
     nodes = rng.choice((3, 3, 5))
     faults = [campaign(5_000, 1)]
@@ -278,17 +277,17 @@ def lost_campaigns(seed: int, level: Level) -> Case:
 
 
 def single_change(seed: int, level: Level) -> Case:
-    """The bug of single-server changes: two leaders change one member each, of the same four."""
+    """Reproduce the single-server change bug, in which two leaders each change one of the same four members."""
     rng = Rng(seed).child("single change")
     jitter = rng.child("moments").integer
     second, third = 700_000, 1_100_000
     faults = [
         campaign(5_000, 1),
         change(200_000, 300_000, "add-learner", 5),
-        # Node 1 makes 5 a voter, and only 5 hears of it.
+        # Node 1 promotes node 5, and only node 5 receives the entry.
         cut(600_000, 400_000, between((1, 5), (2, 3, 4))),
         change(605_000, 20_000, "promote", 5),
-        # Node 2 is elected by 2, 3 and 4, and removes 1 before it has committed anything; 4 hears nothing of it.
+        # Nodes 2, 3 and 4 elect node 2, which removes node 1 before its first commit. Node 4 misses that entry.
         campaign(second, 2),
         cut(second + jitter(1_300, 1_900), 1_500_000, between((2, 3), (4,))),
         change(second + jitter(2_200, 5_000), 20_000, "remove", 1),

@@ -1,7 +1,7 @@
-"""Families of cases at the full level, that lead where a bug of the disk, of a retry or of the server can show.
+"""Case families at the full level that target specific bugs in storage, retries and the server.
 
-Rule: a family is still a search by seed: it fixes what its bug needs, and draws the rest; every case is within budget.
-Knows nothing of how cases are run.
+Each family fixes the conditions that its bug needs and randomizes the rest, and every case stays within the fault
+budget.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from seatrial.simtest.mutants.plan_builders import cut_one_way, cut_power, into,
 
 
 def power_cuts(seed: int, level: Level) -> Case:
-    """The power fails, for one machine or for all of them, again and again, under load; some syncs fail before."""
+    """Repeatedly cut the power of one or all hosts under load, sometimes after a failed sync."""
     rng = Rng(seed).child("power cuts")
     faults: list[Fault] = []
     at_us = rng.integer(200_000, 600_000)
@@ -45,7 +45,7 @@ def power_cuts(seed: int, level: Level) -> Case:
 
 
 def replays(seed: int, level: Level) -> Case:
-    """Messages of every kind arrive again, among them the writes that followers pass on to the leader."""
+    """Replay messages of every kind, including the writes that followers forward to the leader."""
     rng = Rng(seed).child("replays")
     links = tuple(link for node in (1, 2, 3) for link in into(node, 3))
     fault = Fault(
@@ -68,7 +68,7 @@ def replays(seed: int, level: Level) -> Case:
 
 
 def kills(seed: int, level: Level) -> Case:
-    """One process after the other is killed while answers are under way on a slow network, so that clients repeat."""
+    """Kill the processes in turn while responses are in flight on a slow network, so that clients retry."""
     rng = Rng(seed).child("kills")
     order = [1, 2, 3]
     rng.shuffle(order)
@@ -92,7 +92,7 @@ def kills(seed: int, level: Level) -> Case:
 
 
 def deaf_leaders(seed: int, level: Level) -> Case:
-    """One node after the other hears nothing of the others, who hear it: a leader then acts without knowing it."""
+    """Cut each node's incoming links in turn, so that a leader's writes take effect without its knowledge."""
     rng = Rng(seed).child("deaf leaders")
     order = [1, 2, 3]
     rng.shuffle(order)
@@ -121,7 +121,7 @@ def deaf_leaders(seed: int, level: Level) -> Case:
 
 
 def torn_writes(seed: int, level: Level) -> Case:
-    """One machine after the other loses its power in the middle of slow writes, of which some sectors stay."""
+    """Cut each host's power in turn during slow writes, of which only some sectors survive."""
     rng = Rng(seed).child("torn writes")
     faults = [
         cut_power(at_us + rng.integer(0, 60_000), 20_000, node)
@@ -141,7 +141,7 @@ def torn_writes(seed: int, level: Level) -> Case:
 
 
 def quiet_groups(seed: int, level: Level) -> Case:
-    """As hand-overs, with little to do, and groups that fall quiet as soon as they may."""
+    """Like `hand_overs`, with a light load and groups that quiesce as soon as possible."""
     case = hand_overs(seed, level)
     rng = Rng(seed).child("quiet groups")
     return msgspec.structs.replace(
@@ -152,7 +152,7 @@ def quiet_groups(seed: int, level: Level) -> Case:
 
 
 def hand_overs(seed: int, level: Level) -> Case:
-    """Leaders are cut off, killed, paused, told to hand over, again and again, under load; snapshots are frequent."""
+    """Repeatedly isolate, kill or pause nodes or transfer leadership, under load and with frequent snapshots."""
     rng = Rng(seed).child("hand-overs")
     faults: list[Fault] = []
     at_us = rng.integer(300_000, 700_000)
@@ -192,7 +192,7 @@ def hand_overs(seed: int, level: Level) -> Case:
 
 
 def large_values(seed: int, level: Level) -> Case:
-    """As hand-overs, half as often, where one value and one record in twenty are larger than one read of a socket."""
+    """Like `hand_overs` with half the faults, where one value in twenty can exceed a single socket read."""
     case = hand_overs(seed, level)
     raft = msgspec.structs.replace(case.raft, snapshot_chunk_bytes=64 << 10)
     load = msgspec.structs.replace(case.load, rate=20, kafka_rate=20, large_bytes=600_000)
@@ -200,7 +200,7 @@ def large_values(seed: int, level: Level) -> Case:
 
 
 def full_windows(seed: int, level: Level) -> Case:
-    """A cluster that is well; a producer sends more than its partitions may have under way, and waits for no answer."""
+    """On a healthy cluster, pipeline more data than the partitions' limit on uncommitted bytes."""
     rng = Rng(seed).child("full windows")
     return Case(
         level=level,
@@ -214,26 +214,26 @@ def full_windows(seed: int, level: Level) -> Case:
 
 
 def group_hand_overs(seed: int, level: Level) -> Case:
-    """As hand-overs, where all that clients do is what members of a consumer group do."""
+    """Like `hand_overs`, with a consumer group workload."""
     load = Load(clients=1, rate=4, keys=1, kafka_rate=0, partitions=1, members=2, group_rate=60)
     return msgspec.structs.replace(hand_overs(seed, level), load=load)
 
 
 def consumer_hand_overs(seed: int, level: Level) -> Case:
-    """As group-hand-overs, with a member more, and partitions for all; most speak the consumer protocol."""
+    """Like `group_hand_overs`, with three members and partitions, and most members using the consumer protocol."""
     consumers = Rng(seed).child("consumers").integer(2, 3)
     load = Load(clients=1, rate=4, keys=1, kafka_rate=0, partitions=3, members=3, consumers=consumers, group_rate=60)
     return msgspec.structs.replace(hand_overs(seed, level), load=load)
 
 
 def transaction_hand_overs(seed: int, level: Level) -> Case:
-    """As hand-overs, where all that clients do is to transform records in transactions."""
+    """Like `hand_overs`, with a workload that transforms records in transactions."""
     load = Load(clients=1, rate=4, keys=1, kafka_rate=0, partitions=1, transformers=2, transaction_rate=60)
     return msgspec.structs.replace(hand_overs(seed, level), load=load)
 
 
 def late_requests(seed: int, level: Level) -> Case:
-    """As hand-overs, with transactions whose requests come late and twice; in some cases those between nodes too."""
+    """Like `hand_overs`, with late and duplicated transaction requests, and sometimes replayed Raft messages."""
     rng = Rng(seed).child("late requests")
     case = hand_overs(seed, level)
     faults = case.faults + (replays(seed, level).faults if rng.chance(0.25) else ())
@@ -252,7 +252,7 @@ def late_requests(seed: int, level: Level) -> Case:
 
 
 def deposed_coordinators(seed: int, level: Level) -> Case:
-    """As late-requests, where one node is cut off from its peers for long, and believes that it still leads."""
+    """Like `late_requests`, with one node isolated for a long time while it still acts as leader."""
     rng = Rng(seed).child("deposed coordinators")
     case = late_requests(seed, level)
     cut = isolate(rng.integer(500_000, 900_000), 5_000_000, rng.integer(1, 3), 3)
@@ -261,7 +261,7 @@ def deposed_coordinators(seed: int, level: Level) -> Case:
 
 
 def compactions(seed: int, level: Level) -> Case:
-    """As hand-overs, half as often, where all that clients do is to write and read a compacted topic."""
+    """Like `hand_overs` at half the fault rate, with a workload that writes and reads a compacted topic."""
     rng = Rng(seed).child("compactions")
     case = hand_overs(seed, level)
     load = Load(clients=1, rate=4, keys=1, kafka_rate=0, partitions=1, compacted_writers=2, compacted_rate=80)
@@ -276,7 +276,7 @@ def compactions(seed: int, level: Level) -> Case:
 
 
 def deletions(seed: int, level: Level) -> Case:
-    """As power cuts, half as often, in topics of which little is kept: by size, or as clients ask for it."""
+    """Like `power_cuts` at half the fault rate, with records deleted by size retention or on request."""
     rng = Rng(seed).child("deletions")
     case = power_cuts(seed, level)
     load = msgspec.structs.replace(case.load, rate=4, kafka_rate=150, payload_bytes=40)

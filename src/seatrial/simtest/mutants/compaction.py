@@ -1,6 +1,6 @@
-"""Planted bugs of compacted topics: what stays of a key, and until when.
+"""Mutants of log compaction, which affect which records of a key are kept and for how long.
 
-Rule: as in `mutants_server`.  Data alone (see `mutation.Mutant`).
+As in `server`, each is a known mistake. See `mutation.Mutant` for the format.
 """
 
 from __future__ import annotations

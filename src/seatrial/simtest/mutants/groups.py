@@ -1,6 +1,6 @@
-"""Planted bugs of consumer groups: what is told of offsets, and what is kept of them.
+"""Mutants of consumer groups, which affect how offsets are acknowledged and stored.
 
-Rule: as in `mutants_server`.  Data alone (see `mutation.Mutant`).
+As in `server`, each is a known mistake. See `mutation.Mutant` for the format.
 """
 
 from __future__ import annotations

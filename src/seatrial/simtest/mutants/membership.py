@@ -1,6 +1,6 @@
-"""Planted bugs in changes of who takes part: joint consensus, learners, removal, transfer of leadership.
+"""Mutants of membership changes: joint consensus, learners, removal and leadership transfer.
 
-Rule: each is a mistake that was made by somebody, or that the paper warns of.  Data alone (see `mutation.Mutant`).
+Each is a mistake that has been made in practice or that the Raft paper warns of. See `mutation.Mutant` for the format.
 """
 
 from __future__ import annotations

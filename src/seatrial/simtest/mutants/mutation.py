@@ -1,13 +1,14 @@
-"""A planted bug as data, and how it gets into the code: the module's source is changed as it is imported.
+"""The definition of a mutant, and the import hook that applies it by rewriting a module's source.
 
     mutant = Mutant(name=…, module="seatrial.server.raft.election", before="if granted:", after="if True:", …)
-    with_mutant = importing a fresh seatrial after plant(mutant)
+    plant(mutant)  # later imports of seatrial contain the bug
 
-Production code carries no switches for it: the text `before`, which occurs exactly once in its module, is replaced by
-`after`, and what Python compiles is the result.  Every other module of seatrial is then imported from its source too,
-so that compiled extensions (mypyc), where they are installed, do not keep the original.
-Rule: a mutant differs from the code in one line: one changed, one put in or one taken out.  One that no longer fits
-its module is an error, never an original that passes for a mutant.
+Production code needs no switches for this. The text `before`, which must occur exactly once in its module, is replaced
+by `after` before compilation. All other Seatrial modules are also imported from source, so that compiled (mypyc)
+extensions cannot keep the original code.
+
+Invariant: a mutant changes, adds or removes one line. A mutant that no longer matches its module is an error, so
+unmodified code is never mistaken for a mutant.
 """
 
 from __future__ import annotations
@@ -29,16 +30,19 @@ PACKAGE: Final = "seatrial"
 
 
 class MutantDisarmed(Exception):
-    """The mutant does not fit its module any more: the code was changed and the table was not."""
+    """The mutant no longer matches its module, because the code changed and the mutant was not updated."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Mutant:
-    """One planted bug.
+    """One deliberate bug.
 
-    summary: what the code does wrong, as one sentence.  source: where the bug is known from: a section of the paper or
-    the dissertation, a KIP, an incident.  module: dotted, in seatrial.  level: where it is hunted.  cases: how the
-    cases are drawn, a name in `mutants_cases.FAMILIES`; "swarm" are the simulator's own.
+    Attributes:
+        summary: One sentence that describes the incorrect behaviour.
+        source: Where the bug is documented: a section of the paper or dissertation, a KIP or an incident.
+        module: The dotted name of the Seatrial module to change.
+        level: The simulation level at which to search for it.
+        cases: The name of its case generator in `cases.FAMILIES`. "swarm" is the simulator's default.
     """
 
     name: str
@@ -52,14 +56,14 @@ class Mutant:
 
 
 def source_path(module: str) -> Path:
-    """Of a module of seatrial, whether it is imported or compiled or neither."""
+    """Return the source path of a Seatrial module, whether or not it is imported or compiled."""
     assert module.startswith(f"{PACKAGE}."), f"{module} is not a module of {PACKAGE}"
     path = files.PACKAGE.joinpath(*module.split(".")[1:])
     return path / "__init__.py" if path.is_dir() else path.with_suffix(".py")
 
 
 def mutated(mutant: Mutant, source: str) -> str:
-    """The module's source with the bug in it.  Raises MutantDisarmed."""
+    """Return the module's source with the mutant applied. Raises MutantDisarmed."""
     count = source.count(mutant.before)
     if count != 1:
         raise MutantDisarmed(
@@ -70,7 +74,7 @@ def mutated(mutant: Mutant, source: str) -> str:
 
 
 class _MutatedLoader(SourceFileLoader):
-    """Compiles the changed source; the bytecode cache of the original is neither read nor written."""
+    """A loader that compiles the mutated source, and neither reads nor writes the bytecode cache."""
 
     def __init__(self, fullname: str, path: str, mutant: Mutant) -> None:
         super().__init__(fullname, path)
@@ -83,7 +87,7 @@ class _MutatedLoader(SourceFileLoader):
 
 
 class MutantFinder(importlib.abc.MetaPathFinder):
-    """Finds every module of seatrial by its source file, and changes one of them."""
+    """A finder that loads every Seatrial module from source and mutates one of them."""
 
     def __init__(self, mutant: Mutant) -> None:
         self.mutant = mutant
@@ -106,9 +110,9 @@ class MutantFinder(importlib.abc.MetaPathFinder):
 
 
 def plant(mutant: Mutant) -> None:
-    """From here on this process imports seatrial with the bug in it; what was imported before is forgotten.
+    """Make this process import Seatrial with the mutant applied, discarding the modules imported so far.
 
-    For processes that do nothing else: objects made before belong to the old modules.  Raises MutantDisarmed.
+    Use this only in a dedicated process, because existing objects belong to the old modules. Raises MutantDisarmed.
     """
     path = source_path(mutant.module)
     if not path.is_file():

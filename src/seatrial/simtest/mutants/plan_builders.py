@@ -1,7 +1,4 @@
-"""Faults of a plan in few words, for the families of cases that are written by hand.
-
-Rule: each gives data, drawn from nothing but its arguments.  Knows nothing of what the plans are for.
-"""
+"""Pure helper functions that build faults for the hand-written case families."""
 
 from __future__ import annotations
 
@@ -15,18 +12,18 @@ Links: TypeAlias = tuple[tuple[int, int], ...]
 
 
 def between(some: Iterable[int], others: Iterable[int]) -> Links:
-    """Every link between the two groups, both ways."""
+    """Return all links between two sets of nodes, in both directions."""
     pairs = list(product(some, others))
     return tuple(sorted([*pairs, *((b, a) for a, b in pairs)]))
 
 
 def into(node: int, nodes: int) -> Links:
-    """Every link to this node."""
+    """Return all links to `node`."""
     return tuple((other, node) for other in range(1, nodes + 1) if other != node)
 
 
 def out_of(node: int, nodes: int) -> Links:
-    """Every link from this node."""
+    """Return all links from `node`."""
     return tuple((node, other) for other in range(1, nodes + 1) if other != node)
 
 

@@ -1,6 +1,6 @@
-"""All planted bugs, by name, in the order of the tables.
+"""The catalogue of all mutants by name.
 
-Rule: a name is unique, and stays: replay lines and recorded seeds use it.  Knows nothing of how they are hunted.
+Names are unique and stable, because replay commands and recorded seeds refer to them.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ class UnknownMutant(LookupError):
 
 
 def chosen(names: Iterable[str] | str) -> list[Mutant]:
-    """ "all", or each of `names` once, in the order of the tables.  Raises UnknownMutant."""
+    """Return the named mutants, or all for "all", in catalogue order without duplicates. Raises UnknownMutant."""
     if names == "all":
         return list(MUTANTS.values())
     wanted = {names} if isinstance(names, str) else set(names)

@@ -1,7 +1,6 @@
-"""Results of a hunt for planted bugs, for people: lines for a console, and the page `docs/mutants.md`.
+"""Format the results of a mutant campaign for the console and as a Markdown page.
 
-Rule: the page lists every mutant of the catalogue, found or not; a hunt for some of them replaces their rows alone.
-Knows nothing of how mutants are hunted.
+The page lists every mutant in the catalogue, detected or not. A campaign over some mutants replaces only their rows.
 """
 
 from __future__ import annotations
@@ -33,7 +32,7 @@ _NOT_HUNTED: Final = "not hunted yet"
 
 
 def result_line(result: MutantResult) -> str:
-    """One mutant in the console."""
+    """Format one result as a console line."""
     took = f"{result.seeds_tried} seeds, {result.seconds:.1f} s"
     if result.found:
         return f"found      {result.name:36} {result.level:5} seed {result.seed:<5} {took:>20}  {result.violation}"
@@ -41,7 +40,7 @@ def result_line(result: MutantResult) -> str:
 
 
 def describe_results(results: Sequence[MutantResult], *, json: bool) -> str:
-    """All of them: lines and a summary, or one JSON object."""
+    """Format all results as lines with a summary, or as one JSON object."""
     if not json:
         return "\n".join([*map(result_line, results), summary_line(results)])
     validity = "VALID" if all(result.found for result in results) else "INVALID"
@@ -55,7 +54,7 @@ def summary_line(results: Sequence[MutantResult]) -> str:
 
 
 def page(results: Iterable[MutantResult], before: str = "") -> str:
-    """The document: rows of `results`, and of the page as it was `before` for the mutants that were not hunted."""
+    """Render the page from `results`, taking the rows of all other mutants from the previous page `before`."""
     rows = _rows_of(before) | {result.name: _row(MUTANTS[result.name], result) for result in results}
     parts = [_HEAD]
     for area, mutants in AREAS.items():
@@ -73,7 +72,7 @@ def page(results: Iterable[MutantResult], before: str = "") -> str:
 
 
 def save_page(results: Iterable[MutantResult], path: Path) -> None:
-    """Write the page, with the rows of these results anew.  Raises OSError."""
+    """Update the page at `path` with these results. Raises OSError."""
     path.write_text(page(results, path.read_text() if path.exists() else ""))
 
 

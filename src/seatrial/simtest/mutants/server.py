@@ -1,6 +1,6 @@
-"""Planted bugs above the Raft core: state machines, Kafka's promises, the replica's wiring and the node.
+"""Mutants above the Raft core: state machines, Kafka's guarantees, Ready processing and the node.
 
-Rule: each is a mistake that was made by somebody, or that the literature warns of.  Data alone (see `mutation.Mutant`).
+Each is a mistake that has been made in practice or that the literature warns of. See `mutation.Mutant` for the format.
 """
 
 from __future__ import annotations

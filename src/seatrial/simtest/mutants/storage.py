@@ -1,6 +1,6 @@
-"""Planted bugs between the Raft core and the disk, and between two nodes' cores: storage and transport.
+"""Mutants of storage and transport.
 
-Rule: each is a mistake that was made by somebody, or that the literature warns of.  Data alone (see `mutation.Mutant`).
+Each is a mistake that has been made in practice or that the literature warns of. See `mutation.Mutant` for the format.
 """
 
 from __future__ import annotations

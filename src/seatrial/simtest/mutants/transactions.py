@@ -1,6 +1,6 @@
-"""Planted bugs of transactions: what coordinators decide and tell, and what readers are shown.
+"""Mutants of transactions, which affect coordinator decisions, markers and what consumers can read.
 
-Rule: as in `mutants_server`.  Data alone (see `mutation.Mutant`).
+As in `server`, each is a known mistake. See `mutation.Mutant` for the format.
 """
 
 from __future__ import annotations
