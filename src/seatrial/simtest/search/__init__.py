@@ -1,1 +1,1 @@
-"""The search for failures: draws cases, runs many, makes what fails smaller, and keeps it as a file."""
+"""The search for failures: generate cases, run them in parallel, shrink the failing ones and save them."""

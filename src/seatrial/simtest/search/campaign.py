@@ -1,12 +1,12 @@
-"""The hunt: many seeds, several processes, what broke and how to see it again, and what all of it came to.
+"""Run a search over many seeds in several processes, and report its failures and statistics.
 
     report = hunt(range(1_000), Draw(level="core"), jobs=2)
 
-Core cases run in batches in worker processes; full cases each in a process forked from a warmed one (`zygote`), because
-third-party clients leave traces in their process.
-Rule: a failing seed is run once more, in another process where there are several and with its trace on, and its digest
-must be the same; so must one in a hundred of those that pass.  About the real process: it starts processes and measures
-wall time.
+Core cases run in batches in worker processes. Each full case runs in its own fork of a warmed process (`zygote`),
+because third-party clients leave state behind in their process.
+
+To verify determinism, every failing seed and one in a hundred passing seeds is run again with tracing on, in another
+process if there are several, and must produce the same digest.
 """
 
 from __future__ import annotations
@@ -30,14 +30,14 @@ from seatrial.simtest.search.swarm import DURATION_US, draw_case
 
 CASE_SECONDS_MAX: Final = 120
 REPLAY_ONE_IN: Final = 100
-# Violations that prove nothing of a cluster.
+# Violations that indicate a problem in the simulator rather than in the cluster.
 OF_THE_SIMULATOR: Final = frozenset({"simulator-crash", "not-deterministic"})
 Run = Callable[[Case], Outcome]
 Trace = Callable[[str], None]
 
 
 class Draw(msgspec.Struct, frozen=True, kw_only=True):
-    """How seeds become cases; `command` is how a user sees one of them again."""
+    """The parameters that turn a seed into a case. `command` returns the command line that replays one."""
 
     level: Level
     duration_us: int | None = None
@@ -61,7 +61,7 @@ class Draw(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Failing(msgspec.Struct, frozen=True, kw_only=True):
-    """A seed that broke a promise, and the command that shows it again."""
+    """A failing seed, and the command that replays it."""
 
     seed: int
     violation: Violation
@@ -71,10 +71,13 @@ class Failing(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Report(msgspec.Struct, kw_only=True):
-    """What a hunt came to so far.
+    """The results of a search so far.
 
-    operations, bit, marks: sums over all cases, as in `Outcome`.  replayed: how many were run twice to compare digests.
-    next_seed: all before it were run.  seconds_max: how long it looks; how many seeds that are is not known before.
+    Attributes:
+        operations, bit, marks: Totals over all cases, as in `Outcome`.
+        replayed: The number of cases that were run twice to compare digests.
+        next_seed: The first seed that has not finished.
+        seconds_max: The time budget, if any, in which case the number of seeds is not known in advance.
     """
 
     level: Level
@@ -106,13 +109,13 @@ class Report(msgspec.Struct, kw_only=True):
 
 
 def validity_of(violations: Iterable[Violation]) -> str:
-    """What these come to: a simulator that breaks accuses nobody."""
+    """Return the verdict for these violations. A simulator failure alone is UNKNOWN, never INVALID."""
     names = {violation.name for violation in violations}
     return "INVALID" if names - OF_THE_SIMULATOR else "UNKNOWN" if names else "VALID"
 
 
 def run_case_of(level: Level) -> Callable[..., Outcome]:
-    """The level's `run_case(case, *, trace=None)`; imported only now, because the full level is heavy."""
+    """Return the level's `run_case(case, *, trace=None)`, imported lazily because the full level is slow to load."""
     if level == "core":
         from seatrial.simtest import core
 
@@ -128,14 +131,14 @@ def run_quietly(case: Case) -> Outcome:
 
 
 def run_to_first_violation(case: Case) -> Outcome:
-    """As `run_quietly` for who asks for the first violation alone: a full case ends when it has one."""
+    """Like `run_quietly`, but a full case stops at its first violation."""
     if case.level == "core":
         return run_quietly(case)
     return run_case_of(case.level)(case, stops_at_first=True)
 
 
 def run_with_trace(case: Case) -> Outcome:
-    """As `run_quietly`, with the trace on and thrown away: it must make no difference."""
+    """Like `run_quietly`, but generate and discard the trace, which must not affect the outcome."""
     return run_case_of(case.level)(case, trace=lambda line: None)
 
 
@@ -149,12 +152,16 @@ def hunt(
     corpus: Corpus | None = None,
     on_progress: Callable[[Report], None] = lambda report: None,
 ) -> Report:
-    """Run every seed, or what fits into `seconds_max`; `on_progress` is called with the report after each.
+    """Run every seed, or as many as fit in `seconds_max`, and return a report with the failures sorted by seed.
 
-    on: the scheduler of a Dask cluster, in place of so many processes here.  corpus: to breed from; it grows.
+    Args:
+        on: The address of a Dask scheduler to use instead of `jobs` local processes.
+        corpus: The corpus for coverage-guided generation, which this call extends.
+        on_progress: Called with the report after each seed.
 
-    Failing seeds come sorted.  Raises OSError where processes cannot be started, and SourcesChanged where a replay
-    differs after an edit.
+    Raises:
+        OSError: The worker processes cannot be started.
+        SourcesChanged: A replay differs and the sources were edited during the search.
     """
     clock = RealClock()
     began_us = clock.now_us()
@@ -163,7 +170,7 @@ def hunt(
     report = Report(level=draw.level, first_seed=first, next_seed=first, seeds=len(seeds), seconds_max=seconds_max)
     ahead: set[int] = set()
     again: dict[int, Outcome] = {}
-    parents: dict[int, Line] = {}  # of the seeds that are under way, or will be run again
+    parents: dict[int, Line] = {}  # for seeds that are running or will be replayed
 
     def with_parent(seed: int) -> tuple[int, Line]:
         if seed not in parents:
@@ -187,7 +194,7 @@ def hunt(
             report.next_seed += 1
         if outcome.violations:
             report.failing.append(_failing(draw, seed, parents[seed], outcome, outcome.violations[0]))
-        elif corpus is not None:  # the children of a failing case would show the same bug again and again
+        elif corpus is not None:  # the children of a failing case would keep finding the same bug
             corpus.note((*parents[seed], seed), outcome.marks)
         if outcome.violations or seed % REPLAY_ONE_IN == 0:
             again[seed] = outcome
@@ -214,7 +221,7 @@ def _failing(draw: Draw, seed: int, parent: Line, outcome: Outcome, violation: V
 
 
 def _not_deterministic(first: Outcome, second: Outcome, sources: object) -> Violation:
-    """sources: their fingerprint before the first run.  Raises SourcesChanged."""
+    """Build the violation for a differing replay. Raises SourcesChanged if the fingerprint `sources` is stale."""
     if fingerprint() != sources:
         raise SourcesChanged("the sources were edited while the seeds ran, so replays prove nothing; run it again")
     said = "; ".join(
@@ -230,14 +237,14 @@ def _not_deterministic(first: Outcome, second: Outcome, sources: object) -> Viol
 
 
 def outcomes_here(seeds: Iterable[tuple[int, Line]], draw: Draw, run: Run, jobs: int) -> Iterator[tuple[int, Outcome]]:
-    """Each seed with its outcome, as they end; it is given with what it is bred from."""
+    """Run (seed, ancestry) pairs locally, and yield each seed with its outcome as it finishes."""
     for case, outcome in outcomes(starmap(draw.case, seeds), draw.level, run, jobs):
         yield case.seed, outcome
 
 
 def outcomes(cases: Iterable[Case], level: Level, run: Run, jobs: int) -> Iterator[tuple[Case, Outcome]]:
-    """Each case with its outcome, as they end."""
-    run_case_of(level)  # imported before anything is forked
+    """Yield each case with its outcome as it finishes."""
+    run_case_of(level)  # import it before forking
     if level == "full":
         from seatrial.sim.zygote import run_many
 
@@ -253,11 +260,11 @@ def _died(reason: str) -> Outcome:
 
 
 class Hangs(BaseException):
-    """A case took far longer than any should; not an Exception, so that no level takes it for its own."""
+    """A case exceeded its real-time limit. This is not an Exception, so that the simulation cannot catch it."""
 
 
 class _Watched:
-    """A run in a worker process, under an alarm: a loop without end is seen by no cap on events."""
+    """A run under an alarm, because the limit on events cannot detect an infinite loop."""
 
     def __init__(self, run: Run) -> None:
         self._run = run

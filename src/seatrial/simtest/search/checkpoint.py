@@ -1,7 +1,6 @@
-"""What a search over many nights remembers, in a directory: where the next one goes on, and a case for each failure.
+"""Checkpoint a long-running search in a directory: the next seed, the corpus and a case file for each failure.
 
-Rule: what is written is whole at any moment; after an interruption the few seeds that were under way are run again.
-Knows nothing of how seeds are run.
+The checkpoint files are replaced atomically. After an interruption, the few seeds that were running are run again.
 """
 
 from __future__ import annotations
@@ -24,11 +23,11 @@ WRITE_EVERY_US: Final = 5_000_000
 
 
 class Unreadable(ValueError):
-    """The directory's file is not what was written there; the message says what to do."""
+    """A checkpoint file is corrupt. The message explains the remedy."""
 
 
 class Notebook:
-    """Of one way to draw cases: each has seeds of its own."""
+    """The checkpoint for one `Draw`. Each one has its own sequence of seeds."""
 
     def __init__(self, directory: Path, draw: Draw, *, clock: Clock | None = None) -> None:
         self._path = directory / NAME
@@ -43,16 +42,16 @@ class Notebook:
         directory.mkdir(parents=True, exist_ok=True)
 
     def next_seed(self) -> int:
-        """The first that was never run.  Raises Unreadable."""
+        """Return the first seed that has not been run. Raises Unreadable."""
         return _read(self._path, dict[str, int]).get(self._key, 0)
 
     def corpus(self) -> Corpus:
-        """What earlier searches left to breed from; it is kept from now on as it grows.  Raises Unreadable."""
+        """Load the corpus from earlier searches, and include it in later checkpoints. Raises Unreadable."""
         self._corpus = _read(self._corpora, dict[str, Corpus]).get(self._key, Corpus())
         return self._corpus
 
     def note(self, report: Report, *, last: bool = False) -> None:
-        """Keep what is new: each failing seed at once, the place every few seconds and when it is the last."""
+        """Save each new failure immediately, and the position every few seconds or when `last` is set."""
         for failing in report.failing if len(report.failing) > len(self._kept) else ():
             if (failing.seed, failing.violation.name) not in self._kept:
                 self._kept.add((failing.seed, failing.violation.name))

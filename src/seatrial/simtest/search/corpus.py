@@ -1,8 +1,9 @@
-"""Cases bred from those that reached rare marks, beside those that are drawn afresh: `seatrial sim --breed`.  PURE.
+"""Coverage-guided case generation (`seatrial sim --breed`), which mutates cases that reached rare coverage marks.
 
-A bred case is told by its line: the seed of a drawn case, and a seed for each change to it since.  So it is replayed
-from a few numbers, whatever the search that led to it.
-Rule: a child is within the budget as its parent is, so that a violation is a bug.
+A derived case is identified by its *line*: the seed of a generated case, followed by one seed for each mutation. It can
+therefore be replayed from a few numbers, without the search that found it.
+
+Invariant: a child stays within the fault budget like its parent, so that every violation is a real bug.
 """
 
 from __future__ import annotations
@@ -23,17 +24,17 @@ Line: TypeAlias = tuple[int, ...]
 
 FRESH_ONE_IN: Final = 4
 PARENTS_A_MARK: Final = 4
-CHILDREN_MAX: Final = 24  # then a parent makes room: it may have been lucky, and no better
+CHILDREN_MAX: Final = 24  # then the parent is retired, since it may only have been lucky
 LINE_MAX: Final = 12
-DENSEST: Final = 2  # times as many faults as the swarm draws at most
+DENSEST: Final = 2  # a child may have this multiple of the swarm's maximum fault rate
 
 
 def child_of(parent: Case, fresh: Case) -> Case:
-    """The parent with the seed of a freshly drawn case, perhaps with one of its settings, and with other faults."""
+    """Derive a child with the seed of `fresh`, mutated faults, and possibly one group of its settings."""
     rng = Rng(fresh.seed).child("child")
     child = replace(parent, seed=fresh.seed, faults=_faults(rng, parent))
     part = rng.choice(("network", "disk", "raft", "load"))
-    # At the full level settings depend on one another in more ways than the budget tells.
+    # At the full level, settings have dependencies that the budget does not check.
     if rng.chance(0.4) and (parent.level == "core" or part in ("network", "disk")):
         crossed = replace(child, **{part: getattr(fresh, part)})
         if over_budget(crossed) is None:
@@ -42,7 +43,7 @@ def child_of(parent: Case, fresh: Case) -> Case:
 
 
 def _faults(rng: Rng, parent: Case) -> tuple[Fault, ...]:
-    """One kind may go, and some faults strike once more at another time: all of a kind, or those of a stretch."""
+    """Possibly drop one fault kind, and repeat either one kind or one time window of faults at another time."""
     faults, duration_us = list(parent.faults), parent.duration_us
     if len({fault.kind for fault in faults}) > 1 and rng.chance(0.4):
         gone = rng.choice(faults).kind
@@ -59,7 +60,7 @@ def _faults(rng: Rng, parent: Case) -> tuple[Fault, ...]:
 
 
 class Parent(msgspec.Struct):
-    """A case that reached a mark so many times."""
+    """A case that reached a mark `times` times."""
 
     line: Line
     times: int
@@ -67,13 +68,13 @@ class Parent(msgspec.Struct):
 
 
 class Corpus(msgspec.Struct):
-    """By mark: how many cases reached it, and those that did so most often."""
+    """For each mark, the number of cases that reached it and the cases that reached it most often."""
 
     cases: dict[str, int] = {}
     parents: dict[str, list[Parent]] = {}
 
     def note(self, line: Line, marks: Mapping[str, int]) -> None:
-        """Take in what a case reached."""
+        """Record the marks that a case reached."""
         for mark, times in marks.items():
             self.cases[mark] = self.cases.get(mark, 0) + 1
             if len(line) < LINE_MAX:
@@ -81,7 +82,7 @@ class Corpus(msgspec.Struct):
                 self.parents[mark] = sorted(parents, key=lambda parent: -parent.times)[:PARENTS_A_MARK]
 
     def parent_for(self, seed: int) -> Line:
-        """The line that this seed goes on with; empty where it is drawn afresh.  The rarer a mark, the likelier."""
+        """Choose a parent for this seed, favouring rare marks. An empty line means a newly generated case."""
         marks = sorted(mark for mark, parents in self.parents.items() if parents)
         if seed % FRESH_ONE_IN == 0 or not marks:
             return ()

@@ -1,9 +1,9 @@
-"""Which of the rare events that the code names were never reached: a search proves nothing about what it never got to.
+"""Report the coverage marks that a search never reached, since it proves nothing about those paths.
 
-Rule: the names are the literal texts in the source of the packages that a level runs; there is no second list of them.
-Each mark has one owner: the Raft core's are the core level's, which runs ten times as many seeds; the rest are the full
-level's, but for those that a test brings about.
-Knows nothing of what the events mean.
+The marks are the string literals in the source of the packages that a level runs, and there is no separate list.
+
+Each mark has one owner. The Raft core's marks belong to the core level, which runs ten times as many seeds. The rest
+belong to the full level, except for those that a specific test triggers.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from typing import Final
 import seatrial
 from seatrial.sim.case import Level
 
-# What runs at a level; the core level has a state machine and storage of its own.
+# The packages that each level runs. The core level has its own state machine and storage.
 PACKAGES: Final[Mapping[Level, tuple[str, ...]]] = {
     "core": ("server/raft",),
     "full": ("server",),
@@ -40,7 +40,7 @@ _TRANSACTION: Final = "tests/server/node/test_transaction_coordinator.py::test_"
 _TRANSACTIONS: Final = "few cases of the swarm have transactions, and these are short"
 _COMPACTING: Final = "tests/server/node/test_compacting.py::test_"
 _REPEATED: Final = "nothing in a case asks again for what has just been changed"
-# What a search gets to seldom or never: why, and the test that brings it about and fails where it is not reached.
+# Marks that a search rarely or never reaches, with the reason and the test that must reach each one.
 OWNED_BY_TESTS: Final[Mapping[str, tuple[str, str]]] = {
     "the scrubber found a damaged entry": (
         "it takes its time, and a case lasts seconds",
@@ -254,7 +254,7 @@ OWNED_BY_TESTS: Final[Mapping[str, tuple[str, str]]] = {
 
 @functools.cache
 def marks_in_code(level: Level) -> Mapping[str, str]:
-    """Every mark that this level could reach, with where it stands ("raft/log.py:238"), in the order of the code."""
+    """Map every mark that this level could reach to its location, such as "raft/log.py:238", in source order."""
     root = Path(seatrial.__file__).parent
     return {
         name: f"{path.relative_to(root)}:{line}"
@@ -277,14 +277,14 @@ def _marks_of(path: Path) -> Iterator[tuple[str, int]]:
 
 
 def owner(name: str) -> str:
-    """Who must get to this mark: a level ("core" for all that its own search runs, or "full"), or a test, by its id."""
+    """Return the owner of a mark, which must reach it: "core", "full" or a test id."""
     if name in OWNED_BY_TESTS:
         return OWNED_BY_TESTS[name][1]
     return "core" if name in marks_in_code("core") else "full"
 
 
 def never_reached(level: Level, reached: Container[str]) -> list[str]:
-    """The marks that this level owns and that are not among those reached, each with where it stands."""
+    """Return the marks that this level owns but did not reach, each with its location."""
     return [
         f"{name}  ({where})"
         for name, where in marks_in_code(level).items()

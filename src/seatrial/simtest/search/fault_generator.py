@@ -1,7 +1,7 @@
-"""One fault drawn from a stream: what it hits, when, for how long and how hard.  PURE.
+"""Generate one random fault: its targets, start time, duration and intensity.
 
-Rule: all of it comes from the stream that is given, whatever else is drawn.
-Knows nothing of budgets but this: damaging kinds hit only the fragile nodes, and only `may_leave` leave the members.
+All randomness comes from the given stream. The only budget rules applied here are that damaging kinds target only
+fragile nodes and that only `may_leave` nodes are removed.
 """
 
 from __future__ import annotations
@@ -22,14 +22,14 @@ PLAIN_RULES: Final = ("drop-", "lose-", "delay-", "reorder-", "hold-", "duplicat
 BURST_US_MIN: Final = 500
 LASTING_MAX_US: Final = 5_000_000
 FAIR_RULES: Final = tuple(name for name, rule in RULES.items() if rule.fair)
-# The rules that are about more than one kind of message: few, so drawn for themselves as well.
+# The rules that involve several message kinds. They are few, so they get an extra share of the choices.
 SCENES: Final = tuple(name for name in FAIR_RULES if not name.startswith(PLAIN_RULES))
-SPREAD: Final = 6.0  # a duration is up to so many times shorter or longer than the middle
+SPREAD: Final = 6.0  # a duration is up to this factor shorter or longer than the median
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Population:
-    """Who may be hit.  fragile: by damaging kinds; may_leave: by changes that remove a first member."""
+    """The possible targets. Damaging kinds use `fragile`, and removals of initial members use `may_leave`."""
 
     first: tuple[int, ...]
     spares: tuple[int, ...]
@@ -42,7 +42,7 @@ class Population:
 
 
 def log_uniform(rng: Rng, low: float, high: float) -> float:
-    """Between low and high, every order of magnitude as likely as any other."""
+    """Return a value between `low` and `high`, with every order of magnitude equally likely."""
     return low * math.exp(rng.random() * math.log(high / low))
 
 
@@ -56,9 +56,10 @@ def draw_fault(
     lasting_us: float,
     bursts_us: Sequence[int] = (),
 ) -> Fault | None:
-    """One fault of a kind drawn by weight; None where the draw has nothing to hit.
+    """Generate a fault whose kind is chosen by weight. Return None if it has no possible target.
 
-    lasting_us: about the middle of the durations.  bursts_us: behind which times it strikes; none: whenever.
+    `lasting_us` is roughly the median duration. The fault starts shortly after one of `bursts_us`, or at any time if
+    that is empty.
     """
     name = weighted(rng, weights)
     kind = KINDS[name]
@@ -92,7 +93,7 @@ def _when(rng: Rng, duration_us: int, lasting_us: float, bursts_us: Sequence[int
 
 
 def weighted(rng: Rng, weights: Mapping[T, float]) -> T:
-    """One of the keys, each as likely as its weight says."""
+    """Choose a key with probability proportional to its weight."""
     left = rng.random() * sum(weights.values())
     for name, weight in weights.items():
         left -= weight
@@ -115,7 +116,7 @@ def _mode(rng: Rng, name: str, population: Population) -> str:
 
 
 def both_ways(pairs: Sequence[Link]) -> tuple[Link, ...]:
-    """The directed links of these pairs, each way, in order, once."""
+    """Return the sorted, unique directed links of these pairs in both directions."""
     return tuple(sorted({link for one, other in pairs for link in ((one, other), (other, one))}))
 
 
@@ -130,7 +131,7 @@ def _shuffled(rng: Rng, nodes: Sequence[int]) -> list[int]:
 
 
 def _groups(rng: Rng, nodes: Sequence[int]) -> tuple[Link, ...]:
-    """A partition into two groups, or three: nothing passes from one to another."""
+    """Partition the nodes into two or three groups."""
     shuffled = _shuffled(rng, nodes)
     count = 3 if len(nodes) >= 3 and rng.chance(0.2) else 2
     ends = sorted(rng.sample(range(1, len(nodes)), count - 1))
@@ -144,7 +145,7 @@ def _isolate(rng: Rng, nodes: Sequence[int]) -> tuple[Link, ...]:
 
 
 def _one_way(rng: Rng, nodes: Sequence[int]) -> tuple[Link, ...]:
-    """A group is not heard, or does not hear."""
+    """Cut either the outgoing or the incoming links of a group of nodes."""
     group = frozenset(rng.sample(nodes, rng.integer(1, max(1, len(nodes) // 2))))
     mute = rng.chance(0.5)
     return tuple(
@@ -155,17 +156,17 @@ def _one_way(rng: Rng, nodes: Sequence[int]) -> tuple[Link, ...]:
 
 
 def _bridge(rng: Rng, nodes: Sequence[int]) -> tuple[Link, ...]:
-    """Two halves that see each other only through one node, which sees both."""
+    """Split the nodes into two halves that are connected only through one node."""
     _, *rest = _shuffled(rng, nodes)
     half = len(rest) // 2
     return both_ways([(one, other) for one in rest[:half] for other in rest[half:]])
 
 
 def _majorities_ring(rng: Rng, nodes: Sequence[int]) -> tuple[Link, ...]:
-    """Each node sees a majority, and no two of them the same one: a ring of neighbours (Jepsen's)."""
+    """Cut links as in Jepsen's majorities ring, where each node sees a different majority of its neighbours."""
     ring = _shuffled(rng, nodes)
     count = len(ring)
-    near = (count // 2 + 1) // 2  # with so many neighbours on each side a node sees a majority
+    near = (count // 2 + 1) // 2  # the neighbours on each side that give a node a majority
     apart = []
     for place in range(count):
         for step in range(near + 1, count - near):
@@ -194,7 +195,7 @@ def _cut(rng: Rng, mode: str, nodes: Sequence[int]) -> tuple[Link, ...]:
 
 
 def _some_links(rng: Rng, nodes: Sequence[int]) -> tuple[Link, ...]:
-    """The links that a fault other than a cut hits: one, a pair, all of a node, those to or from it, or all."""
+    """Choose links for a fault other than a cut: one link, a pair, a node's links, a one-way set, or all."""
     shape = rng.choice(("link", "link", "isolate", "one-way", "all"))
     return all_links(nodes) if shape == "all" else _CUTS[shape](rng, nodes)
 
@@ -219,7 +220,7 @@ def _nodes(rng: Rng, name: str, mode: str, population: Population) -> tuple[int,
 
 
 def _members(rng: Rng, mode: str, population: Population) -> tuple[int, ...]:
-    """Whom a change is about: (node,); (leaves, comes) for a replacement and an explicit joint change."""
+    """Choose the nodes of a change: (node,), or (leaving, joining) for a replacement or explicit joint change."""
     may_come = population.spares if population.spares and rng.chance(0.8) else population.everyone
     comes = rng.choice(may_come)
     if mode in ("add-learner", "add-voter", "promote"):
@@ -245,7 +246,7 @@ def _probability(rng: Rng) -> float:
 
 
 def _place(rng: Rng) -> float:
-    """Somewhere in a file: at either end as often as between."""
+    """Choose a position in a file, at either end as often as in between."""
     return round(rng.random(), 3) if rng.chance(0.5) else float(rng.choice((0, 1)))
 
 

@@ -1,8 +1,7 @@
-"""What is kept of a failure: a case file that says which bug it was, and a test that can be pasted.
+"""Save a failure as a case file that describes the bug, or as a test that can be pasted.
 
-Rule: a file holds the whole case, so that it fails again on the code that failed, whatever the swarm draws by then.
-`tests/simtest/regressions` runs every file that is put there, and wants it VALID.
-Knows nothing of how a case is found or run.
+A file holds the complete case, so it still reproduces the failure after the generator changes.
+`tests/simtest/regressions` runs every file in that directory and expects VALID.
 """
 
 from __future__ import annotations
@@ -20,7 +19,7 @@ COMMENT_COLUMNS = 116
 
 
 def case_file(case: Case, violation: Violation, *, found_by: str) -> str:
-    """The case as TOML, under a comment: which promise it broke, when, and the command that found it."""
+    """Return the case as TOML, after a comment with the violation, its time and the command that found it."""
     said = " ".join(violation.message.split())
     about = [f"{violation.name}: {said}", f"Seen at {violation.at_us / 1e6:.3f} s; found by `{found_by}`."]
     comment = "\n".join(
@@ -30,7 +29,7 @@ def case_file(case: Case, violation: Violation, *, found_by: str) -> str:
 
 
 def save(case: Case, violation: Violation, directory: Path, *, found_by: str) -> Path:
-    """Write the case into the directory, which is made, under a name that no other file there has.  Raises OSError."""
+    """Write the case under an unused file name, creating the directory if necessary. Raises OSError."""
     directory.mkdir(parents=True, exist_ok=True)
     stem = f"{_word(violation.name)}-{case.level}-seed-{case.seed}"
     path, number = directory / f"{stem}.toml", 1
@@ -42,8 +41,8 @@ def save(case: Case, violation: Violation, directory: Path, *, found_by: str) ->
 
 
 def pasteable_test(case: Case, violation: Violation) -> str:
-    """A pytest function, with its imports, that fails as long as the bug is there."""
-    # Comment lines and not a docstring: whatever is in the message, it stays a comment.
+    """Return the source of a pytest function, with its imports, that fails until the bug is fixed."""
+    # Use comment lines instead of a docstring, so that no message can break out of them.
     about = "\n".join(
         textwrap.wrap(
             f"{violation.name}: {' '.join(violation.message.split())}",
@@ -68,7 +67,7 @@ def _word(name: str) -> str:
 
 
 def _given(settings: msgspec.Struct) -> dict[str, Any]:
-    """The fields that differ from their defaults, and those that have none."""
+    """Return the fields that are required or differ from their defaults."""
     given = {}
     for field in msgspec.structs.fields(type(settings)):
         value = getattr(settings, field.name)
@@ -87,7 +86,7 @@ def _names(settings: msgspec.Struct) -> set[str]:
 
 
 def _source(value: object, indent: int) -> str:
-    """Python for it, one argument a line where it would not fit on one."""
+    """Return Python source for a value, with one argument per line if it does not fit on one."""
     pad = " " * (indent + 4)
     if isinstance(value, msgspec.Struct):
         arguments = [f"{name}={_source(field, indent + 4)}" for name, field in _given(value).items()]

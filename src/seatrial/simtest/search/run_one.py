@@ -1,7 +1,7 @@
-"""One case at a time: run, traced on a stream, or asked for its first violation, as shrinking needs it.
+"""Run single cases, with an optional trace or only up to the first violation, as shrinking requires.
 
-Rule: a core case runs in this process; a full one in a process forked from one that is warmed once, exactly as in a
-hunt, so that its digest is that of the hunt.  About the real process: it prints.
+A core case runs in this process. A full case runs in a fork of a warmed process, exactly as in a search, so that it has
+the same digest.
 """
 
 from __future__ import annotations
@@ -20,12 +20,12 @@ class Runner(Protocol):
     """Runs cases of one level."""
 
     def run(self, case: Case, *, trace_to: TextIO | None = None) -> Outcome:
-        """The outcome; each line of the trace is written to `trace_to`, which is stdout or stderr."""
+        """Run a case and return its outcome. The trace is written to `trace_to`, which is stdout or stderr."""
 
     def first_violation(self, case: Case) -> Violation | None: ...
 
     def first_violations(self, cases: Sequence[Case]) -> list[Violation | None]:
-        """Of each; full cases run all at once."""
+        """Return the first violation of each case. Full cases run concurrently."""
 
 
 class _Here:
@@ -71,7 +71,7 @@ class _Forked:
 
 @contextmanager
 def single_runner(level: Level) -> Iterator[Runner]:
-    """A runner for cases of this level.  Raises OSError, ZygoteFailed."""
+    """Provide a runner for cases of this level. Raises OSError or ZygoteFailed."""
     if level == "core":
         yield _Here()
         return
@@ -92,7 +92,7 @@ def _run_on_stderr(case: Case) -> Outcome:
 
 
 def _run_printing(case: Case, stream: TextIO) -> Outcome:
-    def write(text: str) -> None:  # a line, or a block of lines that end
+    def write(text: str) -> None:  # one line, or a block of complete lines
         stream.write(text if text.endswith("\n") else text + "\n")
 
     try:

@@ -1,12 +1,13 @@
-"""The smallest case that still fails in the same way.
+"""Shrink a failing case to the smallest one that fails in the same way.
 
     smaller = shrink(case, find, seconds=60)
 
-Passes over the case as data, repeated until none of them helps: cut what comes after the violation, remove chunks of
-faults (delta debugging: Zeller and Hildebrandt, 2002), simplify settings, remove nodes, hit fewer links, shorten what
-lasts, close gaps, and run other seeds, under which fewer faults may do.
-Rule: a smaller case fails with the same violation by name, is well formed, and stays within the budget if the first
-one was; a case is never run twice.  Knows nothing of how a case is run.
+These passes are repeated until none makes progress: cut everything after the violation, remove chunks of faults (delta
+debugging: Zeller and Hildebrandt, 2002), simplify settings, remove nodes, target fewer links, shorten faults, close
+gaps, and try other seeds that may need fewer faults.
+
+Invariant: a smaller case is well formed, fails with a violation of the same name, and stays within the fault budget if
+the original did. No case is run twice.
 """
 
 from __future__ import annotations
@@ -32,18 +33,19 @@ from seatrial.simtest.search.shrink_steps import (
 )
 
 T = TypeVar("T")
-Find = Callable[[Case], Violation | None]  # the first violation of a case, or None
-FindEach = Callable[[Sequence[Case]], Sequence[Violation | None]]  # of each, however many run at a time
+Find = Callable[[Case], Violation | None]  # returns a case's first violation, or None
+# The same for several cases, which may run concurrently.
+FindEach = Callable[[Sequence[Case]], Sequence[Violation | None]]
 SECONDS: Final = 60.0
-SEEDS_TRIED: Final = 30  # others, for each number of faults
-AFTER_US: Final = 1_000  # how long a case goes on after its violation
+SEEDS_TRIED: Final = 30  # other seeds tried for each number of faults
+AFTER_US: Final = 1_000  # how long a case continues after its violation
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Progress:
-    """A moment of shrinking: what is tried, how many cases were run, and the smallest so far.
+    """The state of shrinking: the current pass, the number of runs, and the smallest case so far.
 
-    is_late: the time is over, and more might have helped.
+    `is_late` means that the time limit was reached, so a smaller case may exist.
     """
 
     doing: str
@@ -54,7 +56,7 @@ class Progress:
 
 
 class NotFailing(ValueError):
-    """The case to be made smaller does not fail."""
+    """The case to shrink does not fail."""
 
 
 def shrink(
@@ -67,11 +69,10 @@ def shrink(
     find_each: FindEach | None = None,
     jobs: int = 1,
 ) -> tuple[Case, Violation]:
-    """The smallest case found within that many seconds, and its violation, of the same name as the first one's.
+    """Return the smallest case found within `seconds`, and its violation, which has the original's name.
 
-    find_each: the same for several cases at once; as many as `jobs` are tried ahead.  What is found does not depend on
-    it, unless the time is over.
-    Raises NotFailing if the case does not fail.
+    `find_each` is like `find` for several cases, and is used to try up to `jobs` candidates ahead. That does not change
+    the result unless time runs out. Raises NotFailing if the case does not fail.
     """
     violation = find(case)
     if violation is None:
@@ -85,9 +86,9 @@ def shrink(
 
 
 def shrink_list(items: Sequence[T], still_fails: Callable[[list[T]], bool]) -> list[T]:
-    """A shortest sublist, in order, of which `still_fails` holds: nothing more can be left out of it, chunk or item.
+    """Return a sublist for which `still_fails` holds and from which no chunk or item can be removed.
 
-    For users' own plans; it is taken for granted that the whole list fails.
+    This is for users' own fault plans. The whole list is assumed to fail.
     """
     return _without_chunks(
         items, lambda candidates: next((n for n, rest in enumerate(candidates) if still_fails(rest)), None)
@@ -95,7 +96,7 @@ def shrink_list(items: Sequence[T], still_fails: Callable[[list[T]], bool]) -> l
 
 
 def _without_chunks(items: Sequence[T], first_failing: Callable[[Iterator[list[T]]], int | None]) -> list[T]:
-    """As `shrink_list`, over the number of the first of several candidates that still fails."""
+    """Like `shrink_list`, given a function that returns the position of the first candidate that still fails."""
     kept = list(items)
     chunk = len(kept)
     while chunk >= 1:
@@ -111,7 +112,7 @@ def _without_chunks(items: Sequence[T], first_failing: Callable[[Iterator[list[T
 
 
 class _Without(Generic[T]):
-    """The items but for a chunk that begins somewhere."""
+    """A function that returns the items without the chunk that begins at a given position."""
 
     def __init__(self, items: list[T], chunk: int) -> None:
         self._items, self._chunk = items, chunk
@@ -121,7 +122,7 @@ class _Without(Generic[T]):
 
 
 class _Shrinker:
-    """The smallest case so far, and what was tried."""
+    """The state of one shrink: the smallest case so far and the cases already tried."""
 
     def __init__(
         self,
@@ -147,7 +148,7 @@ class _Shrinker:
             ("cut the end", self._cut_end),
             ("remove faults", self._remove_faults),
             ("merge faults", self._merge_faults),
-            ("close gaps", self._close_gaps),  # early: a shorter case is a faster one
+            ("close gaps", self._close_gaps),  # run early, because shorter cases run faster
             ("simplify settings", self._simplify_settings),
             ("remove nodes", self._remove_nodes),
             ("simplify faults", self._simplify_faults),
@@ -178,14 +179,14 @@ class _Shrinker:
         )
 
     def _fails(self, candidate: Case) -> bool:
-        """Whether the candidate fails in the same way; it is then the smallest so far."""
+        """Return whether the candidate fails in the same way, and if so keep it as the smallest."""
         return self._first_that_fails(iter((candidate,)))
 
     def _first_that_fails(self, candidates: Iterator[Case]) -> bool:
         return self._first_failing(candidates) is not None
 
     def _first_failing(self, candidates: Iterator[Case]) -> int | None:
-        """The number of the first candidate that fails in the same way; it is then the smallest so far."""
+        """Return the position of the first candidate that fails in the same way, and keep it as the smallest."""
         new = ((number, candidate) for number, candidate in enumerate(candidates) if self._is_new(candidate))
         while not self._late() and (batch := list(islice(new, self._jobs))):
             self._runs += len(batch)
@@ -199,7 +200,7 @@ class _Shrinker:
         return None
 
     def _is_new(self, candidate: Case) -> bool:
-        """Whether it was not tried yet, is well formed, and within the budget where the first case was."""
+        """Return whether the candidate is untried, well formed, and within the budget if the original was."""
         if candidate in self._tried or malformed(candidate) is not None:
             return False
         return not self._within_budget or over_budget(candidate) is None
@@ -209,7 +210,7 @@ class _Shrinker:
             pass
 
     def _cut_end(self) -> None:
-        """End the case when its violation has been seen, or its last fault is over."""
+        """End the case just after its violation or its last fault."""
         seen_us = self.violation.at_us
         faults = tuple(fault for fault in self.case.faults if fault.at_us <= seen_us)
         over_us = max((fault.at_us + fault.duration_us for fault in faults), default=0)
@@ -236,9 +237,9 @@ class _Shrinker:
         self._repeatedly(merged_faults)
 
     def _try_seeds(self) -> None:
-        """Run other seeds without one of the faults: another order of events may need fewer of them.
+        """Try other seeds with one fault removed, because another event order may need fewer faults.
 
-        Measured on a prototype: this is what brought plans from 8-18 faults down to 1-4.
+        In a prototype, this pass reduced plans from 8-18 faults to 1-4.
         """
         while self.case.faults and self._fewer_under_another_seed():
             pass

@@ -1,7 +1,6 @@
-"""Cases a little simpler than a given one, most promising first.  PURE.
+"""Pure functions that yield slightly simpler variants of a case, the most promising first.
 
-Rule: each case that is made differs, and is simpler in one respect, so that repeating comes to an end.
-Knows nothing of which of them fail.
+Invariant: every variant differs from its input and is simpler in one respect, so repeated shrinking terminates.
 """
 
 from __future__ import annotations
@@ -22,7 +21,7 @@ replace = msgspec.structs.replace
 
 
 def plainer_settings(case: Case) -> Iterator[Case]:
-    """Without drift, damage and special settings, and with less to do."""
+    """Yield variants with less drift, default settings or a lighter workload."""
     whole = replace(case, drift_ppm=0, wall_offset_us=0, network=CALM, disk=Disk(), raft=Raft())
     candidates = [whole, replace(case, drift_ppm=0), replace(case, wall_offset_us=0), replace(case, spares=0)]
     for name, plain in (("network", CALM), ("disk", Disk()), ("raft", Raft())):
@@ -43,7 +42,7 @@ def _less_to_do(case: Case) -> Iterator[Load]:
     for most in OPERATIONS:
         if most < load.operations_max:
             yield replace(load, operations_max=most)
-    if load.operations_max == 0:  # nothing is done: how it would have been done is noise
+    if load.operations_max == 0:  # without operations, the other load settings are irrelevant
         yield replace(Load(), operations_max=0)
     extras = ("large_bytes", "pipelined_bytes", "members", "transformers", "raw_producers", "compacted_writers")
     for name in ("payload_bytes", *(extras if case.level == "full" else KAFKA)):
@@ -66,7 +65,7 @@ def _less_to_do(case: Case) -> Iterator[Load]:
 
 
 def fewer_nodes(case: Case) -> Iterator[Case]:
-    """Without two nodes, or without one."""
+    """Yield variants with two nodes fewer, and then with one fewer."""
     for leaving in range(case.nodes - 1, 0, -1):
         yield _without_nodes(case, (leaving, leaving + 1))
     for leaving in range(case.nodes, 0, -1):
@@ -75,21 +74,21 @@ def fewer_nodes(case: Case) -> Iterator[Case]:
 
 
 def _without_nodes(case: Case, leaving: tuple[int, ...]) -> Case:
-    """The case without these first members: the ids close up, and faults lose what they hit there."""
+    """Remove initial members, renumbering the remaining nodes and dropping the faults' references to them."""
     left = [node for node in range(1, case.nodes + case.spares + 1) if node not in leaving]
     new = {old: place for place, old in enumerate(left, 1)}
     faults = []
     for fault in case.faults:
         nodes = tuple(new[node] for node in fault.nodes if node in new)
         links = tuple((new[one], new[other]) for one, other in fault.links if one in new and other in new)
-        whole = len(nodes) == len(fault.nodes) or fault.kind != "membership"  # who leaves and who comes: both or none
+        whole = len(nodes) == len(fault.nodes) or fault.kind != "membership"  # a membership change needs all its nodes
         if (nodes or links) and whole:
             faults.append(replace(fault, nodes=nodes, links=links))
     return replace(case, nodes=case.nodes - len(leaving), faults=tuple(faults))
 
 
 def merged_faults(case: Case) -> Iterator[Case]:
-    """With two faults of the same sort as one that lasts from the beginning of the first to the end of the second."""
+    """Yield variants in which two otherwise identical faults are merged into one that spans both."""
     for first in range(len(case.faults)):
         for second in range(first + 1, len(case.faults)):
             one, other = case.faults[first], case.faults[second]
@@ -107,7 +106,7 @@ def _with_fault(case: Case, number: int, fault: Fault) -> Case:
 
 
 def plainer_fault(case: Case, number: int) -> Iterator[Case]:
-    """With this fault shorter, on fewer nodes, or on one link."""
+    """Yield variants in which this fault is shorter, or targets a single node or link."""
     fault = case.faults[number]
     if fault.duration_us >= 2 * DURATION_MIN_US:
         for part in (8, 2):
@@ -122,7 +121,7 @@ def plainer_fault(case: Case, number: int) -> Iterator[Case]:
 
 
 def fewer_links(case: Case, number: int) -> Iterator[Case]:
-    """With this fault on half of its links, or on one link or one node less."""
+    """Yield variants in which this fault targets half of its links, or one link or node fewer."""
     fault = case.faults[number]
     half = len(fault.links) // 2
     if half > 1:
@@ -139,7 +138,7 @@ def fewer_links(case: Case, number: int) -> Iterator[Case]:
 
 
 def without_gap(case: Case, number: int) -> Iterator[Case]:
-    """With this fault and all later ones earlier, and the end of the case with them, apart as they are."""
+    """Yield variants in which this fault, all later ones and the end of the case move earlier by the same time."""
     before_us = case.faults[number - 1].at_us if number else 0
     gap_us = case.faults[number].at_us - before_us
     for keep in (0.0, 0.25, 0.5, 0.75):
@@ -151,7 +150,7 @@ def without_gap(case: Case, number: int) -> Iterator[Case]:
 
 
 def rounded_times(case: Case) -> Iterator[Case]:
-    """With all times of few significant digits, the fewest first; the order of the faults stays."""
+    """Yield variants with times rounded to 1, 2 or 3 significant digits, preserving the order of the faults."""
     for digits in (1, 2, 3):
         faults = tuple(
             replace(fault, at_us=_rounded(fault.at_us, digits), duration_us=_up(fault.duration_us, digits))

@@ -1,14 +1,16 @@
-"""Hypothesis strategies for cases: a seed and a plan as data, for your own machine or for Seatrial's.
+"""Hypothesis strategies that generate a seed and a fault plan, for Seatrial's Raft core or your own.
 
     @given(case=cases(nodes=3, kinds=("cut", "kill")))
     def test_my_core_is_safe(case):
         assert run_case(case, make_core=make_my_core).violations == ()
 
-Needs Hypothesis (`pip install hypothesis`).  Measured on a prototype: a plan as data finds a bug 8 to 18 times as
-cheaply as rules that are chosen one by one, and shrinks to 1 to 4 faults.
-Rule: a fault's time is the gap since the one before it, so that leaving one out or shortening a gap moves the rest with
-it; smaller draws mean simpler cases: seed 0, no fault, the first kind, one link, a short time.
-Knows nothing of budgets: choose kinds that your promise covers.
+This requires Hypothesis (`pip install hypothesis`). In a prototype, generating the plan as data found bugs 8 to 18
+times more cheaply than choosing rules one by one, and shrank to 1 to 4 faults.
+
+Each fault's time is generated as the gap since the previous one, so removing a fault or shortening a gap moves the
+later ones too. Smaller values give simpler cases: seed 0, no faults, the first kind, one link, a short duration.
+
+The fault budget is not applied, so choose kinds that your system claims to tolerate.
 """
 
 from __future__ import annotations
@@ -25,8 +27,8 @@ from seatrial.simtest.search.fault_generator import all_links, both_ways
 
 KINDS: Final = ("cut", "crash", "pause")
 MILLISECOND_US: Final = 1_000
-CALM_US: Final = 1_000_000  # before the first fault: time for an election
-# The numbers that a kind may have, the mildest first; kinds that are not here need none.
+CALM_US: Final = 1_000_000  # time for an election before the first fault
+# The parameter values of each kind, mildest first. Other kinds take no parameter.
 VALUES: Final[Mapping[str, tuple[float, ...]]] = {
     "delay": (10_000, 100_000, 300_000),
     "loss": (0.05, 0.3, 0.8),
@@ -51,7 +53,7 @@ def faults(
     gap_ms_max: int = 400,
     lasting_ms_max: int = 1_000,
 ) -> tuple[Fault, ...]:
-    """A plan, in order of time.  Raises ValueError for a kind that has no simple form here."""
+    """Generate a fault plan in time order. Raises ValueError for an unsupported kind."""
     kinds = [case_file_name(kind) for kind in kinds]
     if unknown := set(kinds) - ON_LINKS - ON_NODES:
         raise ValueError(
@@ -90,7 +92,7 @@ def _one_fault(draw: st.DrawFn, at_us: int, nodes: int, kinds: Sequence[str], la
 
 @st.composite
 def _links(draw: st.DrawFn, node: int, nodes: int) -> tuple[tuple[int, int], ...]:
-    """One link, both links of a pair, or all of a node."""
+    """Generate one link, both links of a pair, or all links of a node."""
     other = draw(st.integers(1, nodes).filter(lambda other: other != node))
     return draw(
         st.sampled_from(
@@ -112,7 +114,7 @@ def cases(
     faults_max: int = 12,
     like: Case | None = None,
 ) -> Case:
-    """A case with a seed and a plan that are drawn, and for the rest like the given one (two nodes or more)."""
+    """Generate a case with a random seed and plan. Its other settings come from `like`, with two nodes or more."""
     base = like if like is not None else Case(level="core", seed=0, nodes=nodes)
     plan = draw(faults(nodes=base.nodes, kinds=kinds, faults_max=faults_max))
     end_us = max((fault.at_us + fault.duration_us for fault in plan), default=CALM_US)

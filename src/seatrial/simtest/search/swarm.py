@@ -1,12 +1,12 @@
-"""Cases drawn from seeds in the manner of swarm testing: each seed switches kinds of fault on and off, and picks how
-hard each of them strikes, log-uniformly, within `budget`.  PURE.
+"""Generate cases from seeds by swarm testing, in which each seed enables a random subset of the fault kinds.
 
     case = draw_case(4711, "core")
 
-Randomising the environment of each seed first found planted bugs 13 times as often as one fixed environment did
-(swarm testing: Groce et al., ISSTA 2012).
-Rule: the same arguments give the same case; every fault is drawn from the stream of its own number, and every concern
-(topology, network, disk, …) from one of its own.  Knows nothing of how a case is run.
+Each seed also picks log-uniform intensities within the fault budget. Randomising the environment per seed detected
+mutants 13 times as often as a fixed environment (swarm testing: Groce et al., ISSTA 2012).
+
+Invariant: the same arguments produce the same case. Every fault and every aspect (topology, network, disk, …) uses its
+own RNG stream.
 """
 
 from __future__ import annotations
@@ -25,34 +25,34 @@ from seatrial.simtest.search.fault_generator import Population, draw_fault, log_
 
 SECOND_US: Final = 1_000_000
 DURATION_US: Final = 10 * SECOND_US
-# How often a cluster has so many nodes, in percent.
+# The distribution of cluster sizes, in percent.
 SIZES: Final[dict[Level, dict[int, int]]] = {
     "core": {3: 50, 5: 28, 7: 7, 4: 6, 2: 5, 1: 4},
     "full": {3: 72, 5: 20, 4: 3, 2: 3, 1: 2},
 }
-# Faults a virtual second: (least, most).
+# The range of faults per virtual second.
 PACE: Final[dict[Level, tuple[float, float]]] = {"core": (0.2, 8.0), "full": (0.1, 2.0)}
-# At the full level heartbeats of every 10 ms would be half of what a seed costs, and at 50 ms they are a third.
+# At the full level, 10 ms heartbeats would be half of a seed's cost, and 50 ms ones are a third.
 HEARTBEAT_US_MIN: Final[dict[Level, int]] = {"core": 1, "full": 30_000}
 BEATS_IN_A_TIMEOUT: Final[dict[Level, tuple[float, float]]] = {"core": (3, 12), "full": (3, 8)}  # (fewest, most)
-# A machine's state at the core level is a few hundred bytes, and is to be sent in more than one chunk.
+# The core level's state is only a few hundred bytes, and should still be sent in several chunks.
 CHUNK_BYTES_MIN: Final[dict[Level, int]] = {"core": 16, "full": 256}
-LASTING: Final = (0.1, 4.0)  # election timeouts: (least, most)
+LASTING: Final = (0.1, 4.0)  # the range of median fault durations, in election timeouts
 FAULTS_MAX: Final = 400
-RESTING: Final = 0.15  # share of full cases in which idle groups fall quiet, although a case has few of them
-QUIET: Final = 0.02  # share of cases without any fault: the fast path deserves a search too
-# How likely it is that a seed has a kind at all; the rest have the last.
+RESTING: Final = 0.15  # fraction of full cases in which idle groups quiesce despite being few
+QUIET: Final = 0.02  # fraction of cases without faults, which exercise the fast path
+# The probability that a seed enables a kind. All other kinds use SELDOM.
 OFTEN: Final = {"cut": 0.6, "crash": 0.7, "pause": 0.5, "membership": 0.4, "filter": 0.25}
 SELDOM: Final = 0.3
-GROUPING: Final = 0.1  # share of the full level's cases in which a consumer group reads
-TRANSACTING: Final = 0.1  # ... in which records are transformed in transactions
-RAW: Final = 0.1  # ... in which requests of transactions come late and twice
-COMPACTING: Final = 0.1  # ... in which a compacted topic is written and read
-LARGE: Final = 0.15  # share of the full level's cases in which some values are large
+GROUPING: Final = 0.1  # fraction of full cases with a consumer group
+TRANSACTING: Final = 0.1  # ... with transactional transformers
+RAW: Final = 0.1  # ... with late and duplicated transaction requests
+COMPACTING: Final = 0.1  # ... with a compacted topic
+LARGE: Final = 0.15  # ... with some large values
 LARGE_BYTES: Final = (2_000, 500_000)
-PIPELINING: Final = 0.12  # share of the full level's cases in which a producer waits for no answers
+PIPELINING: Final = 0.12  # fraction of full cases with a pipelining producer
 PIPELINED_BYTES: Final = (1_000, 150_000)
-DELETING: Final = 0.45  # share of the full level's cases in which records are deleted
+DELETING: Final = 0.45  # fraction of full cases that delete records
 
 
 def draw_case(
@@ -63,10 +63,10 @@ def draw_case(
     nodes: int | None = None,
     kinds: Collection[str] | None = None,
 ) -> Case:
-    """The case of a seed.
+    """Generate the case for a seed.
 
-    nodes: instead of a drawn number.  kinds: only these kinds of fault, each of them on, where the number of nodes and
-    the level allow it.  Raises ValueError for a kind that there is not.
+    `nodes` overrides the random cluster size. `kinds` enables exactly those fault kinds, as far as the size and level
+    allow. Raises ValueError for an unknown kind.
     """
     for kind in kinds or ():
         if kind not in KINDS:
@@ -111,7 +111,7 @@ def _sometimes(rng: Rng, probability: float, low: float, high: float) -> int:
 
 
 def _possible_kinds(level: Level, size: int) -> list[str]:
-    """The kinds that make sense at this level for so many nodes."""
+    """Return the fault kinds that are possible at this level and cluster size."""
     possible = []
     for name, kind in KINDS.items():
         lonely = size < 2 and (kind.scope == "links" or name in ("swizzle-clog", "transfer", "membership"))
@@ -121,7 +121,7 @@ def _possible_kinds(level: Level, size: int) -> list[str]:
 
 
 def _enabled_kinds(rng: Rng, possible: list[str]) -> dict[str, float]:
-    """Which kinds are on, and how much each weighs."""
+    """Choose the enabled kinds and their weights."""
     if rng.child("quiet").chance(QUIET):
         return {}
     enabled = {}
@@ -147,8 +147,8 @@ def _faults(rng: Rng, case: Case, enabled: dict[str, float]) -> tuple[Fault, ...
     )
     pace = log_uniform(rng.child("pace"), *PACE[case.level])
     count = min(FAULTS_MAX, max(1, round(pace * case.duration_us / SECOND_US)))
-    # About the middle of this seed's durations, in election timeouts: most of what goes wrong, goes wrong because a
-    # leader is away for about as long as it takes to elect another.
+    # This seed's median fault duration is scaled by the election timeout, because most bugs appear when a leader is
+    # away for about as long as an election takes.
     lasting_us = log_uniform(rng.child("lasting"), *LASTING) * case.raft.election_timeout_us
     bursts_us = _bursts(rng.child("bursts"), count, case.duration_us)
     drawn = [
@@ -167,7 +167,7 @@ def _faults(rng: Rng, case: Case, enabled: dict[str, float]) -> tuple[Fault, ...
 
 
 def _bursts(rng: Rng, count: int, duration_us: int) -> list[int]:
-    """When so many faults strike, several at a time, as one trouble brings another; in half of the seeds whenever."""
+    """Choose the times of fault bursts, which model correlated failures. Half of the seeds have none."""
     if rng.chance(0.5):
         return []
     return [int(rng.random() * duration_us) for _ in range(max(1, count // rng.integer(2, 8)))]
@@ -179,7 +179,7 @@ def _network(rng: Rng, level: Level) -> Network:
     tail = round(log_uniform(rng, 0.001, 0.1), 4) if rng.chance(0.6) else 0.0
     loss = round(log_uniform(rng, 0.001, 0.2), 4) if rng.chance(0.5) else 0.0
     duplicate = round(log_uniform(rng, 0.001, 0.2), 4) if rng.chance(0.5) else 0.0
-    split = round(log_uniform(rng, 0.02, 1), 2) if rng.chance(0.5) else 0.0  # each cut is one more event
+    split = round(log_uniform(rng, 0.02, 1), 2) if rng.chance(0.5) else 0.0  # each split adds an event
     if level == "core":
         return Network(delay_us=(least, most), tail=tail, loss=loss, duplicate=duplicate)
     return Network(delay_us=(least, most), tail=tail, loss=loss / 4, split=split)
@@ -230,7 +230,7 @@ def _load(rng: Rng, level: Level) -> Load:
 
 
 def _with_deletions(rng: Rng, load: Load) -> Load:
-    """In some cases records are deleted, in one way: by size, by age, or because a client asks for it."""
+    """In some cases, enable one kind of record deletion: by size, by age or on request."""
     way = rng.random()
     if way < DELETING / 3:
         return msgspec.structs.replace(load, retention_bytes=round(log_uniform(rng, 500, 20_000)))
@@ -284,7 +284,7 @@ def _with_compaction(rng: Rng, load: Load) -> Load:
 
 
 def _within_budget(case: Case) -> Case:
-    """The case with its settings moved as far as the budget asks: slow disks and links get patient nodes."""
+    """Adjust the settings to fit the budget, for example by giving slow disks and links longer timeouts."""
     raft, load = case.raft, case.load
     least = budget.ROUNDS_IN_A_TIMEOUT * budget.round_us(case)
     if raft.election_timeout_us < least:
@@ -304,10 +304,10 @@ def _within_budget(case: Case) -> Case:
 
 
 def _with_honest_clocks(case: Case) -> Case:
-    """The case with rates that no two nodes differ in by more than leases allow, where it reads by lease."""
+    """If the case uses lease reads, limit clock drift to what the leases tolerate."""
     if not case.raft.lease_reads:
         return case
-    most = budget.LEASE_DRIFT_PPM // 5  # a node's own drift and a fault's, on two nodes: below the whole
+    most = budget.LEASE_DRIFT_PPM // 5  # baseline plus fault drift on two nodes stays below the limit
     faults = tuple(
         msgspec.structs.replace(fault, value=max(-most, min(most, fault.value)))
         if fault.kind == "clock-drift"
