@@ -1,1 +1,1 @@
-"""What people write by hand: names, durations, and files in whatever form they were saved."""
+"""Parsers and error messages for user input: names, durations, sizes and hand-edited files."""

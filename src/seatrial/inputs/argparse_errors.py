@@ -1,4 +1,4 @@
-"""What argparse says of a misspelt option, with the one that was probably meant."""
+"""Add a "did you mean" suggestion to argparse's error for an unknown option."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from seatrial.inputs.suggestions import nearest
 
 
 def explained(parser: argparse.ArgumentParser, message: str) -> str:
-    """The message that a parser's `error` is given."""
+    """Return the parser's error message, with the closest option name if an unknown one was given."""
     _, is_unknown, given = message.partition("unrecognized arguments: --")
     shown = [action for action in parser._actions if action.help != argparse.SUPPRESS]
     names = [name for action in shown for name in action.option_strings]

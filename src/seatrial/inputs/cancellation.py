@@ -1,9 +1,9 @@
-"""Runs users' coroutines, and event loops with such on them, so that none keeps the harness waiting.
+"""Run user coroutines and event loops so that none of them can block the harness indefinitely.
 
-To cancel a task is to ask it: libraries take that for an error and try again, and `asyncio.wait_for` of Python 3.11
-loses it.  `asyncio.timeout` and the end of `asyncio.run` ask once, and then wait without a deadline.
+Cancellation is only a request. Some libraries treat it as an error and retry, and `asyncio.wait_for` in Python 3.11 can
+lose it. `asyncio.timeout` and the shutdown of `asyncio.run` cancel once and then wait without a deadline.
 
-Rule: a task is asked a few times, then left behind; the log says where it waits.
+Here a task is cancelled a few times and then abandoned, with a log message that shows where it is waiting.
 """
 
 from __future__ import annotations
@@ -19,15 +19,15 @@ from typing import Any, Final, TypeVar
 
 T = TypeVar("T")
 TIMES_ASKED: Final = 3
-PATIENCE_S: Final = 1.0  # after each time
-UNDO_S: Final = 120.0  # for what was interrupted: it has faults to undo and nodes to stop
+PATIENCE_S: Final = 1.0  # the wait after each cancellation
+UNDO_S: Final = 120.0  # the wait for an interrupted run, which must undo faults and stop nodes
 
 log = logging.getLogger(__name__)
-_left_behind: set[asyncio.Task[Any]] = set()  # were they freed, they would run once more, on no loop
+_left_behind: set[asyncio.Task[Any]] = set()  # if freed, their cleanup code would run without a loop
 
 
 async def awaited(answer: Awaitable[T], context: Context | None = None) -> T:
-    """What a user's coroutine gives; its caller can be cancelled, whatever it does.  context: of its variables."""
+    """Await user code in its own task, in `context` if given, so that the caller can always be cancelled."""
     work = answer if asyncio.iscoroutine(answer) else _as_coroutine(answer)
     task: asyncio.Task[T] = asyncio.create_task(work, context=context)
     try:
@@ -37,7 +37,7 @@ async def awaited(answer: Awaitable[T], context: Context | None = None) -> T:
         raise
     try:
         return task.result()
-    except asyncio.CancelledError as error:  # which would end its caller in silence
+    except asyncio.CancelledError as error:  # propagating it would end the caller silently
         raise RuntimeError("what it waited for was cancelled").with_traceback(error.__traceback__) from None
 
 
@@ -46,7 +46,7 @@ async def _as_coroutine(answer: Awaitable[T]) -> T:
 
 
 async def dismiss(tasks: Collection[asyncio.Task[Any]]) -> None:
-    """Cancel tasks whose results are of no use any more; returns within a few seconds, whether they end or not."""
+    """Cancel tasks whose results are no longer needed. This returns within seconds even if they keep running."""
     for task in tasks:
         task.add_done_callback(_forget)
     left = list(tasks)
@@ -62,16 +62,16 @@ async def dismiss(tasks: Collection[asyncio.Task[Any]]) -> None:
 def _forget(task: asyncio.Task[Any]) -> None:
     _left_behind.discard(task)
     if not task.cancelled():
-        task.exception()  # or Python tells of it as one that nobody saw
+        task.exception()  # otherwise asyncio logs that it was never retrieved
 
 
 class Runner:
-    """As `asyncio.Runner`, with a deadline for all that `close` waits for."""
+    """Like `asyncio.Runner`, but every wait in `close` has a deadline."""
 
     def __init__(self) -> None:
         self._runner = asyncio.Runner()
         self._threads = ThreadPoolExecutor(thread_name_prefix="asyncio")
-        self._begun: list[Coroutine[Any, Any, Any]] = []  # and not known to have ended
+        self._begun: list[Coroutine[Any, Any, Any]] = []  # started and not known to have finished
         self.loop = self._runner.get_loop()
         self.loop.set_default_executor(self._threads)
 
@@ -100,7 +100,7 @@ class Runner:
             await asyncio.wait(interrupted, timeout=UNDO_S)
         await dismiss(_other_tasks())
         await asyncio.wait([asyncio.create_task(self.loop.shutdown_asyncgens())], timeout=PATIENCE_S)
-        await dismiss(_other_tasks() - _left_behind)  # those, and what tasks began as they ended
+        await dismiss(_other_tasks() - _left_behind)  # the generator shutdown, and tasks started during cleanup
 
 
 def _other_tasks() -> set[asyncio.Task[Any]]:
@@ -108,6 +108,6 @@ def _other_tasks() -> set[asyncio.Task[Any]]:
 
 
 def run(main: Coroutine[Any, Any, T]) -> T:
-    """As `asyncio.run`."""
+    """Like `asyncio.run`, with the bounded shutdown of `Runner`."""
     with closing(Runner()) as runner:
         return runner.run(main)

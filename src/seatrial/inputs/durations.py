@@ -1,4 +1,4 @@
-"""Durations as people write them, on the command line and in files."""
+"""Parse durations from the command line and from files."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ _NUMBER: Final = re.compile(r"\d+(?:\.\d+)?", re.ASCII)
 
 
 def seconds(text: str) -> float:
-    """From "90s", "1m30s", "500ms", "2m", "1h" or a bare number of seconds.  Raises ValueError with examples."""
+    """Parse "90s", "1m30s", "500ms", "2m", "1h" or a bare number into seconds. Raises ValueError with examples."""
     written = text.strip()
     if _NUMBER.fullmatch(written):
         return float(written)

@@ -1,6 +1,6 @@
-"""Text and TOML as editors really save them: with a byte-order mark, in UTF-16, with the line ends of Windows.
+"""Read text and TOML files as editors save them, including byte-order marks, UTF-16 and Windows line endings.
 
-Rule: an error names the line and column, and shows the line.
+A syntax error names the line and column and shows the line.
 """
 
 from __future__ import annotations
@@ -16,14 +16,14 @@ _PLACE: Final = re.compile(r" \(at (?:line (\d+), column (\d+)|end of document)\
 
 
 def shipped(name: str) -> Path:
-    """The directory `docs` or `examples`."""
+    """Return the path of the bundled `docs` or `examples` directory."""
     inside = PACKAGE / name
-    return inside if inside.is_dir() else PACKAGE.parents[1] / name  # installed from a checkout, for editing
+    return inside if inside.is_dir() else PACKAGE.parents[1] / name  # an editable install from a checkout
 
 
 def text_of(data: bytes) -> str:
-    """A file's text, its line ends as `\\n`.  Raises ValueError that names the line that is in another encoding."""
-    # JSON's rule holds for any text that begins with two ASCII characters: a mark, or where the zero bytes are.
+    """Decode a file and normalize its line endings. Raises ValueError that names the line with an invalid byte."""
+    # JSON's detection by byte-order mark or zero bytes works for any text that starts with two ASCII characters.
     try:
         text = data.decode(detect_encoding(data))
     except UnicodeDecodeError as error:
@@ -35,8 +35,8 @@ def text_of(data: bytes) -> str:
 
 
 def toml_of(data: bytes) -> dict[str, Any]:
-    """A TOML file's content.  Raises ValueError: `line 3, column 8: invalid value: system = own`."""
-    import tomllib  # a node without a file starts sooner
+    """Parse a TOML file. Raises ValueError, for example `line 3, column 8: invalid value: system = own`."""
+    import tomllib  # imported late, so that a node without a config file starts faster
 
     text = text_of(data)
     try:

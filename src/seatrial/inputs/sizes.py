@@ -1,4 +1,4 @@
-"""Amounts of memory as people write them, on the command line and in files."""
+"""Parse memory sizes from the command line and from files."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ _SIZE: Final = re.compile(r"(\d+(?:\.\d+)?)\s*([KMG]I?)?B?", re.ASCII | re.IGNOR
 
 
 def size_bytes(text: str) -> int:
-    """From "500MB", "500M", "2GiB" or a bare number of bytes.  Raises ValueError with examples."""
+    """Parse "500MB", "500M", "2GiB" or a bare number into bytes. Raises ValueError with examples."""
     match = _SIZE.fullmatch(text.strip())
     if match is None:
         raise ValueError(f"{text!r} is no amount of memory; write for example 500MB or 2GiB")

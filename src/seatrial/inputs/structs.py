@@ -1,4 +1,4 @@
-"""Tables and JSON objects as typed structs; what does not fit is told with its place and the names there are."""
+"""Convert tables and JSON objects to typed structs, with errors that give the location and the valid names."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _NO_CHOICE: Final = re.compile(r"Invalid enum value '(.*)'", re.DOTALL)
 
 
 def struct_of(table: object, kind: type[T]) -> T:
-    """`table` as a `kind`; a number may stand in quotes.  Raises ValueError."""
+    """Convert `table` to `kind`, accepting numbers in quotes. Raises ValueError."""
     try:
         return msgspec.convert(table, kind, strict=False)
     except msgspec.ValidationError as error:
@@ -25,7 +25,7 @@ def struct_of(table: object, kind: type[T]) -> T:
 
 
 def struct_of_json(data: bytes, kind: type[T]) -> T:
-    """The JSON object in `data` as a `kind`.  Raises ValueError."""
+    """Decode the JSON object in `data` as `kind`. Raises ValueError."""
     try:
         return msgspec.json.decode(data, type=kind)
     except msgspec.ValidationError as error:
@@ -35,7 +35,7 @@ def struct_of_json(data: bytes, kind: type[T]) -> T:
 
 
 def explained(error: msgspec.ValidationError, kind: type[Any]) -> str:
-    """msgspec's complaint, with the nearest right name where it is about a name."""
+    """Reword a msgspec error, suggesting the closest valid name for an unknown key or choice."""
     message = str(error)
     found = _PLACE.search(message)
     place = found[1].lstrip(".") if found else ""
@@ -52,7 +52,7 @@ def explained(error: msgspec.ValidationError, kind: type[Any]) -> str:
 
 
 def _names_at(kind: type[Any], place: str) -> tuple[str, ...]:
-    """The keys or choices that there are at a place such as `faults[...].kind`."""
+    """Return the valid keys or choices at a location such as `faults[...].kind`."""
     from msgspec import inspect
 
     here = inspect.type_info(kind)

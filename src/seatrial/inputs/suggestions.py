@@ -1,17 +1,17 @@
-"""What is said of a name that does not exist: the nearest one that does, and all there are."""
+"""Error messages for unknown names, which suggest the closest valid name and list the alternatives."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 from typing import Final
 
-# Of a name that came from outside, no more than this is compared and shown.
+# Only this many characters of a user-supplied name are compared and shown.
 SHOWN_MAX: Final = 60
 
 
 def nearest(name: str, known: Iterable[str]) -> str | None:
-    """The known name that `name` was probably meant to be; letter case, `-` and `_` make no difference."""
-    from difflib import get_close_matches  # nothing at a node's start needs it
+    """Return the closest known name, ignoring case and the difference between `-` and `_`, or None."""
+    from difflib import get_close_matches  # imported late to keep a node's startup fast
 
     alike, plain = {_plain(each): each for each in known}, _plain(name[:SHOWN_MAX])
     found = get_close_matches(plain, alike, n=1) or [each for each in alike if plain and each.startswith(plain)]
@@ -19,9 +19,9 @@ def nearest(name: str, known: Iterable[str]) -> str | None:
 
 
 def unknown(what: str, name: object, known: Iterable[str], *, more: str = "") -> str:
-    """The message: `there is no fault 'latancy'; did you mean 'latency'? There are: latency, kill`.
+    """Build a message such as `there is no fault 'latancy'; did you mean 'latency'? There are: latency, kill`.
 
-    what: "fault", "key", "option of etcd", ….  more: what there is beside the names, said after them.
+    `what` is the kind of name, such as "fault" or "key". `more` is appended after the list of names.
     """
     names = list(known)
     meant = nearest(name, names) if isinstance(name, str) else None
@@ -32,7 +32,7 @@ def unknown(what: str, name: object, known: Iterable[str], *, more: str = "") ->
 
 
 def none_of(value: str, choices: Iterable[str]) -> str:
-    """The message for a value that is not one of a few: `'fsnc' is none of fsync, os; did you mean 'fsync'?`"""
+    """Build a message for an invalid choice, such as `'fsnc' is none of fsync, os; did you mean 'fsync'?`"""
     known = list(choices)
     meant = nearest(value, known)
     return f"{_shown(value)} is none of {', '.join(known)}" + (f"; did you mean {meant!r}?" if meant else "")
