@@ -159,9 +159,7 @@ def hunt(
         corpus: The corpus for coverage-guided generation, which this call extends.
         on_progress: Called with the report after each seed.
 
-    Raises:
-        OSError: The worker processes cannot be started.
-        SourcesChanged: A replay differs and the sources were edited during the search.
+    Raises OSError if the workers cannot start, and SourcesChanged if a replay differs after the sources were edited.
     """
     clock = RealClock()
     began_us = clock.now_us()
