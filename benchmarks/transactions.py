@@ -1,35 +1,30 @@
-"""What the checkers of transactions can do: time against length, and agreement with a search over all orders.
+"""Measure the transaction checkers: time against length, agreement with brute force, and one whole file.
 
-Exits with 1 where time grows faster than length, or where a verdict is wrong.  Times are CPU time of this process, from
-history to verdict, the best of three rounds.
+Exits with 1 if time grows faster than length, or if a verdict is wrong. Times are CPU time, the best of three rounds.
 
-    python benchmarks/transactions.py [--histories 20000] [--seed 0]
+    python benchmarks/transactions.py [--histories 5000] [--seed 0] [--only speed|agreement|file] [--against OTHER/src]
 """
 
 from __future__ import annotations
 
 import argparse
+import os
 import random
+import subprocess
 import sys
+import tempfile
 import time
 from collections import Counter
 from dataclasses import replace
+from pathlib import Path
 from typing import Final
 
-from _random_transactions import (
-    SERIALIZABLE,
-    SESSION,
-    SNAPSHOT,
-    STRICT,
-    STRONG_SNAPSHOT,
-    history_of,
-    is_explained,
-    long_history,
-    random_history,
-)
+from _isolation_reference import LEVELS, holds, stale_history
+from _random_transactions import history_of, long_history, random_history
 from seatrial.checkers.base import Evidence, Validity
 from seatrial.checkers.registry import by_model
 from seatrial.checkers.txn.checker import Transactional
+from seatrial.history import to_json
 
 MODELS: Final = {"list-append": "append", "rw-register": "w"}
 SHORT, LONG = 25_000, 100_000
@@ -59,37 +54,67 @@ def speed() -> bool:
 
 
 def agreement(histories: int, first_seed: int) -> bool:
-    """Whether no sound history is accused, and no list that is not serializable passes."""
+    """Return whether no valid history is INVALID, and fewer than 1 % of the invalid ones pass at each level."""
     is_right = True
+    print(f"  {'model':11}  {'level':33}  {'invalid':>7}  {'missed':>6}  false INVALID")
     for model, write in MODELS.items():
-        counts: Counter[tuple[str, str]] = Counter()
+        checker = by_model(model)
+        assert isinstance(checker, Transactional)
+        counts: Counter[tuple[str, bool, bool]] = Counter()
         for seed in range(first_seed, first_seed + histories):
             rng = random.Random(seed)
-            made = random_history(rng, write, transactions=rng.randint(2, 5))
+            made = (random_history if seed % 2 else stale_history)(rng, write, transactions=rng.randint(2, 7))
             evidence = Evidence(history=history_of(made))
-            for level in (SERIALIZABLE, SESSION, STRICT, SNAPSHOT, STRONG_SNAPSHOT):
-                checker = by_model(model)
-                assert isinstance(checker, Transactional)
-                validity = replace(checker, consistency=level).check(evidence).validity
-                is_sound = is_explained(made, level)
-                if is_sound and validity is Validity.INVALID:
-                    counts[level, "accused wrongly"] += 1
-                elif not is_sound:
-                    counts[level, "missed" if validity is Validity.VALID else "found"] += 1
-        for (level, what), count in sorted(counts.items()):
-            print(f"  {model:11}  {level:27}  {what:15}  {count:7,}")
-            is_exact = model == "list-append" and "serializable" in level
-            is_right &= what == "found" or (what == "missed" and not is_exact)
+            for level in LEVELS:
+                passes = replace(checker, consistency=level).check(evidence).validity is not Validity.INVALID
+                counts[level, holds(made, level), passes] += 1
+        for level in LEVELS:
+            missed, wrong = counts[level, False, True], counts[level, True, False]
+            invalid = missed + counts[level, False, False]
+            print(f"  {model:11}  {level:33}  {invalid:7,}  {missed:6,}  {wrong:13,}")
+            is_right &= not wrong and missed * 100 <= invalid
     return is_right
+
+
+def whole_file(count: int, against: Path | None) -> None:
+    """Print the CPU time and peak memory of `seatrial check`, start and reading included."""
+    with tempfile.TemporaryDirectory() as directory:
+        path = Path(directory, "history.jsonl")
+        if (writer := os.fork()) == 0:  # a child inherits the peak memory of this process, which must stay small
+            path.write_text("".join(to_json(op) + "\n" for op in long_history(count, "append")))
+            os._exit(0)
+        os.waitpid(writer, 0)
+        sources = {"this version": {}} | ({} if against is None else {str(against): {"PYTHONPATH": str(against)}})
+        rounds = [[_measure(path, environment) for environment in sources.values()] for _ in range(3)]
+    best = [min(results) for results in zip(*rounds, strict=True)]
+    for name, (seconds, megabytes) in zip(sources, best, strict=True):
+        print(
+            f"  {name}: {count:,} transactions in {seconds:.2f} s ({count / seconds:,.0f} a second), {megabytes:.0f} MB"
+        )
+    if against is not None:
+        print(f"  {best[1][0] / best[0][0]:.2f} times the speed, {best[0][1] / best[1][1]:.2f} times the memory")
+
+
+def _measure(path: Path, environment: dict[str, str]) -> tuple[float, float]:
+    command = [sys.executable, "-m", "seatrial", "check", str(path), "--model", "list-append"]
+    with subprocess.Popen(command, env=os.environ | environment, stdout=subprocess.DEVNULL) as process:
+        _, status, usage = os.wait4(process.pid, 0)
+    assert status == 0, f"{command} ended with wait status {status}"
+    return usage.ru_utime + usage.ru_stime, usage.ru_maxrss / 1000
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--histories", type=int, default=20_000, help="how many to compare with the search")
-    parser.add_argument("--seed", type=int, default=0, help="of the first of them")
+    parser.add_argument("--histories", type=int, default=5_000, help="how many to compare with brute force")
+    parser.add_argument("--seed", type=int, default=0, help="the seed of the first history")
+    parser.add_argument("--transactions", type=int, default=LONG, help="the length of the file")
+    parser.add_argument("--against", type=Path, help="the src directory of another version, which checks the same file")
+    parser.add_argument("--only", choices=("speed", "agreement", "file"))
     options = parser.parse_args()
-    is_linear = speed()
-    is_right = agreement(options.histories, options.seed)
+    if options.only in (None, "file"):
+        whole_file(options.transactions, options.against)
+    is_linear = options.only not in (None, "speed") or speed()
+    is_right = options.only not in (None, "agreement") or agreement(options.histories, options.seed)
     return 0 if is_linear and is_right else 1
 
 

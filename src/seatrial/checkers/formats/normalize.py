@@ -9,7 +9,8 @@ import re
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from seatrial.checkers.formats.records import StoredOp, is_transaction, key_text
+from seatrial.checkers.formats.records import StoredOp, key_text
+from seatrial.checkers.formats.transaction_values import TransactionValues, is_transaction
 from seatrial.checkers.txn.ops import READ as READ_PART
 from seatrial.checkers.txn.ops import TRANSACTION
 from seatrial.history import Json, OpType
@@ -17,8 +18,6 @@ from seatrial.history import Json, OpType
 _TAKEN: Final = [None, "held"]
 _LOCKS: Final = {"acquire": _TAKEN, "lock": _TAKEN, "release": _TAKEN[::-1], "unlock": _TAKEN[::-1]}
 _SWAPPED: Final = (("from", "to"), ("old", "new"), ("expected", "new"))
-# The usual names map to themselves, so that all transactions share one string for each.
-_PART_NAMES: Final = {"read": "r", "write": "w", ":r": "r", ":w": "w", ":append": "append", "append": "append"}
 NOTHING: Final = ("", "nil", "null", "None")
 _NUMBER: Final = re.compile(r"-?(0|[1-9]\d*)")
 
@@ -26,10 +25,11 @@ _NUMBER: Final = re.compile(r"-?(0|[1-9]\d*)")
 def translate(ops: Sequence[StoredOp], *, transactions: bool = False) -> None:
     """Convert keys and values to Seatrial's own shapes. With `transactions`, recognize one by its value alone."""
     _take_transactions(ops, any_name=transactions)
-    _take_keys_from_values(ops)
-    _take_swaps(ops)
-    _take_values_from_text(ops)
-    _take_elements_from_text(ops)
+    others = [op for op in ops if op.f != TRANSACTION]
+    _take_keys_from_values(others)
+    _take_swaps(others)
+    _take_values_from_text(others)
+    _take_elements_from_text(others)
     _take_lists_from_text(ops)
 
 
@@ -38,17 +38,16 @@ def _take_transactions(ops: Sequence[StoredOp], *, any_name: bool) -> None:
     names = {""}
     if any_name:
         names |= {op.f for op in ops if op.f != TRANSACTION and op.value and is_transaction(op.value)}
+    values = TransactionValues()
     for op in ops:
         if op.f in names:
             op.f = TRANSACTION
-        if op.f != TRANSACTION or type(op.value) is not list:
-            continue
-        if len(op.value) == 2 and type(op.value[0]) is not list and is_transaction(op.value[1]):
-            op.key = key_text(op.value[0])  # of an `independent` workload
-            op.value = [[part[0], [op.value[0], part[1]], *part[2:]] for part in op.value[1]]
-        for part in op.value:
-            if type(part) is list and part and type(part[0]) is str:
-                part[0] = _PART_NAMES.get(part[0], part[0])
+            values.normalize(op.value if type(op.value) is list else [])
+        value = op.value
+        if op.f == TRANSACTION and _is_pair(value) and type(value[0]) is not list and is_transaction(value[1]):
+            op.key = key_text(value[0])  # of an `independent` workload
+            op.value = [[part[0], [value[0], part[1]], *part[2:]] for part in value[1]]
+            values.normalize(op.value)
 
 
 def _take_elements_from_text(ops: Sequence[StoredOp]) -> None:

@@ -19,10 +19,10 @@ import msgspec
 
 from seatrial.checkers.formats import csv_table, edn, jepsen_log
 from seatrial.checkers.formats.decoding import DEPTH_MAX, TOO_DEEP, StoredText, UnreadableHistory
+from seatrial.checkers.formats.transaction_values import TransactionValues, is_transaction
 from seatrial.history import Json, OpType
 
 _BLANK: Final = b" \t\r\n\0"  # a power cut leaves zeros where the last lines were
-_PARTS: Final = ("r", "w", "append", "read", "write", ":r", ":w", ":append")
 _NOT_CLIENTS: Final = ("nemesis", ":nemesis")  # Jepsen writes down its faults between the operations
 _Decode: TypeAlias = Callable[[str, int], tuple[Json, int]]  # text and position: the value there, and where it ends
 _NOT_BRACKETS: Final = bytes(set(range(256)) - set(b"[]{}"))
@@ -64,15 +64,18 @@ class StoredRecords:
     fields: tuple[str, ...] = ()  # of the first record
     _names: dict[str, str] = field(default_factory=dict)
     _keys: dict[str, str] = field(default_factory=dict)
+    _transactions: TransactionValues = field(default_factory=TransactionValues)
 
     def add(self, ops: Iterable[StoredOp], lines: Iterable[int | str]) -> None:
         """Append events, with equal names and keys held once, and other writers' names for things made ours."""
-        names, keys = self._names, self._keys
+        names, keys, normalize = self._names, self._keys, self._transactions.normalize
         for op, line in zip(ops, lines, strict=True):
             op.line = line
             if op.f not in names:
                 names[op.f] = op.f.strip().removeprefix(":").lower()
             op.f = names[op.f]
+            if op.f == "txn" and type(op.value) is list:
+                normalize(op.value)
             if op.key is not None:
                 key = key_text(op.key)
                 op.key = keys.setdefault(key, key)
@@ -86,6 +89,8 @@ class StoredRecords:
 
         Only where index or time tell all other records apart: with a coarse clock they may be two operations.
         """
+        if all(type(op.index) is int for op in self.ops) and len({op.index for op in self.ops}) == len(self.ops):
+            return
         try:
             stamps = {_stamp(op) for op in self.ops}
         except TypeError:  # no numbers or text: whoever needs them says so
@@ -153,11 +158,6 @@ def read_records(path: Path) -> StoredRecords:
     if text.torn:
         records.warnings.append("the compressed file breaks off; what could be unpacked was judged")
     return records
-
-
-def is_transaction(value: Json) -> bool:
-    """Return whether a value is a list of micro-operations, such as `[["r", "x", null]]`."""
-    return type(value) is list and all(type(part) is list and len(part) > 1 and part[0] in _PARTS for part in value)
 
 
 def _may_be_deep(text: bytes) -> bool:

@@ -52,6 +52,8 @@ class Objects(Protocol):
 
     def why(self, edge: Edge, source: str, target: str) -> str: ...
 
+    def witnesses(self, edge: Edge) -> Collection[int]: ...
+
     def find_fractured_reads(self, suspects: Collection[int], find: Find) -> None: ...
 
     def levels_to_search(self, *, has_cycles: bool) -> Collection[str]: ...
@@ -136,10 +138,13 @@ class _Found:
         self._transactions = len(possible)
         graph = Dependencies(len(possible))
         objects.connect(graph)
-        for before, after in _successive(possible):
-            graph.add(before, after, PROCESS)
-        graph.add_times([(one.begin, one.end) for one in possible])
-        tangled = graph.tangled()
+        spans = [(one.begin, one.end) for one in possible]
+        tangled: list[int] = []
+        if not graph.has_order_in_time(spans):
+            for before, after in _successive(possible):
+                graph.add(before, after, PROCESS)
+            graph.add_times(spans)
+            tangled = graph.tangled()
         self._add_cycles(graph, tangled, possible, objects)
         # A fractured read is also a cycle. It is listed only if the level allows that cycle.
         objects.find_fractured_reads([n for n in tangled if n < graph.count], self._count if self.shown else self.add)
@@ -186,7 +191,8 @@ class _Found:
         message = "; ".join(because[:_READABLE_MAX])
         if len(because) > _READABLE_MAX:
             message += f"; and so on through {len(because)} transactions, back to T1"
-        involved = [possible[edge.source] for edge in cycle]
+        witnesses = sorted({number for edge in cycle for number in objects.witnesses(edge)} - names.keys())
+        involved = [possible[number] for number in (*names, *witnesses)]
         argument: dict[str, Json] = {"because": because, "edges": edges}
         if name == "G-single" and _is_lost_update(involved):
             argument["known_as"] = levels.familiar_name("lost-update")

@@ -92,6 +92,35 @@ class Dependencies:
             if latest >= 0:
                 out[latest].append(number << _BITS | _PASS)
 
+    def has_order_in_time(self, spans: Sequence[tuple[int, int | None]]) -> bool:
+        """Return whether the graph would be acyclic after `add_times`. `spans` must be in the order of beginning.
+
+        This topological sort needs no edges for time: a transaction waits until all that ended before it are placed.
+        """
+        out, count = self._out, self.count
+        incoming = [1] * count + [0] * (len(out) - count)
+        for edges in out:
+            for edge in edges:
+                incoming[edge >> _BITS] += 1
+        free = [node for node in range(count, len(out)) if not incoming[node]]
+        begun = 0
+        ends = sorted((end, number) for number, (_, end) in enumerate(spans) if end is not None)
+        for end, ended in (*ends, (None, -1)):
+            while begun < count and (end is None or spans[begun][0] < end):
+                incoming[begun] -= 1
+                if not incoming[begun]:
+                    free.append(begun)
+                begun += 1
+            while free:
+                for edge in out[free.pop()]:
+                    target = edge >> _BITS
+                    incoming[target] -= 1
+                    if not incoming[target]:
+                        free.append(target)
+            if end is not None and incoming[ended]:
+                return False
+        return not any(incoming)
+
     def cyclic(self) -> list[int]:
         """The nodes that are left without those that no cycle can go through: none where there is no cycle."""
         out = self._out

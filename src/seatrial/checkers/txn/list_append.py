@@ -122,8 +122,13 @@ class ListAppend(TransactionObjects[_List]):
             twice = next(value for place, value in enumerate(longest) if here.places[names[place]] != place)
             message = f"T1 read {shown(twice)} twice in {shown(here.key)}"
             self._find("duplicate-elements", message, here, self._all[here.reader])
+        prefixes: set[int] = set()  # equal reads from a file are one object
         for number, read in here.reads:
-            if read != longest[: len(read)]:
+            if id(read) in prefixes:
+                continue
+            if read == longest[: len(read)]:
+                prefixes.add(id(read))
+            else:
                 self._incompatible(here, number, read)
         if NOBODY in here.order:
             self._sources(here, here.reader, longest)

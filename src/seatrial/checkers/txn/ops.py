@@ -67,10 +67,11 @@ def transactions(history: History, operations: Collection[str]) -> Transactions:
         parts = told.value
         if parts is None and ended is not None:
             parts = ended.value
-        if type(parts) is not list or not all(
-            type(part) is list and 2 <= len(part) <= 3 and part[0] in operations for part in parts
-        ):
+        if type(parts) is not list:
             raise MalformedTransaction(_malformed(told, parts, operations))
+        for part in parts:
+            if type(part) is not list or not 2 <= len(part) <= 3 or part[0] not in operations:
+                raise MalformedTransaction(_malformed(told, parts, operations))
         completion = None if ended is None else ended.index
         made = Transaction(begun.index, completion if outcome is ok else None, completion, begun.client, parts)
         (found.aborted if outcome is fail else found.possible).append(made)

@@ -10,7 +10,7 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections.abc import Collection
 from dataclasses import dataclass, field
-from itertools import permutations
+from itertools import permutations, product
 from typing import Final, NamedTuple
 
 from seatrial.checkers.txn.graph import BY_SESSION, BY_TIME, RW, WR, Dependencies, Edge
@@ -40,8 +40,8 @@ class _Register(Known):
     readers: dict[Identity, list[int]] = field(default_factory=dict)
     ahead: list[int] = field(default_factory=list)  # who wrote a value that it had read before
     updates: dict[Identity, list[int]] = field(default_factory=dict)  # by value: who read it and wrote another
-    # By two values that one client observed in this order: that client.
-    sessions: dict[tuple[Identity, Identity], Json] = field(default_factory=dict)
+    # By two values that one client observed in this order: the two transactions that observed them.
+    sessions: dict[tuple[Identity, Identity], tuple[int, int]] = field(default_factory=dict)
 
 
 class _Seen(NamedTuple):
@@ -160,11 +160,11 @@ class RwRegister(TransactionObjects[_Register]):
         newer: dict[Identity, list[int]] = {}
         for number, value in seen:
             one = self._all[number]
-            end, old = latest.get(one.client, (_NEVER, value))
-            if old != value and end < one.begin and (old, value) not in here.sessions:
-                here.sessions[old, value] = one.client
+            before, old = latest.get(one.client, (number, value))
+            if old != value and (self._all[before].end or _NEVER) < one.begin and (old, value) not in here.sessions:
+                here.sessions[old, value] = before, number
                 newer.setdefault(old, []).append(here.writers[value])
-            latest[one.client] = (one.end or _NEVER, value)
+            latest[one.client] = (number, value)
         for old, writers in newer.items():
             graph.add_all(here.readers.get(old, ()), writers, BY_SESSION)
 
@@ -239,7 +239,7 @@ class RwRegister(TransactionObjects[_Register]):
                 if edge.kind == RW and part[0] == READ and self._is_next(here, identity(old), edge.target):
                     return f"{source} read {shown(old)} of {shown(key)}, and {target} wrote {shown(value)} over it"
                 if edge.kind == BY_SESSION and part[0] == READ and (identity(old), identity(value)) in here.sessions:
-                    client = here.sessions[identity(old), identity(value)]
+                    client = self._all[here.sessions[identity(old), identity(value)][0]].client
                     return (
                         f"{source} read {shown(old)} of {shown(key)}, which is older than {shown(value)} of {target}: "
                         f"client {client} observed them in that order"
@@ -251,6 +251,20 @@ class RwRegister(TransactionObjects[_Register]):
                         f"had ended when somebody began who saw {shown(value)}"
                     )
         raise AssertionError(f"no reason for {edge}")
+
+    def witnesses(self, edge: Edge) -> Collection[int]:
+        """Return the transactions whose order shows that one value is older than another."""
+        first, second = self._all[edge.source], self._all[edge.target]
+        for (key, value), part in product(written(second), first.operations):
+            here, old, new = self._objects.get(identity(key)), identity(value_of(part)), identity(value)
+            if here is None or identity(part[1]) != identity(key) or old == new:
+                continue
+            if edge.kind == BY_SESSION and part[0] == READ and (old, new) in here.sessions:
+                return here.sessions[old, new]
+            if edge.kind == BY_TIME and self._is_older(here, old, new):
+                earlier, later = ([here.writers[one], *here.readers.get(one, ())] for one in (old, new))
+                return min(earlier, key=lambda number: self._all[number].end or _NEVER), max(later)
+        return ()
 
     def _is_next(self, here: _Register, old: Identity, writer: int) -> bool:
         return old == self._initial or writer in here.updates.get(old, ()) or here.writers.get(old) == writer

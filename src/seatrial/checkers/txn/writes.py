@@ -7,10 +7,11 @@ is undecided.  Of what nobody answered, only what was seen is known to have happ
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
 from typing import ClassVar, Final, Generic, NamedTuple, TypeVar
 
+from seatrial.checkers.txn.graph import Edge
 from seatrial.checkers.txn.ops import READ, Find, Identity, Transaction, Transactions, identity, value_of, written
 from seatrial.history import Json
 
@@ -78,6 +79,10 @@ class TransactionObjects(ABC, Generic[T]):
 
     def _find(self, name: str, message: str, here: T, *involved: Transaction) -> None:
         self._tell(name, message, involved, here.key)
+
+    def witnesses(self, edge: Edge) -> Collection[int]:
+        """Return the transactions that the reason for an edge relies on, besides its two ends."""
+        return ()
 
     def footprint(self, number: int) -> Footprint | None:
         """Return what a transaction read and wrote, or None if it is not known to have committed."""

@@ -137,8 +137,7 @@ def check_at_level(workloads: Sequence[base.Workload], level: str | None) -> Non
     """Check transactions at this level instead of their clients' own. Raises ValueError if that is not possible."""
     if level is None:
         return
-    if level not in LEVELS:
-        raise ValueError(unknown("consistency level", level, LEVELS))
+    level = canonical(level)
     chosen = [workload for workload in workloads if isinstance(workload, UserWorkload) and workload.is_transactional]
     if not chosen:
         raise ValueError("--consistency applies to transactions: add --workload txn, or omit it")
