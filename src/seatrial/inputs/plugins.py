@@ -19,7 +19,6 @@ from pathlib import Path
 from types import ModuleType
 from typing import Final
 
-from seatrial.inputs.files import shipped
 from seatrial.inputs.suggestions import unknown
 
 _REFERENCE: Final = re.compile(r"(?P<source>.+?\.py|\w+(?:\.\w+)*):(?P<name>[A-Za-z_]\w*)(?::(?P<rest>.*))?")
@@ -37,7 +36,7 @@ class CodeNotAllowed(BadExtension):
 
 @contextmanager
 def restricted(to: Collection[str], hint: str) -> Iterator[None]:
-    """Make `find` reject every reference except those in `to` and the shipped examples.
+    """Make `find` reject every reference except those in `to`.
 
     Wrap any code that resolves names from a request or from another user's files. `hint` ends the error message, and
     names the option that allows the code.
@@ -70,8 +69,7 @@ def find(reference: str) -> object:
     source, name = match["source"], match["name"]
     if (restriction := _restriction.get()) is not None:
         allowed, hint = restriction
-        is_shipped = source.endswith(".py") and Path(source).parent == shipped("examples")
-        if reference not in allowed and not is_shipped:
+        if reference not in allowed:
             raise CodeNotAllowed(f"{reference} is user code and was not loaded: {hint}")
     module = _file(Path(source)) if source.endswith(".py") else _module(source)
     if not hasattr(module, name):

@@ -43,6 +43,7 @@ def test_a_long_transaction_is_shown_up_to_the_read_that_forms_the_cycle(tmp_pat
     ]
     page = page_of(tmp_path, events, "--model", "list-append")
     assert "append padding-x-8 1, append x 1, r y []</code>" in page
+    assert page.count('class="edge anti"') == 2 and "write skew" in page
 
 
 def test_only_the_offending_operation_is_marked(tmp_path):

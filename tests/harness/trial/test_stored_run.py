@@ -120,3 +120,32 @@ def test_a_run_directory_keeps_the_local_files_that_a_driver_imports(tmp_path):
     Trial(system=f"{tmp_path}/driver.py:Store").keep(run)
     assert {str(path.relative_to(run)) for path in run.rglob("*.py")} == files.keys() - {"unrelated.py"}
     assert 'system = "driver.py:Store"' in (run / "trial.toml").read_text()
+
+
+SKEWED_CLIENT = """
+from seatrial.api import Client
+class Skewed(Client):
+    consistency = "strict-serializable"
+    async def txn(self, operations):
+        raise NotImplementedError
+"""
+
+
+@pytest.mark.slow
+def test_check_uses_the_consistency_level_of_the_run(tmp_path, capfd):
+    run = stored(tmp_path)
+    (run.root / "skewed.py").write_text(SKEWED_CLIENT)
+    run.trial.write_text('workloads = ["txn"]\nclient = "skewed.py:Skewed"\nconsistency = "snapshot-isolation"\n')
+    events = [(kind, client, keys) for kind in ("invoke", "ok") for client, keys in enumerate(("xy", "yx"))]
+    write_skew = [
+        Op(index=n, time_ns=n, client=client, type=OpType(kind), f="txn", key="txn.", value=value)
+        for n, (kind, client, (read, written)) in enumerate(events)
+        for value in [[["r", read, []], ["append", written, 1]]]
+    ]
+    run.history.write_text("".join(to_json(op) + "\n" for op in write_skew))
+
+    def anomalies(*options):
+        return {one["name"] for one in json_of(capfd, "check", run.root, "--allow-code", *options)[1]["anomalies"]}
+
+    assert "G2-item" not in anomalies() | anomalies("--model", "list-append")
+    assert "G2-item" in anomalies("--consistency", "serializable")

@@ -17,6 +17,7 @@ from typing import Any
 import jinja2
 import msgspec
 
+from seatrial.checkers import verdict_text
 from seatrial.harness.report.charts import (
     WAITS_FOR_DATA,
     WIDTH,
@@ -89,7 +90,10 @@ def render_page(records: RunRecords) -> str:
     )
     environment.filters |= {"seconds": seconds, "duration": duration, "plain": plain, "thousands": thousands}
     environment.filters["short_name"] = short_name
+    if not records.has_times:
+        environment.filters["seconds"] = lambda position: f"event {position:,}"
     environment.globals |= {"columns_of": columns_of, "cycle_graphs": cycle_graphs}
+    environment.globals |= {"remarks": verdict_text.remarks, "anomaly_count": verdict_text.anomaly_count}
     return environment.get_template("page.html.j2").render(_context(records))
 
 
@@ -126,6 +130,7 @@ def _context(records: RunRecords) -> dict[str, Any]:
         "checkers": ordered_checkers(summary),
         "tails": records.tails,
         "files": _files(records.run) if records.run else [],
+        "has_times": records.has_times,
         "is_run": records.run is not None,
         "incident": first_incident(records, faults),
         "setup": setup_files(records.run) if records.run else [],
@@ -153,9 +158,12 @@ def _figures(records: RunRecords, bins: Bins, faults: Sequence[FaultRow]) -> lis
         ("Completed", thousands(outcomes[OpType.OK]), f"of {thousands(sum(outcomes.values()))} attempted{mismatches}"),
         ("Failed", thousands(outcomes[OpType.FAIL]), "definitely had no effect"),
         ("Unknown", thousands(outcomes[OpType.INFO]), "may have taken effect"),
+    ]
+    timings = [
         ("Median latency", milliseconds(p50), f"99th percentile {milliseconds(p99)}"),
         ("Longest gap", duration(gap_ns), f"without an acknowledgement, at {seconds(gap_at_ns)}"),
     ]
+    of_clients += timings if records.has_times else []
     tiles = of_clients if records.operations else []  # an application's own operations are not recorded
     if records.run is not None:
         effective = sum(fault.outcome == TOOK_EFFECT for fault in injected)

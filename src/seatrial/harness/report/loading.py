@@ -81,6 +81,11 @@ class RunRecords:
     messages: Sequence[MessageSeen] = ()
 
     @property
+    def has_times(self) -> bool:
+        """False for a history file without timestamps, whose events have their positions as times."""
+        return self.run is not None or self.end_ns > 4 * len(self.operations)
+
+    @property
     def nodes(self) -> tuple[int, ...]:
         """Every node that any record names, in order."""
         seen = {sample.node for sample in self.statuses}

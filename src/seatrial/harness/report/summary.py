@@ -9,6 +9,7 @@ from pathlib import Path
 
 import msgspec
 
+from seatrial.checkers import verdict_text
 from seatrial.history import Json
 
 UNFINISHED = "UNFINISHED"
@@ -117,6 +118,8 @@ def one_sentence(summary: RunSummary, *, acknowledged: int | None = None) -> str
     found = summary.anomalies
     if summary.validity == "INVALID" and found:
         first = found[0][1].message or found[0][1].name
+        if "because" in found[0][1].detail:  # the message of a cycle lists only its edges
+            first = f"{verdict_text.title(found[0][1].name, found[0][1].detail)}: {first}"
         if len(found) == 1:
             return _sentence(first)
         return f"{_sentence(first)} See {plural(len(found) - 1, 'more anomaly', 'more anomalies')} below."

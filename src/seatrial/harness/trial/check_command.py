@@ -7,7 +7,7 @@ import sys
 from collections.abc import Sequence
 from dataclasses import asdict, replace
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from seatrial.checkers import verdict_text
 from seatrial.checkers.base import Checker, Validity, Verdict, merge
@@ -25,6 +25,9 @@ from seatrial.harness.trial.model import BadTrial
 from seatrial.history import Json
 from seatrial.inputs.plugins import BadExtension
 from seatrial.inputs.terminal import printable
+
+if TYPE_CHECKING:
+    from seatrial.harness.workloads.key_scope import ScopedChecker
 
 _LISTED_MAX: Final = 50
 
@@ -47,8 +50,8 @@ def check_command(
     Returns the exit status. Raises BadTrial for bad input.
     """
     run = RunDirectory(path) if (path / "trial.toml").exists() and (path / "history.jsonl").exists() else None
-    if run is not None and model is None and consistency is None and initial is None and not durability:
-        return _check_run(run, json, allow_code, report, time_limit_s, memory_limit_bytes)
+    if run is not None and model is None and initial is None and not durability:
+        return _check_run(run, json, allow_code, consistency, report, time_limit_s, memory_limit_bytes)
     model = model or "kv"
     warnings: Sequence[str] = ()
     events, stored = 0, None
@@ -107,16 +110,25 @@ def _unreadable(path: Path, error: OSError | UnreadableHistory, *, json: bool) -
 
 
 def _check_run(
-    run: RunDirectory, json: bool, allow_code: bool, report: Path | None, seconds: float | None, memory: int | None
+    run: RunDirectory,
+    json: bool,
+    allow_code: bool,
+    consistency: str | None,
+    report: Path | None,
+    seconds: float | None,
+    memory: int | None,
 ) -> int:
     # Imported here because the workloads and drivers take longer to import than a small history takes to check.
     from seatrial.harness.report.console import Console
     from seatrial.harness.report.html import render
     from seatrial.harness.trial.stored_run import as_check_result, check_run
 
+    if consistency is not None:
+        inner = (one.checker for one in _scoped_checkers(run, allow_code))
+        _require_level(consistency, next((one for one in inner if isinstance(one, Transactional)), None))
     try:
         with budget(seconds=seconds, memory_bytes=memory or default_memory_bytes()):
-            verdict = check_run(run, allow_code=allow_code)
+            verdict = check_run(run, allow_code=allow_code, consistency=consistency)
     except (OSError, ValueError, OutOfBudget) as error:
         reason = f"cannot check {run.root}: {error}"
         if json:
@@ -130,15 +142,18 @@ def _check_run(
     return EXIT_STATUS[verdict["validity"]]
 
 
+def _scoped_checkers(run: RunDirectory, allow_code: bool) -> list[ScopedChecker]:
+    from seatrial.harness.trial.stored_run import checkers_of
+    from seatrial.harness.workloads.key_scope import ScopedChecker
+
+    return [one for one in checkers_of(run, allow_code=allow_code) if isinstance(one, ScopedChecker)]
+
+
 def _as_in_run(
     run: RunDirectory, stored: StoredHistory, checker: Checker, consistency: str | None, allow_code: bool
 ) -> tuple[StoredHistory, str | None]:
     """Restrict the history to the workloads that the run checked with `checker`, and default to the run's level."""
-    from seatrial.harness.trial.stored_run import checkers_of
-    from seatrial.harness.workloads.key_scope import ScopedChecker
-
-    scoped = [one for one in checkers_of(run, allow_code=allow_code) if isinstance(one, ScopedChecker)]
-    same = [one for one in scoped if one.checker.name == checker.name]
+    same = [one for one in _scoped_checkers(run, allow_code) if one.checker.name == checker.name]
     if not same:
         return stored, consistency
     if isinstance(same[0].checker, Transactional):
@@ -147,7 +162,7 @@ def _as_in_run(
     return replace(stored, history=stored.history.select(lambda op: (op.key or "").startswith(prefixes))), consistency
 
 
-def _require_level(consistency: str, checker: Checker) -> None:
+def _require_level(consistency: str, checker: Checker | None) -> None:
     if not isinstance(checker, Transactional):
         raise BadTrial("--consistency is of transactions: for the models list-append and rw-register")
     try:

@@ -24,6 +24,7 @@ from seatrial.harness.trial.checking import cluster_checkers
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.verdict import ASSUMPTIONS, document
 from seatrial.harness.workloads.registry import by_names
+from seatrial.harness.workloads.user_workload import UserWorkload, check_at_level
 from seatrial.history import FaultEvent, History, Json, Op, Standstill, StatusSample
 from seatrial.inputs import plugins
 
@@ -31,10 +32,11 @@ ALLOW_CODE: Final = "pass --allow-code if you trust this run directory"
 RECORDED: Final = "recorded during the run, not checked again"
 
 
-def check_run(run: RunDirectory, *, allow_code: bool = False) -> dict[str, Json]:
+def check_run(run: RunDirectory, *, allow_code: bool = False, consistency: str | None = None) -> dict[str, Json]:
     """Return the object of verdict.json for a stored run, whether or not the run finished.
 
     Results that depend on the live cluster, such as process exits, are copied from the stored verdict.
+    `consistency` replaces the level at which the run checked its transactions.
 
     Raises:
         BadTrial, MalformedRecord, MalformedVerdict, OSError: The directory cannot be read.
@@ -42,8 +44,10 @@ def check_run(run: RunDirectory, *, allow_code: bool = False) -> dict[str, Json]
     run.reject_outside_links()
     trial, recorded = Trial.load(run.trial), load_summary(run.verdict)
     evidence, problems = _read_evidence(run, trial, recorded)
+    if consistency is not None:
+        trial = msgspec.structs.replace(trial, consistency=consistency)
+    driver = _driver(trial, allow_code)
     with _code(allow_code):
-        driver = _driver(trial, allow_code)
         checkers, unavailable = _history_checkers(trial, driver)
         verdicts = [*run_checkers([*checkers, *cluster_checkers(trial, driver)], evidence), *unavailable]
     repeated = {verdict.checker for verdict in verdicts}
@@ -51,7 +55,7 @@ def check_run(run: RunDirectory, *, allow_code: bool = False) -> dict[str, Json]
     if problems:
         verdicts = [verdict for verdict in verdicts if verdict.checker != ASSUMPTIONS]
         verdicts.append(Verdict(checker=ASSUMPTIONS, validity=Validity.UNKNOWN, reason="; ".join(problems)))
-    if merge(verdicts) is Validity.VALID and recorded.validity == "INVALID":
+    if merge(verdicts) is Validity.VALID and recorded.validity == "INVALID" and consistency is None:
         reason = "the run itself was INVALID: the history or the checkers have changed since then"
         verdicts.append(Verdict(checker="stored verdict", validity=Validity.UNKNOWN, reason=reason))
     verdict = document(trial=trial, run=run, verdicts=verdicts, evidence=evidence, started=recorded.started)
@@ -62,8 +66,9 @@ def checkers_of(run: RunDirectory, *, allow_code: bool = False) -> Sequence[Chec
     """Return the history checkers of a stored run, except those whose code is unavailable."""
     run.reject_outside_links()
     trial = Trial.load(run.trial)
+    driver = _driver(trial, allow_code)
     with _code(allow_code):
-        return _history_checkers(trial, _driver(trial, allow_code))[0]
+        return _history_checkers(trial, driver)[0]
 
 
 def _code(allowed: bool) -> AbstractContextManager[None]:
@@ -97,7 +102,7 @@ def _read_evidence(run: RunDirectory, trial: Trial, recorded: RunSummary) -> tup
 
 def _driver(trial: Trial, allow_code: bool) -> Driver | None:
     """Return the run's driver, or None if it is not allowed or cannot be loaded on this host."""
-    if trial.system.endswith(".toml") and not allow_code:
+    if (trial.system.endswith(".toml") or plugins.is_reference(trial.system)) and not allow_code:
         return None
     try:
         return systems.by_name(trial.system, trial.version, trial.options)
@@ -131,6 +136,8 @@ def _workload_checkers(name: str, trial: Trial, driver: Driver | None) -> Sequen
         raise ValueError(f"the workload {name} uses its client")
     client = trial.client if needs_client else None
     (workload,) = by_names(name, read_from=read_from, client=client, clients=driver.clients if driver else None)
+    if isinstance(workload, UserWorkload) and workload.is_transactional:
+        check_at_level([workload], trial.consistency)
     return workload.checkers()
 
 
