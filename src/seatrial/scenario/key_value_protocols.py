@@ -7,14 +7,13 @@ Knows the APIs as documented, and nothing of when an attempt is repeated.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, Final, Literal, Protocol, TypeAlias
-from urllib.parse import quote
 
 import httpx
 
+from seatrial.harness.workloads import kv_api
 from seatrial.harness.workloads.etcd.gateway import EtcdError, decode, encode, post, put_of, transact
 from seatrial.harness.workloads.http_outcomes import NEVER_SENT, REFUSALS
 from seatrial.scenario.errors import NotSupported, Refused
@@ -64,9 +63,7 @@ class OwnApi:
     async def write(
         self, http: Any, base: str, key: str, text: str | None, version: str | None, session: Session, timeout_s: float
     ) -> bool:
-        headers: dict[str, str] = {}
-        if session is not None:
-            headers = {"Seatrial-Client-Id": session[0], "Seatrial-Sequence": str(session[1])}
+        headers = {} if session is None else kv_api.session_headers(*session)
         if version is not None:
             headers |= {"If-None-Match": "*"} if version == ABSENT else {"If-Match": version}
         method = "DELETE" if text is None else "PUT"
@@ -90,10 +87,17 @@ class OwnApi:
         headers: Mapping[str, str] | None = None,
     ) -> Any:
         asked = {"timeout_ms": str(max(1, int(timeout_s * 1000))), **(parameters or {})}
-        url = f"{base}/api/v1/kv/{quote(key, safe='')}"
         try:
-            async with asyncio.timeout(timeout_s + BEYOND_SERVER_S):
-                return await http.request(method, url, params=asked, content=content, headers=dict(headers or {}))
+            return await kv_api.send(
+                http,
+                method,
+                base,
+                key,
+                parameters=asked,
+                content=content,
+                headers=headers or {},
+                timeout_s=timeout_s + BEYOND_SERVER_S,
+            )
         except TimeoutError as error:
             raise NoAnswer(f"no answer within {timeout_s:g} s", definite=False) from error
         except httpx.HTTPError as error:
@@ -102,15 +106,10 @@ class OwnApi:
     def _expect(self, response: Any, status: int) -> None:
         if response.status_code == status:
             return
-        try:
-            body = response.json()
-        except ValueError:
-            body = {}
-        told = body if isinstance(body, dict) else {}
-        text = f"HTTP {response.status_code} {told.get('error', '')}".rstrip()
+        text, definite = kv_api.read_error(response)
         if response.status_code in REFUSALS:
             raise Refused(text)
-        raise NoAnswer(text, definite=told.get("definite") is True)
+        raise NoAnswer(text, definite=definite)
 
 
 class EtcdApi:

@@ -8,14 +8,13 @@ of the server's code.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable, Mapping
 from typing import Any
-from urllib.parse import quote
 
 import httpx
 
 from seatrial.env import Rng
+from seatrial.harness.workloads import kv_api
 from seatrial.harness.workloads.base import Completion, Request
 from seatrial.harness.workloads.http_outcomes import REFUSALS, after_exception, ended, open_client
 from seatrial.harness.workloads.node_choice import NodeChoice
@@ -111,11 +110,7 @@ class KvClient:
     async def _write(self, request: Request, value: Json, headers: Mapping[str, str]) -> Completion:
         if self._sessions:
             self._sequence += 1
-            headers = {
-                **headers,
-                "Seatrial-Client-Id": self._session_id,
-                "Seatrial-Sequence": str(self._sequence),
-            }
+            headers = {**headers, **kv_api.session_headers(self._session_id, self._sequence)}
         completion = await self._write_once(request, value, headers)
         attempts = 1
         while self._sessions and completion.type is OpType.INFO and attempts < ATTEMPTS:
@@ -141,14 +136,17 @@ class KvClient:
         self, method: str, request: Request, content: bytes | None, headers: Mapping[str, str]
     ) -> tuple[int, httpx.Response]:
         endpoint = self._nodes.pick(request.node)
-        url = f"{endpoint.http}/api/v1/kv/{quote(request.key or '', safe='')}"
-        parameters = {"timeout_ms": str(SERVER_TIMEOUT_MS)}
-        # httpx bounds each wait for a byte, not the whole exchange; a dripping answer must end too.
         try:
-            async with asyncio.timeout(2 * SERVER_TIMEOUT_MS / 1000):
-                response = await self._http.request(
-                    method, url, params=parameters, content=content, headers=dict(headers)
-                )
+            response = await kv_api.send(
+                self._http,
+                method,
+                f"{endpoint.http}",
+                request.key or "",
+                parameters={"timeout_ms": str(SERVER_TIMEOUT_MS)},
+                content=content,
+                headers=headers,
+                timeout_s=2 * SERVER_TIMEOUT_MS / 1000,
+            )
         except TimeoutError as error:
             raise httpx.ReadTimeout("the answer took too long") from error
         return endpoint.node, response
@@ -163,14 +161,5 @@ class KvClient:
 
 def _refused(f: str, node: int, response: httpx.Response) -> Completion:
     """An error status: definite when the server says so, or when the request was wrong in itself."""
-    try:
-        body = response.json()
-    except ValueError:
-        body = {}
-    detail = body.get("error", "") if isinstance(body, dict) else ""
-    said_definite = isinstance(body, dict) and body.get("definite") is True
-    return ended(
-        f,
-        definite=said_definite or response.status_code in REFUSALS,
-        error=f"node {node}: HTTP {response.status_code} {detail}".rstrip(),
-    )
+    text, definite = kv_api.read_error(response)
+    return ended(f, definite=definite or response.status_code in REFUSALS, error=f"node {node}: {text}")
