@@ -7,6 +7,7 @@ status.jsonl     each node's role, term and indexes over time (history.StatusSam
 messages.jsonl   what nodes sent to each other (history.MessageSeen)
 harness.jsonl    when the harness itself stood still (history.Standstill), on real processes
 log-sizes.jsonl  the size of each node's log files over time, which puts log lines on the history's clock
+crashes.json     the processes that crashed, with the end of their logs; only if any did
 verdict.json     the merged verdict and each checker's
 report.html      one self-contained page
 log.txt          what the clients' libraries logged; only if they did
@@ -61,6 +62,10 @@ class RunDirectory:
     @property
     def log_sizes(self) -> Path:
         return self.root / "log-sizes.jsonl"
+
+    @property
+    def crashes(self) -> Path:
+        return self.root / "crashes.json"
 
     @property
     def verdict(self) -> Path:

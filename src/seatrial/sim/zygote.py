@@ -28,6 +28,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, NoReturn, Self, TypeVar
 
+from seatrial.inputs.process_lifetime import open_pidfd, signal_pidfd
 from seatrial.sim.case import Case, Outcome, Violation
 from seatrial.sim.launch import Pinning, pinned_command, pinned_environment
 from seatrial.sim.zygote_server import MAIN, MESSAGE_BYTES_MAX, Reference, is_zygote, read_message, write_message
@@ -79,12 +80,12 @@ class _Forked:
         pid = int(control.recv(MESSAGE_BYTES_MAX) or 0)
         if pid == 0:
             raise ConnectionResetError("it ended")
-        self._descriptor = os.pidfd_open(pid) if sys.platform == "linux" else -1
+        self._descriptor = open_pidfd(pid) if sys.platform == "linux" else -1
 
     def kill(self) -> None:
         if sys.platform == "linux" and self._descriptor >= 0:
             with contextlib.suppress(ProcessLookupError):
-                signal.pidfd_send_signal(self._descriptor, signal.SIGKILL)
+                signal_pidfd(self._descriptor, signal.SIGKILL)
             os.close(self._descriptor)
             self._descriptor = -1
 

@@ -9,7 +9,6 @@ tells it to fork.  Knows nothing of who asks (`zygote`).
 
 from __future__ import annotations
 
-import ctypes
 import gc
 import importlib
 import importlib.util
@@ -26,11 +25,11 @@ from functools import partial
 from types import ModuleType
 from typing import Any, Final, NoReturn
 
+from seatrial.inputs.process_lifetime import die_with_parent
 from seatrial.sim import sandbox
 from seatrial.sim.launch import pinning
 from seatrial.sim.source_check import refuse_late_imports, were_edited_since
 
-PR_SET_PDEATHSIG: Final = 1
 MAIN: Final = "seatrial_main"  # a program's main module, where it is not the main one
 MESSAGE_BYTES_MAX: Final = 1 << 16
 CONTROL: Final = 0  # the standard input, whatever Python's `sys.stdin` has become
@@ -203,17 +202,6 @@ def _be_runner(descriptor: int, keeper: int) -> NoReturn:
         traceback.print_exc()
     finally:
         os._exit(0)
-
-
-def die_with_parent(parent: int) -> None:
-    """Have the kernel kill this process when its parent, that process, ends; at once where it has ended already.
-
-    Elsewhere than on Linux there is no such thing.
-    """
-    if sys.platform == "linux":
-        ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
-        if os.getppid() != parent:  # it ended before the kernel was asked
-            os._exit(0)
 
 
 def write_message(channel: socket.socket, message: bytes) -> None:

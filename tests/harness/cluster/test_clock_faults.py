@@ -16,7 +16,7 @@ import pytest
 
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.local.cluster import ProcessCluster
-from seatrial.harness.local.linux import clock_patch
+from seatrial.harness.local.linux import clock_patch, deadlines
 from seatrial.harness.local.spawn import spawn_cluster
 
 pytestmark = [
@@ -93,3 +93,44 @@ def test_who_trusts_the_clock_to_order_writes_is_caught(fault: str, manner: str,
     words += ["--plan", str(plan), "--out", str(tmp_path / "run")]
     done = subprocess.run(words, capture_output=True, text=True, timeout=120)
     assert json.loads(done.stdout)["validity"] == verdict, done.stderr
+
+
+FORKS_AND_WAITS = """
+import ctypes, os, sys, time
+print(flush=True)
+if sys.stdin.readline() == "fork\\n" and os.fork() == 0:
+    print(flush=True)
+    sys.stdin.readline()
+    print(time.time(), flush=True)
+    os._exit(0)
+if sys.argv[1] == "wait":
+    deadline = (ctypes.c_long * 2)(int(time.time()) + 1, 0)
+    ctypes.CDLL(None).sem_timedwait(ctypes.create_string_buffer(64), deadline)
+os.wait()
+"""
+
+
+@pytest.mark.parametrize("action", ["fork", "wait"])
+def test_a_forked_child_is_restored_and_a_distorted_deadline_is_counted(action: str) -> None:
+    async def run(node: subprocess.Popen[str]) -> None:
+        assert node.stdin and node.stdout
+        node.stdout.readline()
+        counted: Counter[str] = Counter()
+        async with clock_patch.skewed(lambda: node.pid, counted, offset_ms=HOUR_S * 1000, drift_ppm=0):
+            print(action, file=node.stdin, flush=True)
+            if action == "fork":
+                node.stdout.readline()  # This blocks the event loop, so the fault ends before it sees the child.
+            async with asyncio.timeout(60):
+                while action == "wait" and not deadlines.pending([node.pid]):
+                    await asyncio.sleep(0.01)
+        assert counted["deadlines_distorted"] == (action == "wait")
+        if action == "fork":
+            print(file=node.stdin, flush=True)
+            assert float(node.stdout.readline()) == pytest.approx(time.time(), abs=60)
+
+    command = [sys.executable, "-I", "-S", "-c", FORKS_AND_WAITS, action]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as node:
+        try:
+            asyncio.run(run(node))
+        finally:
+            node.kill()

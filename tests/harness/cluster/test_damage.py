@@ -9,7 +9,7 @@ import pytest
 
 from seatrial.env import Rng
 from seatrial.harness.cluster.errors import ClusterError
-from seatrial.harness.cluster.file_corruption import damaged
+from seatrial.harness.cluster.file_corruption import ConfigurationFiles, damaged
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.faults.base import Fault, injected
 from seatrial.harness.faults.machine import BitFlip, Truncate
@@ -60,3 +60,13 @@ def test_a_node_that_refuses_its_damaged_file_is_given_it_back(fault: Fault, see
             assert cluster.crashes() == []
 
     asyncio.run(run())
+
+
+def test_configuration_is_never_damaged(tmp_path: Path) -> None:
+    configuration = ConfigurationFiles()
+    with configuration.recording(tmp_path):
+        (tmp_path / "settings").write_text("port 7000\n")
+        (tmp_path / "formatted").write_bytes(CONTENT)
+    (tmp_path / "generated.conf").write_text("port 7000\n")
+    chosen = {damaged(tmp_path, "*", Rng(seed), cut=False, spared=configuration.paths).file.name for seed in range(20)}
+    assert chosen == {"formatted"}

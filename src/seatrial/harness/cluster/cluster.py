@@ -69,6 +69,7 @@ class Cluster(NodeGroup):
     def __init__(self) -> None:
         self._links: LinkControl | None = None
         self._excused: set[tuple[str, int]] = set()  # (who, number of the exit)
+        self.may_exit: Counter[int] = Counter()  # For each node, the active faults that would excuse its exit.
 
     def lacks(self, need: str) -> str | None:
         """Why what needs this cannot be done here; None where it can.
@@ -98,6 +99,11 @@ class Cluster(NodeGroup):
         """The node's exits from this number on were caused by a fault that a node may give up for."""
         self._excused |= {(f"node {node}", number) for number in range(since, self.exits_of(node))}
 
+    def excuse_exit(self, exited: NodeExited) -> None:
+        """Attribute one of `unexpected_exits` to a fault, so that it is not a crash."""
+        same = [other for other in self.unexpected_exits if other.who == exited.who]
+        self._excused.add((exited.who, same.index(exited)))
+
     def crashes(self) -> list[NodeExited]:
         """Exits that nothing excuses."""
         numbers: Counter[str] = Counter()
@@ -107,6 +113,10 @@ class Cluster(NodeGroup):
                 found.append(exited)
             numbers[exited.who] += 1
         return found
+
+    def still_serving(self, node: int) -> bool:
+        """Return whether a process that is not part of the node, and that no fault reaches, listens at its address."""
+        return False
 
     # -- for clients of a test's or a fault's own
 

@@ -32,17 +32,27 @@ class DeadlineExceeded(ClusterError, TimeoutError):
 
 
 class NodeExited(ClusterError):
-    """A process ended without being told to.
+    """An exit that the harness did not request.
 
-    `log_tail` is the end of what it wrote to its logs; `summary` is one line, with the last of those.
+    `log_tail` is the end of the process's log, and `summary` is one line that ends with the last line of the log.
+    `how` replaces the description of the exit status. `cause` is set if the harness itself caused the exit.
+    `incarnation` is that of a node, and `starting` is true if the node had not become ready yet.
     """
 
-    def __init__(self, who: str, exit_status: int, log_tail: str) -> None:
+    cause: str | None = None
+    incarnation = 0
+    starting = False
+
+    def __init__(self, who: str, exit_status: int, log_tail: str, *, how: str | None = None) -> None:
         self.who = who
         self.exit_status = exit_status
         self.log_tail = log_tail
-        how = f"was killed by signal {-exit_status}" if exit_status < 0 else f"exited with status {exit_status}"
+        self.how = how or self.describe_status(exit_status)
         lines = log_tail.splitlines()
-        self.summary = ": ".join([f"{who} {how}", *(line.strip() for line in lines[-1:])])
+        self.summary = ": ".join([f"{who} {self.how}", *(line.strip() for line in lines[-1:])])
         tail = "\n".join(f"  | {line}" for line in lines)
-        super().__init__(f"{who} {how}; the end of its log:\n{tail or '  | (empty)'}")
+        super().__init__(f"{who} {self.how}; the end of its log:\n{tail or '  | (empty)'}")
+
+    @staticmethod
+    def describe_status(status: int) -> str:
+        return f"was killed by signal {-status}" if status < 0 else f"exited with status {status}"

@@ -1,10 +1,13 @@
 """Damages a file of a node that is down, as a disk does, and can take that back.
 
-Rule: only what has been written is hit, and not the room that a program has reserved behind it.
+Invariant: only written data is damaged, never preallocated space and never a configuration file.
 """
 
 from __future__ import annotations
 
+import os
+from collections.abc import Collection, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from pathlib import Path
@@ -13,6 +16,36 @@ from seatrial.env import Rng
 from seatrial.harness.cluster.errors import ClusterError
 
 CUT_BYTES_MAX = 4096
+TEXT_SAMPLE_BYTES = 4096
+CONFIGURATION_SUFFIXES = frozenset(
+    {".cfg", ".cnf", ".conf", ".config", ".ini", ".properties", ".toml", ".yaml", ".yml"}
+)
+
+
+class ConfigurationFiles:
+    """The text files that a driver has written into the data directories.
+
+    A binary or empty file is data, such as the log that a driver's formatting tool creates.
+    """
+
+    def __init__(self) -> None:
+        self.paths: set[Path] = set()
+
+    @contextmanager
+    def recording(self, directory: Path) -> Iterator[None]:
+        """Add the text files that the body creates or changes below the directory."""
+        before = _modified(directory)
+        yield
+        for path, _ in _modified(directory) - before:
+            with path.open("rb") as file:
+                sample = file.read(TEXT_SAMPLE_BYTES)
+            if sample and b"\0" not in sample:
+                self.paths.add(path)
+
+
+def _modified(directory: Path) -> set[tuple[Path, int]]:
+    paths = [Path(parent, name) for parent, _, names in os.walk(directory) for name in names]
+    return {(path, path.stat().st_mtime_ns) for path in paths if os.access(path, os.R_OK) and path.is_file()}
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,11 +70,15 @@ class Damage:
         return True
 
 
-def damaged(directory: Path, files: str, rng: Rng, *, cut: bool) -> Damage:
-    """Flip a bit of one file below the directory that matches, or cut off its end.  Raises ClusterError."""
-    written = {path: content for path in sorted(directory.rglob("*")) if (content := _written(directory, path, files))}
+def damaged(directory: Path, files: str, rng: Rng, *, cut: bool, spared: Collection[Path] = ()) -> Damage:
+    """Flip a bit in one matching file below the directory, or cut off its end. Raises ClusterError.
+
+    The files in `spared`, and files that are named like configuration files, are never chosen.
+    """
+    paths = [p for p in sorted(directory.rglob("*")) if p not in spared and p.suffix not in CONFIGURATION_SUFFIXES]
+    written = {path: content for path in paths if (content := _written(directory, path, files))}
     if not written:
-        raise ClusterError(f"no file below {directory} matches {files} and has anything in it")
+        raise ClusterError(f"no file below {directory} matches {files} and holds data; configuration is never damaged")
     file = rng.choice(list(written))
     content, length = written[file], file.stat().st_size
     offset = (

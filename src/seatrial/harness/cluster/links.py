@@ -155,6 +155,15 @@ class Links:
         if self._style is LinkStyle.PER_DESTINATION or self._newcomers:
             await _all([self._client.set_callers(self._callers)])
 
+    async def set_down(self, node: int, down: bool) -> None:
+        """Make every proxy that leads to the node refuse connections while the node is down."""
+        names = [name for name in self._followed if name.partition(".")[0].endswith(f"-{node}")]
+        names += [client_proxy(node, port) for port in self._client_ports if node not in self._newcomers]
+        if self._ours:
+            await _all(self._client.set_refusing(name, down) for name in names)
+        else:
+            await _all(self._client.update(name, enabled=not down) for name in names)
+
     async def add_node(self, node: int, proxies: Sequence[Mapping[str, Any]]) -> None:
         """A node has come that was not there at first, with the proxies (`newcomer_proxies`) to and from it."""
         if not self._ours:

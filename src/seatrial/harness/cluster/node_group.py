@@ -43,6 +43,8 @@ class ExitReport:
     pid: int
     incarnation: int
     exit_status: int
+    processes: int = 1  # The number of processes that received the signal.
+    forced: int = 0  # The number of processes that outlived the main process and were killed at the timeout.
 
 
 class NodeGroup(ABC):
@@ -102,6 +104,10 @@ class NodeGroup(ABC):
     def running(self) -> tuple[int, ...]:
         """Nodes whose process is there and not paused."""
         return tuple(node for node in self.nodes if self.node_state(node).state == "running")
+
+    def overdue_nodes(self) -> dict[int, str]:
+        """Return the nodes whose current incarnation did not become ready in time, each with the error message."""
+        return {}
 
     # -- all at once
 

@@ -161,16 +161,20 @@ async def injected(fault: Fault, cluster: Cluster, nodes: Sequence[int], rng: Rn
             raise TimeoutError(f"the fault {fault.name} was not {what} within {seconds:g} s")
         step.result()
 
+    starting_s = 2 * (cluster.driver.start_timeout or 0)  # Undoing a fault may start nodes twice in a row.
     life = asyncio.ensure_future(live())
+    if fault.may_exit:
+        cluster.may_exit.update(targets)
+        life.add_done_callback(lambda _: cluster.may_exit.subtract(targets))
     try:
-        await reached(begun, "begun", BEGIN_TIMEOUT_S)
+        await reached(begun, "begun", BEGIN_TIMEOUT_S + starting_s)
         yield injection
     finally:
         over.set()
         if begun.done():
             begun.exception()  # seen, also where we were cancelled meanwhile
         if not given_up:
-            await to_the_end(reached(life, "undone", UNDO_TIMEOUT_S))
+            await to_the_end(reached(life, "undone", UNDO_TIMEOUT_S + starting_s))
 
 
 def _as_told(fault: Fault, error: Exception) -> Exception:

@@ -183,6 +183,8 @@ class ClockSkew(Fault):
                 )
                 await stack.enter_async_context(context)
             yield effect
+        if "processes_not_skewed" in effect.counted:
+            effect.bit = bool(effect.counted["wall_clock_off_us"])
 
 
 class ClockJump(Fault):
@@ -212,6 +214,10 @@ class ClockJump(Fault):
                         await stack.enter_async_context(context)
                     with suppress(TimeoutError):
                         await asyncio.wait_for(over.wait(), self.every_ms / 1000)
+                if distorted := off.pop("deadlines_distorted", 0):
+                    effect.counted["deadlines_distorted"] += distorted
+                if missed := off.pop("processes_not_skewed", 0):
+                    effect.details["processes_not_skewed"] = missed
                 effect.counted["clock_jumps"] += any(off.values())
 
         jumping = asyncio.ensure_future(jump())
@@ -287,6 +293,8 @@ class BitFlip(Fault):
         except ClusterError:
             if damage is None:
                 raise
+            if cluster.node_state(node).state != "down":  # It hangs, or only one of its processes has exited.
+                await cluster.kill(node)
         if cluster.node_state(node).state == "down" and damage is not None:
             effect.counted["damages_refused"] += damage.repair()
             await cluster.start(node)

@@ -17,9 +17,11 @@ from typing import Any
 from seatrial.env import Rng
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.errors import ClusterError
+from seatrial.harness.cluster.node_group import NodeState
 from seatrial.harness.cluster.shield import to_the_end
 from seatrial.harness.faults.base import Fault, FaultFailed, Injection, NothingToHit, choose_nodes, injected
 from seatrial.harness.faults.plan import FaultPlan, PlannedFault
+from seatrial.harness.faults.process import Pause
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.targets import budget_of
 from seatrial.history import FaultEvent
@@ -50,8 +52,9 @@ async def run_plan(
     `now_ns`: nanoseconds since the run began, the clock of the plan and of the events.  `stop`: end early.
     `patience`: how many seconds a fault waits for those before it to be healed, before it is skipped.
     Raises ValueError, before anything is done, for a setting that a fault does not have, and DeadlineExceeded when the
-    cluster is not whole `heal_timeout` seconds after the last fault.
+    cluster is not whole `heal_timeout` seconds, plus the driver's `start_timeout`, after the last fault.
     """
+    heal_timeout += cluster.driver.start_timeout or 0
     nemesis = _Nemesis(cluster, emit, now_ns, rng, stop or asyncio.Event(), patience)
     faults = [(planned, planned.build()) for planned in plan.faults]
     tasks = [asyncio.ensure_future(nemesis.carry_out(number, *fault)) for number, fault in enumerate(faults)]
@@ -102,6 +105,7 @@ class _Nemesis:
         self._patience_s = patience_s
         self._out: dict[int, tuple[int, ...]] = {}  # fault number -> nodes that it takes out, healing included
         self._aiming = asyncio.Lock()  # two faults must not share the same room; it is given in order of arrival
+        self._overlapped: set[int] = set()  # The faults that took out a node together with another fault.
         self._healed_ns = 0
         self._planned_end_ns: dict[int, int] = {}  # of the faults by number
         self._bit: dict[str, bool] = {}  # by kind of those that were injected
@@ -172,11 +176,14 @@ class _Nemesis:
         """Do it, wait, undo it.  Raises ClusterError where it could not begin."""
         injection: Injection | None = None
         reason: str | None = None
+        halt: dict[str, Any] = {}
         try:
             async with injected(fault, self._cluster, targets, rng) as injection:
                 self._event("inject", number, fault.name, description=injection.description, targets=injection.targets)
                 late_ns.set_result(self._now_ns() - planned.at_us * 1000)
+                before = [self._cluster.node_state(node) for node in targets]
                 await self._until_ns(self._now_ns() + planned.duration_us * 1000)
+                halt = self._halt_evidence(number, fault, before)
         except ClusterError as error:
             if injection is None:
                 raise
@@ -188,6 +195,9 @@ class _Nemesis:
             if injection is not None:
                 self._out.pop(number, None)
                 self._healed_ns = self._now_ns()
+                injection.evidence = {**injection.evidence, **halt}
+                if halt.get("still_serving"):
+                    injection.bit = False
                 self._bit[fault.name] = self._bit.get(fault.name, False) or injection.bit is not False
                 self._event(
                     "heal",
@@ -199,6 +209,18 @@ class _Nemesis:
                     evidence=injection.evidence,
                     reason=reason,
                 )
+
+    def _halt_evidence(self, number: int, fault: Fault, before: Sequence[NodeState]) -> dict[str, Any]:
+        """Record which targets have been dead or paused since the injection, for the check against the history."""
+        # Another fault on the same node may have resumed it for a while, and `cpu` does so itself.
+        halts = {"down", "paused"} if isinstance(fault, Pause) and number not in self._overlapped else {"down"}
+        nodes = [was.node for was in before if was.state in halts and self._cluster.node_state(was.node) == was]
+        if not nodes:
+            return {}
+        evidence: dict[str, Any] = {"halted_nodes": nodes, "halted_until_ns": self._now_ns()}
+        if serving := [node for node in nodes if self._cluster.still_serving(node)]:
+            evidence["still_serving"] = serving
+        return evidence
 
     async def _choose(
         self, number: int, planned: PlannedFault, fault: Fault, rng: Rng, deadline_ns: int
@@ -237,6 +259,8 @@ class _Nemesis:
                     )
                 needed = len(targets)
         if fault.takes_out:
+            if others := {other for other, nodes in self._out.items() if set(nodes) & set(targets)}:
+                self._overlapped |= {number, *others}
             self._out[number] = targets
             self._planned_end_ns[number] = (planned.at_us + planned.duration_us) * 1000
         return targets

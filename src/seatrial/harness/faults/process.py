@@ -55,6 +55,9 @@ class Kill(Fault):
             finally:
                 await start_again(cluster, nodes)
             effect.details["processes"] = [_replaced(cluster, report) for report in ended]
+            effect.details["processes_signalled"] = sum(report.processes for report in ended)
+            if forced := sum(report.forced for report in ended):
+                effect.details["processes_killed_at_timeout"] = forced
             effect.bit = bool(ended) and all(self.proves(report) for report in ended)
 
 

@@ -5,6 +5,8 @@ Rule: as in `nodes` and `cluster`.  Knows nothing of how the processes and proxi
 
 from __future__ import annotations
 
+import asyncio
+import re
 import signal
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack
@@ -22,11 +24,16 @@ from seatrial.harness.cluster.shield import to_the_end
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.cluster.status import NodeStatus
 from seatrial.harness.local.linux import disk_faults
+from seatrial.harness.local.listeners import has_foreign_listener
 from seatrial.harness.local.machine_faults import LocalMachines
 from seatrial.harness.local.netns.client import Network
 from seatrial.harness.local.nodes import Nodes, http_client
+from seatrial.harness.local.process_tree import family
 from seatrial.harness.rundir import RunDirectory
+from seatrial.inputs import cancellation
 
+FILTER_ERRORS = re.compile(r"interrupted system call|function not implemented|\bEINTR\b|\bENOSYS\b", re.IGNORECASE)
+FILTER_ERROR_LINES = 20
 ANSWER_S = 120.0  # who asks has a limit of its own
 
 
@@ -45,6 +52,7 @@ class ProcessCluster(Nodes, Cluster):
             pid=self._pid,
             kill=self.kill,
         )
+        self._local.configuration = self.configuration.paths
         self.machines = self._local
         self.record_files = self._local.record_files
         # Set where there are proxies; makes those of a node that the cluster did not begin with.
@@ -52,6 +60,8 @@ class ProcessCluster(Nodes, Cluster):
         self._proxies: Links | None = None
         self._network: Network | None = None
         self._filters: list[NodeFilters] = []  # of the faults under way
+        self._refusing: dict[int, asyncio.Task[None]] = {}  # For each node, the request that reported its last exit.
+        self._closing = False
 
     def _pid(self, node: int) -> int:
         """0 where it is down: its number may be somebody else's now."""
@@ -59,7 +69,9 @@ class ProcessCluster(Nodes, Cluster):
         return 0 if state.state == "down" else state.pid
 
     async def close(self) -> None:
+        self._closing = True
         async with AsyncExitStack() as stack:
+            stack.push_async_callback(cancellation.dismiss, self._refusing.values())
             if self._network is not None:
                 stack.callback(self._network.close)
             stack.callback(self._local.close)
@@ -93,7 +105,13 @@ class ProcessCluster(Nodes, Cluster):
         return http_client(ANSWER_S)
 
     async def start(self, node: int, timeout: float | None = None) -> None:
+        await self._proxies_updated(node)
+        was_refusing = node in self._refusing
+        if was_refusing and self.spec.toxiproxy is not None:  # Toxiproxy does not notice that the node is back.
+            await self._set_down(node, down=False)
         await super().start(node, timeout)
+        if was_refusing and self.node_state(node).state != "down":
+            await self._set_down(node, down=False)
         for filters in list(self._filters):
             await filters.started(node)
 
@@ -106,7 +124,30 @@ class ProcessCluster(Nodes, Cluster):
         if self.node_state(node).state == "running":
             for filters in list(self._filters):
                 await filters.ending(node)
-        return await super()._end(node, number, timeout)
+        report = await super()._end(node, number, timeout)
+        await self._proxies_updated(node)
+        return report
+
+    def _went_down(self, node: int) -> None:
+        if not self._closing:
+            self._refusing[node] = asyncio.ensure_future(self._set_down(node, down=True))
+
+    async def _set_down(self, node: int, *, down: bool) -> None:
+        links = self._proxies if self._network is None else self._network.clients
+        if links is not None:
+            await links.set_down(node, down)
+
+    async def _proxies_updated(self, node: int) -> None:
+        """Wait until the proxies know of the node's last exit. Raises ClusterError if they could not be reached."""
+        if node in self._refusing:
+            await asyncio.shield(self._refusing[node])
+
+    def still_serving(self, node: int) -> bool:
+        state = self.node_state(node)
+        if self._network is not None and state.state == "down":  # No process is left to show us its namespace.
+            return False
+        pids = family(self._pid(node))
+        return has_foreign_listener(self._node(node).place.listen.values(), pids)
 
     async def sent_messages(self) -> list[Message]:
         return [] if self._proxies is None else await self._proxies.sent_messages()
@@ -151,6 +192,15 @@ class ProcessCluster(Nodes, Cluster):
         if self._local.images is not None:
             await to_the_end(self._local.images.mount(self.data_directory(node)))
 
-    async def _spawned(self, node: int, pid: int) -> None:
+    async def _spawned(self, node: int, pids: Sequence[int]) -> None:
         if self._proxies is not None:
-            await self._proxies.set_caller(node, [pid])
+            await self._proxies.set_caller(node, pids)
+
+    def _harness_cause(self, exited: NodeExited) -> str | None:
+        found = FILTER_ERRORS.search("\n".join(exited.log_tail.splitlines()[-FILTER_ERROR_LINES:]))
+        if found is None or not self._local.intercepts_calls:
+            return None
+        return (
+            f"{exited.who} exited after the error {found[0]!r}, which the seccomp filter for disk faults can cause "
+            "and a local disk does not"
+        )

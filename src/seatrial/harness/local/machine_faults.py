@@ -91,6 +91,7 @@ class LocalMachines(Machines):
         pid: Callable[[int], int],
         kill: Callable[[int], Awaitable[object]],
     ) -> None:
+        self.configuration: Collection[Path] = ()  # The files that no fault may damage.
         self._data = data
         self._pid = pid
         self._kill = kill
@@ -99,6 +100,11 @@ class LocalMachines(Machines):
         self._disks: DiskCalls | None = None
         self._directory = logs.parent
         self.images = ext4_images.DiskImages() if "images" in needs and machine_lacks("images") is None else None
+
+    @property
+    def intercepts_calls(self) -> bool:
+        """Whether any node has been put under the seccomp filter."""
+        return self._disks is not None
 
     def close(self) -> None:
         """When the nodes have ended."""
@@ -168,7 +174,7 @@ class LocalMachines(Machines):
             yield
 
     def damage(self, node: int, files: str, rng: Rng, *, cut: bool) -> Damage:
-        return damaged(self._data(node), files, rng, cut=cut)
+        return damaged(self._data(node), files, rng, cut=cut, spared=self.configuration)
 
     @asynccontextmanager
     async def hit_calls(

@@ -18,16 +18,21 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import cache
 from pathlib import Path
-from typing import Literal
+from typing import Literal, TypeVar
 
 import httpx
 
 from seatrial.harness.cluster.driver import Driver, NoAnswer, NodeAddresses, NodePlace, NotReady
 from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded, NodeExited
+from seatrial.harness.cluster.file_corruption import ConfigurationFiles
 from seatrial.harness.cluster.node_group import TERMINATE_TIMEOUT_S, ExitReport, NodeGroup, NodeState
+from seatrial.harness.local.node_tree import NodeTree, spawn_tree
 from seatrial.harness.local.process import NodeProcess, Processes
 from seatrial.harness.rundir import RunDirectory
+from seatrial.inputs import cancellation
 
+T = TypeVar("T")
+EXIT_POLL_S = 0.05
 READY_POLL_S = 0.02  # asking takes CPU time that a node which starts could use
 READY_TIMEOUT_S = 1.0
 SIGNAL_POLL_S = 0.001
@@ -53,7 +58,9 @@ class _Node:
 
     def __init__(self, place: NodePlace) -> None:
         self.place = place
-        self.process: NodeProcess | None = None
+        self.process: NodeTree | None = None
+        self.starting = False
+        self.overdue: str | None = None  # The error message, if this incarnation did not become ready in time.
         self.incarnation = 0
 
 
@@ -69,8 +76,10 @@ class Nodes(NodeGroup):
         # Whatever ended without being told to, nodes and proxies, oldest first.
         self.unexpected_exits: list[NodeExited] = []
         self.processes = Processes(self._process_ended)
+        self.configuration = ConfigurationFiles()
         self._http = http_client(READY_TIMEOUT_S)
         self._start_timeout = start_timeout
+        self._critical: Sequence[str] = getattr(driver, "critical_processes", ())  # Optional in a driver.
         self._nodes = {node: _Node(place) for node, place in sorted(places.items())}
 
     async def close(self) -> None:
@@ -81,16 +90,37 @@ class Nodes(NodeGroup):
             await self._http.aclose()
 
     def _process_ended(self, process: NodeProcess) -> None:
-        if not process.end_requested:
-            assert process.exit_status is not None
-            self.unexpected_exits.append(NodeExited(process.name, process.exit_status, process.log_tail()))
+        this = next((this for this in self._nodes.values() if this.process is process), None)
+        if this is not None:
+            self._went_down(this.place.node)
+        if process.end_requested:
+            return
+        exited = process.exit_error()
+        if this is None:
+            exited.cause = f"a part of the harness failed: {exited.summary}"
+        else:
+            exited.incarnation, exited.starting = this.incarnation, this.starting
+            exited.cause = self._harness_cause(exited)
+        self.unexpected_exits.append(exited)
+
+    async def unless_exited(self, work: Awaitable[T]) -> T:
+        """Return the result of `work`, or cancel it and raise NodeExited as soon as any process exits unexpectedly."""
+        task = asyncio.ensure_future(work)
+        try:
+            while not task.done():
+                if self.unexpected_exits:
+                    raise self.unexpected_exits[0]
+                await asyncio.wait([task], timeout=EXIT_POLL_S)
+            return task.result()
+        finally:
+            await cancellation.dismiss([task])
 
     def _node(self, node: int) -> _Node:
         if node not in self._nodes:
             raise ClusterError(f"there is no node {node}; the cluster has {list(self.nodes)}")
         return self._nodes[node]
 
-    def _process(self, node: int) -> NodeProcess:
+    def _process(self, node: int) -> NodeTree:
         process = self._node(node).process
         if process is None or not process.alive:
             raise ClusterError(f"node {node} is {self.node_state(node).describe()}")
@@ -101,14 +131,21 @@ class Nodes(NodeGroup):
         return argv, ()
 
     def _namespace(self, node: int) -> Sequence[int]:
-        """What the node's processes enter first (`node_process.die_with_parent`)."""
+        """What the node's processes enter first (`process.die_with_parent`)."""
         return ()
 
     async def _configured(self, node: int) -> None:
         """Called when the node's directory is ready for its start."""
 
-    async def _spawned(self, node: int, pid: int) -> None:
-        """Called between the start of a node's process and the wait for its answer."""
+    async def _spawned(self, node: int, pids: Sequence[int]) -> None:
+        """Called before the wait for readiness. Every process of the node is one of `pids` or descends from one."""
+
+    def _went_down(self, node: int) -> None:
+        """Called when the last process of the node has exited."""
+
+    def _harness_cause(self, exited: NodeExited) -> str | None:
+        """Explain how the harness caused the exit of a node, or return None if it did not."""
+        return None
 
     def _can_serve(self, node: int) -> bool:
         """Whether the node has what it needs of the others; where it has not, that it answers is all of a start."""
@@ -126,6 +163,9 @@ class Nodes(NodeGroup):
             return NodeState(node=node, state="down", pid=process.pid, incarnation=this.incarnation, exit=how)
         state: Literal["running", "paused"] = "paused" if process.paused else "running"
         return NodeState(node=node, state=state, pid=process.pid, incarnation=this.incarnation)
+
+    def overdue_nodes(self) -> dict[int, str]:
+        return {node: this.overdue for node, this in self._nodes.items() if this.overdue}
 
     def process_state(self, node: int) -> str:
         """What the operating system says of the node's process now: "running", "sleeping", "stopped", …, "gone"."""
@@ -169,80 +209,123 @@ class Nodes(NodeGroup):
         this = self._node(node)
         if this.process is not None and this.process.alive:
             raise ClusterError(f"node {node} is already {self.node_state(node).describe()}")
-        command = self.driver.command(this.place)
+        with self.configuration.recording(this.place.directory):
+            command = self.driver.command(this.place)
         logs = self.run.node(node)
         this.place.directory.mkdir(parents=True, exist_ok=True)
         await self._configured(node)
         with suppress(OSError):  # only the report reads it
             self.run.command_line(node).write_text(shlex.join(map(str, command.argv)) + "\n", errors="replace")
         argv, inherited = self._wrapped(node, command.argv)
-        process = self.processes.spawn(
+        process = spawn_tree(
+            self.processes,
             f"node {node}",
             argv,
             environment=clean_environment(command.environment),
-            cwd=logs,
             logs=logs,
             inherited=inherited,
             namespace=self._namespace(node),
         )
         this.process = process
         this.incarnation += 1
-        await self._spawned(node, process.pid)
+        this.starting, this.overdue = True, None
+        await self._spawned(node, [process.pid, process.child])
         await self._until_ready(this, process, timeout or self.driver.start_timeout or self._start_timeout)
+        this.starting = False
 
-    async def _until_ready(self, this: _Node, process: NodeProcess, timeout: float) -> None:
+    async def _check_ready(self, this: _Node, process: NodeTree, timeout: float) -> None:
+        """Ask the driver once. Raises NoAnswer, or NodeExited without waiting for the driver."""
+        asking = asyncio.ensure_future(one_try(self.driver.check_ready(this.place, self._http), "ready", timeout))
+        exiting = asyncio.ensure_future(process.wait())
+        try:
+            await asyncio.wait([asking, exiting], return_when=asyncio.FIRST_COMPLETED)
+            if not asking.done():
+                raise process.exit_error()
+            asking.result()
+        finally:
+            await cancellation.dismiss([asking, exiting])
+        process.check_alive()
+        if missing := process.watch_critical(self._critical):
+            names = ", ".join(sorted({member.name for member in process.members()}))
+            raise NoAnswer(f"the critical process {missing[0]!r} is not running; the node's processes are: {names}")
+
+    async def _until_ready(self, this: _Node, process: NodeTree, timeout: float) -> None:
         loop = asyncio.get_running_loop()
         deadline = loop.time() + timeout
         while True:
             process.check_alive()
             try:
-                return await one_try(self.driver.check_ready(this.place, self._http), "ready", timeout)
+                return await self._check_ready(this, process, timeout)
             except NoAnswer as error:
                 if isinstance(error, NotReady) and not self._can_serve(this.place.node):
+                    process.watch_critical(self._critical)
                     return None
                 if loop.time() >= deadline:
                     node = this.place.node
-                    raise DeadlineExceeded(
-                        f"answer of node {node} after its start", timeout, {node: str(error)}
-                    ) from error
+                    tail = "".join(f"\n  | {line}" for line in process.log_tail().splitlines())
+                    late = DeadlineExceeded(f"answer of node {node} after its start", timeout, {node: f"{error}{tail}"})
+                    this.overdue = str(late)
+                    raise late from error
             await asyncio.sleep(READY_POLL_S)
 
     async def kill(self, node: int) -> ExitReport:
-        """SIGKILL, and wait until it has ended.  Raises ClusterError if it is down already."""
+        """Kill every process of the node and wait for the last exit. Raises ClusterError if the node is down."""
         return await self._end(node, signal.SIGKILL, SIGNAL_TIMEOUT_S)
 
     async def terminate(self, node: int, timeout: float = TERMINATE_TIMEOUT_S) -> ExitReport:
-        """SIGTERM (a paused node is resumed first), and wait until it has ended."""
+        """Send SIGTERM to every process of the node and wait for the last exit. A paused node is resumed first.
+
+        Processes that outlive both the main process and the timeout are killed.
+        """
         if self.node_state(node).state == "paused":
             await self.resume(node)
         return await self._end(node, signal.SIGTERM, timeout)
 
     async def _end(self, node: int, number: signal.Signals, timeout: float) -> ExitReport:
         process = self._process(node)
+        incarnation, forced = self._node(node).incarnation, 0
         process.end(number)
-        try:
-            status = await asyncio.wait_for(process.wait(), timeout)
-        except TimeoutError:
-            raise DeadlineExceeded(f"end of node {node} after {number.name}", timeout, self._last_seen()) from None
-        return ExitReport(node=node, pid=process.pid, incarnation=self._node(node).incarnation, exit_status=status)
+        if not await _exits_within(process, timeout):
+            if process.main_exited and number != signal.SIGKILL:
+                forced = len(process.members())
+                process.end(signal.SIGKILL)
+            if not (process.main_exited and await _exits_within(process, SIGNAL_TIMEOUT_S)):
+                seen = self._last_seen() | {node: _describe_members(process)}
+                raise DeadlineExceeded(f"end of node {node} after {number.name}", timeout, seen)
+        return ExitReport(
+            node=node,
+            pid=process.pid,
+            incarnation=incarnation,
+            exit_status=await process.wait(),
+            processes=process.signalled,
+            forced=forced,
+        )
 
     async def pause(self, node: int) -> None:
-        """SIGSTOP, and wait until the operating system says that it is stopped."""
-        await self._signal_and_wait(node, signal.SIGSTOP, lambda state: state == "stopped")
+        """Send SIGSTOP to every process of the node, and wait until the kernel reports all of them as stopped."""
+        process = self._process(node)
+        process.paused = True
+        try:  # A concurrent `resume` ends the wait.
+            await self._until(node, "SIGSTOP", lambda: not process.paused or process.stop_next())
+        except ClusterError:
+            process.resume()
+            raise
+        process.check_alive()
 
     async def resume(self, node: int) -> None:
-        """SIGCONT, and wait until the operating system says that it is not stopped any more."""
-        await self._signal_and_wait(node, signal.SIGCONT, lambda state: state != "stopped")
-
-    async def _signal_and_wait(self, node: int, number: signal.Signals, reached: Callable[[str], bool]) -> None:
+        """Send SIGCONT to every process of the node, and wait until the node is no longer stopped."""
         process = self._process(node)
-        process.send(number)
+        process.resume()
+        await self._until(node, "SIGCONT", lambda: process.paused or process.state() != "stopped")
+
+    async def _until(self, node: int, sent: str, reached: Callable[[], bool]) -> None:
+        process = self._process(node)
         loop = asyncio.get_running_loop()
         deadline = loop.time() + SIGNAL_TIMEOUT_S
-        while not reached(state := process.state()):
+        while not reached():
             process.check_alive()
             if loop.time() >= deadline:
-                raise DeadlineExceeded(f"effect of {number.name}", SIGNAL_TIMEOUT_S, {node: f"process state {state}"})
+                raise DeadlineExceeded(f"effect of {sent}", SIGNAL_TIMEOUT_S, {node: _describe_members(process)})
             await asyncio.sleep(SIGNAL_POLL_S)
 
     async def wipe(self, node: int) -> None:
@@ -259,6 +342,16 @@ class Nodes(NodeGroup):
         if process is None or process.alive or process.end_requested:
             return seen
         return f"{seen}; the end of its log:\n{process.log_tail()}"
+
+
+async def _exits_within(process: NodeTree, seconds: float) -> bool:
+    with suppress(TimeoutError):
+        await asyncio.wait_for(process.wait(), seconds)
+    return not process.alive
+
+
+def _describe_members(process: NodeTree) -> str:
+    return ", ".join(f"{member.state} (pid {member.pid}, {member.name})" for member in process.members())
 
 
 def clean_environment(added: Mapping[str, str]) -> dict[str, str]:

@@ -1,17 +1,15 @@
-"""OS processes that end when we end: spawned in a session of their own, watched, and never left behind.
+"""Starts and watches the processes of a cluster, and ensures that none outlives the harness.
 
-Three nets, each for what the one before cannot catch: `Processes.close` on every ordinary way out, PR_SET_PDEATHSIG
-when this process dies, and the guardian (guardian.py) for the grandchildren and directories that are left then.
+`Processes.close` kills them on every ordinary exit. If the harness is killed, the kernel signals its children, each
+node's subreaper kills that node's processes, and `reaper.py` removes the temporary directories.
 
-Rule: every process started here is ended by `close`; an exit that nobody asked for is told to `on_exit` at once.
-Knows nothing of what the processes do.
+Invariant: every exit is passed to `on_exit` at once.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-import ctypes
 import os
 import shutil
 import signal
@@ -20,24 +18,20 @@ import sys
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
-import psutil
-
 from seatrial.harness.cluster.errors import ClusterError, NodeExited, Unavailable
 from seatrial.harness.local import reaper
 from seatrial.harness.local.netns.unshare import enter_network, enter_user
+from seatrial.inputs import process_lifetime
 
-PR_SET_PDEATHSIG = 1
 EXIT_POLL_S = 0.02
 LOG_TAIL_BYTES = 2000
 CLOSE_TIMEOUT_S = 5.0
 
-_libc = ctypes.CDLL(None, use_errno=True) if sys.platform == "linux" else None
-
 
 def die_with_parent(parent: int, namespace: Sequence[int] = ()) -> Callable[[], None]:
-    """What the child runs between fork and exec.  It must be called from a thread that lives as long as we do.
+    """Return a `preexec_fn` that kills the child when the calling thread exits.
 
-    namespace: what it enters, as descriptors: a network, and the user namespace that owns it.
+    `namespace` holds descriptors for the child to enter: a network namespace, and the user namespace that owns it.
     """
 
     def prepare() -> None:
@@ -45,10 +39,7 @@ def die_with_parent(parent: int, namespace: Sequence[int] = ()) -> Callable[[], 
             enter_user(user)
         for network in namespace[:1]:
             enter_network(network)
-        if _libc is not None:
-            _libc.prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
-        if os.getppid() != parent:  # the parent died before the signal was set
-            os._exit(127)
+        process_lifetime.die_with_parent(parent)
 
     return prepare
 
@@ -63,20 +54,19 @@ class NodeProcess:
         self,
         name: str,
         popen: subprocess.Popen[bytes],
-        log: Path,
-        log_start: int,
+        log_starts: dict[Path, int],
         on_exit: Callable[[NodeProcess], None],
     ):
         self.name = name
-        self.pid = popen.pid
-        self.log = log
+        self.pid = self.child = popen.pid  # `child` is always the direct child of the harness.
+        self.log = next(iter(log_starts))
         self.exit_status: int | None = None
         self.paused = False
         self.end_requested = False
         self._popen = popen
         self._on_exit = on_exit
         self._exited = asyncio.Event()
-        self._log_start = log_start  # what was in the file before this incarnation
+        self._log_starts = log_starts  # The size of stderr.log and of stdout.log before this incarnation.
         self._loop = asyncio.get_running_loop()
         self._descriptor: int | None = None
         self._timer: asyncio.TimerHandle | None = None
@@ -86,26 +76,13 @@ class NodeProcess:
     def alive(self) -> bool:
         return self.exit_status is None
 
-    def state(self) -> str:
-        """ "stopped", "running", "sleeping", …: what the operating system says now; "gone" after its end."""
-        try:
-            return str(psutil.Process(self.pid).status())
-        except psutil.NoSuchProcess:
-            return "gone"
-
-    def send(self, number: signal.Signals) -> None:
-        """Send a signal to the whole process group.  Raises ClusterError when the process has ended."""
+    def end(self, number: signal.Signals) -> None:
+        """Send a signal to the process group. The exit that follows is not a crash. Raises ClusterError."""
         if not self.alive:
             raise ClusterError(f"{self.name} (pid {self.pid}) is not running: {self.how_it_ended()}")
-        with contextlib.suppress(ProcessLookupError):  # it ended this moment; the watch reports it
-            os.killpg(self.pid, number)
-        if number in (signal.SIGSTOP, signal.SIGCONT):
-            self.paused = number == signal.SIGSTOP
-
-    def end(self, number: signal.Signals) -> None:
-        """Ask for its end by a signal; the exit that follows is then no surprise."""
         self.end_requested = True
-        self.send(number)
+        with contextlib.suppress(ProcessLookupError):  # It has just exited, which the watch reports.
+            os.killpg(self.pid, number)
 
     async def wait(self) -> int:
         """Its exit status, once it has ended."""
@@ -121,23 +98,32 @@ class NodeProcess:
         return f"exited with status {self.exit_status}"
 
     def log_tail(self) -> str:
-        """The end of what this incarnation wrote to standard error."""
-        with self.log.open("rb") as log:
-            size = log.seek(0, os.SEEK_END)
-            log.seek(max(self._log_start, size - LOG_TAIL_BYTES))
-            return log.read().decode("utf-8", "replace").strip()
+        """Return the end of this incarnation's standard error, or of its standard output if that is empty."""
+        for path, start in self._log_starts.items():
+            with path.open("rb") as log:
+                size = log.seek(0, os.SEEK_END)
+                log.seek(max(start, size - LOG_TAIL_BYTES))
+                if tail := log.read().decode("utf-8", "replace").strip():
+                    return tail
+        return ""
+
+    def exit_error(self) -> NodeExited:
+        """Describe the exit, with the end of the log."""
+        assert self.exit_status is not None
+        return NodeExited(self.name, self.exit_status, self.log_tail())
 
     def check_alive(self) -> None:
-        """Raises NodeExited, with the end of its log, when it has ended."""
-        if self.exit_status is not None:
-            raise NodeExited(self.name, self.exit_status, self.log_tail())
+        """Raise NodeExited if the process has exited."""
+        if not self.alive:
+            raise self.exit_error()
 
     def _watch(self) -> None:
-        if hasattr(os, "pidfd_open"):
-            self._descriptor = os.pidfd_open(self.pid)
-            self._loop.add_reader(self._descriptor, self._reap)
-        else:
+        try:
+            self._descriptor = process_lifetime.open_pidfd(self.pid)
+        except OSError:
             self._timer = self._loop.call_later(EXIT_POLL_S, self._poll)
+        else:
+            self._loop.add_reader(self._descriptor, self._reap)
 
     def _poll(self) -> None:
         self._timer = self._loop.call_later(EXIT_POLL_S, self._poll)
@@ -151,7 +137,10 @@ class NodeProcess:
         # is taken below, the number of the group cannot be given to another.
         with contextlib.suppress(ProcessLookupError, PermissionError):
             os.killpg(self.pid, signal.SIGKILL)
-        self.exit_status = self._popen.wait()
+        self._finish(self._popen.wait())
+
+    def _finish(self, status: int) -> None:
+        self.exit_status = status
         self.paused = False
         self._stop_watching()
         self._exited.set()
@@ -198,10 +187,26 @@ class Processes:
 
         Raises Unavailable when there is no such program.
         """
+        prepare = die_with_parent(os.getpid(), namespace)
+        popen, log_starts = self.popen(name, argv, environment, cwd, logs, inherited, prepare)
+        process = NodeProcess(name, popen, log_starts, self.on_exit)
+        self.add(process)
+        return process
+
+    def popen(
+        self,
+        name: str,
+        argv: Sequence[str],
+        environment: Mapping[str, str],
+        cwd: Path,
+        logs: Path,
+        inherited: Sequence[int],
+        prepare: Callable[[], None],
+    ) -> tuple[subprocess.Popen[bytes], dict[Path, int]]:
+        """Start a process that the caller passes to `add`. Also return the size of each log before the start."""
         logs.mkdir(parents=True, exist_ok=True)
-        log = logs / "stderr.log"
-        with (logs / "stdout.log").open("ab") as stdout, log.open("ab") as stderr:
-            log_start = stderr.tell()
+        with (logs / "stdout.log").open("ab") as stdout, (logs / "stderr.log").open("ab") as stderr:
+            log_starts = {Path(log.name): log.tell() for log in (stderr, stdout)}
             try:
                 popen = subprocess.Popen(
                     list(argv),
@@ -212,14 +217,16 @@ class Processes:
                     cwd=cwd,
                     start_new_session=True,
                     pass_fds=inherited,
-                    preexec_fn=die_with_parent(os.getpid(), namespace),
+                    preexec_fn=prepare,
                 )
             except (FileNotFoundError, PermissionError) as error:
                 raise Unavailable(f"{name}: cannot start {argv[0]}: {error.strerror}") from error
-        self._tell_guardian(f"+ {popen.pid}")
-        process = NodeProcess(name, popen, log, log_start, self._ended)
+        return popen, log_starts
+
+    def add(self, process: NodeProcess) -> None:
+        """Ensure that the process does not outlive the harness."""
+        self._tell_guardian(f"+ {process.child}")
         self._alive.add(process)
-        return process
 
     @property
     def alive(self) -> tuple[NodeProcess, ...]:
@@ -251,9 +258,10 @@ class Processes:
             self._guardian.stdin.close()
         self._guardian.wait(CLOSE_TIMEOUT_S)
 
-    def _ended(self, process: NodeProcess) -> None:
+    def on_exit(self, process: NodeProcess) -> None:
+        """Record the exit of a process that was added."""
         self._alive.discard(process)
-        self._tell_guardian(f"- {process.pid}")
+        self._tell_guardian(f"- {process.child}")
         self._on_exit(process)
 
     def _tell_guardian(self, line: str) -> None:

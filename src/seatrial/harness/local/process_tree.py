@@ -1,28 +1,131 @@
-"""What is done to a node's processes for a while: to all that run, and to those that come meanwhile."""
+"""Lists, inspects and signals the processes of a node."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager, suppress
+import os
+import signal
+import threading
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Iterator
+from contextlib import asynccontextmanager, contextmanager, suppress
+from dataclasses import dataclass
+from pathlib import PurePath
 
-import psutil
-
+from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.shield import to_the_end
+from seatrial.harness.local.subreaper import descendants, list_proc, read_proc
 
 AGAIN_S = 0.05
+STATES = {"R": "running", "S": "sleeping", "D": "disk-sleep", "T": "stopped", "t": "tracing-stop"}
+PF_FORKNOEXEC = 0x40
+COMM_BYTES = 15
+
+subreapers: set[int] = set()  # The pids of the running subreapers, one for each node that is up.
+_paused: set[int] = set()  # The pids that a pause holds. No other fault may continue them.
+_pausing = threading.Lock()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ProcessInfo:
+    """The kernel's view of one process at one moment."""
+
+    pid: int
+    parent: int
+    name: str
+    state: str  # A value of STATES, or "gone" for a zombie.
+    started: int  # In clock ticks since boot. It distinguishes two processes that had the same pid.
+    forked: bool  # It still runs the program of the process that forked it.
+    exit_status: int  # Only a zombie has one.
+
+    def has_name(self, name: str) -> bool:
+        """Return whether this is the name of its program, or of the script that its program interprets."""
+        words = os.fsdecode(read_proc(f"{self.pid}/cmdline")).split("\0")
+        script = next((word for word in words[1:] if not word.startswith("-")), "")
+        return self.name == name[:COMM_BYTES] or name in (PurePath(words[0]).name, PurePath(script).name)
+
+
+def inspect(pid: int) -> ProcessInfo | None:
+    """Return the state of a process, or None if it has exited and its parent has reaped it."""
+    head, _, rest = read_proc(f"{pid}/stat").decode(errors="replace").rpartition(")")
+    if not (fields := rest.split()):
+        return None
+    letters = [fields[0]]
+    if fields[0] == "Z":  # The other threads may outlive the first one.
+        stats = [read_proc(f"{pid}/task/{thread}/stat") for thread in list_proc(f"{pid}/task")]
+        letters = [stat.rpartition(b")")[2].split()[0].decode() for stat in stats if stat]
+    status = int(fields[49])
+    return ProcessInfo(
+        pid=pid,
+        parent=int(fields[1]),
+        name=head.partition("(")[2],
+        state=next((STATES.get(letter, "sleeping") for letter in letters if letter not in "ZX"), "gone"),
+        started=int(fields[19]),
+        forked=bool(int(fields[6]) & PF_FORKNOEXEC),
+        exit_status=-(status & 0x7F) or status >> 8,
+    )
+
+
+def living(root: int) -> list[ProcessInfo]:
+    """Return the descendants of a process that have not exited. A parent comes before its children."""
+    return [info for info in map(inspect, descendants(root)) if info is not None and info.state != "gone"]
 
 
 def family(pid: int) -> list[int]:
-    """The process and what it has started; empty when it has ended, and for 0."""
-    with suppress(psutil.NoSuchProcess):
-        return [pid, *(child.pid for child in psutil.Process(pid).children(recursive=True))]
-    return []
+    """Return all processes of the node whose main process this is, or none if it has exited or `pid` is 0.
+
+    For a process that is not a node, return the process and its descendants.
+    """
+    info = inspect(pid) if pid else None
+    if info is None:
+        return []
+    if info.parent in subreapers:
+        return [member.pid for member in living(info.parent)]
+    return [pid, *(member.pid for member in living(pid))]
+
+
+def send(pids: Iterable[int], number: signal.Signals) -> None:
+    """Send a signal to each process that still exists. Raises ClusterError if one belongs to another user."""
+    refused = []
+    for pid in pids:
+        try:
+            os.kill(pid, number)
+        except ProcessLookupError:
+            continue
+        except PermissionError:
+            refused.append(pid)
+    if refused:
+        raise ClusterError(f"cannot send {number.name} to process {refused[0]}, because it runs as another user")
+
+
+def hold(pids: Collection[int]) -> None:
+    """Stop the processes until `release`."""
+    with _pausing:
+        _paused.update(pids)
+        send(pids, signal.SIGSTOP)
+
+
+def release(pids: Collection[int], *, resume: bool = True) -> None:
+    """Undo `hold`. Pass `resume=False` for processes that have exited."""
+    with _pausing:
+        _paused.difference_update(pids)
+        send(pids if resume else (), signal.SIGCONT)
+
+
+@contextmanager
+def briefly_stopped(pid: int) -> Iterator[None]:
+    """Send SIGSTOP on entry and SIGCONT on exit, unless a pause holds the process by then. Raises OSError."""
+    os.kill(pid, signal.SIGSTOP)
+    try:
+        yield
+    finally:
+        with _pausing:
+            if pid not in _paused:
+                os.kill(pid, signal.SIGCONT)
 
 
 @asynccontextmanager
 async def kept_up(act: Callable[[], None]) -> AsyncIterator[None]:
-    """Call this before, and again and again until the end; in a thread, for it may wait for processes."""
+    """Call `act` on entry and then periodically, to reach new processes. It runs in a thread, so it may block."""
     over = asyncio.Event()
 
     async def keep_up() -> None:

@@ -1,7 +1,7 @@
-"""Outlives the harness by a moment to end what it left behind: kills process groups, removes directories.
+"""Outlives the harness by a moment to stop its children and remove its temporary directories.
 
 Run as a process of its own with a pipe as its standard input; the harness writes one line for each thing:
-`+ PID` a process group to end, `- PID` it has ended, `d PATH` a directory to remove, `k PATH` keep it after all.
+`+ PID` a child to wait for, `- PID` it has ended, `d PATH` a directory to remove, `k PATH` keep it after all.
 However the harness ends, SIGKILL included, the pipe closes, and whatever is still on the list goes.
 
 Rule: acts only on what it was told of, and only once its harness is gone.  Nothing but the standard library, and no
@@ -16,8 +16,10 @@ import select
 import shutil
 import signal
 import sys
+import time
 
 PARENT_POLL_S = 0.5
+EXIT_TIMEOUT_S = 5.0
 
 
 def obey(line: str, groups: set[int], directories: set[str]) -> None:
@@ -51,13 +53,29 @@ def listen(descriptor: int, parent: int) -> tuple[set[int], set[str]]:
     return groups, directories
 
 
+def signal_groups(groups: set[int], number: int) -> None:
+    for group in sorted(groups):
+        with contextlib.suppress(ProcessLookupError, PermissionError):
+            os.killpg(group, number)
+
+
+def is_running(pid: int) -> bool:
+    try:
+        with open(f"/proc/{pid}/stat", "rb") as stat:  # noqa: PTH123
+            return not stat.read().rpartition(b") ")[2].startswith(b"Z")
+    except OSError:
+        return False
+
+
 def main() -> int:
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.SIG_IGN)
     groups, directories = listen(sys.stdin.fileno(), int(sys.argv[1]))
-    for group in sorted(groups):
-        with contextlib.suppress(ProcessLookupError, PermissionError):
-            os.killpg(group, signal.SIGKILL)
+    signal_groups(groups, signal.SIGTERM)  # A subreaper needs a moment to kill its node's processes.
+    deadline = time.monotonic() + EXIT_TIMEOUT_S
+    while any(map(is_running, groups)) and time.monotonic() < deadline:
+        time.sleep(0.01)
+    signal_groups(groups, signal.SIGKILL)
     for directory in sorted(directories):
         # A dying process may still create a file while its directory goes: once more is enough.
         for _ in range(3):

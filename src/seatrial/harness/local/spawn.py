@@ -1,7 +1,7 @@
 """Starting a cluster and ending it: addresses, directories, proxies, nodes, and all of it away again.
 
 Rule: leaving the context, by whatever way, leaves no process, no address and no temporary directory behind; how that
-holds even when this process is killed is told in node_process.py.
+holds even when this process is killed is told in process.py.
 """
 
 from __future__ import annotations
@@ -53,6 +53,8 @@ async def spawn_cluster(what: int | ClusterSpec = 3, *, boot: bool = True) -> As
     """
     spec = ClusterSpec(nodes=what) if isinstance(what, int) else what
     driver = registry.by_name(spec.system, spec.version, spec.options)
+    if sys.platform != "linux":
+        raise Unavailable(f"clusters of real processes require Linux, and this is {sys.platform}")
     reason = driver.unavailable()
     if reason is None and spec.environment == "netns":
         reason = await asyncio.to_thread(without_namespaces)
@@ -86,9 +88,9 @@ async def spawn_cluster(what: int | ClusterSpec = 3, *, boot: bool = True) -> As
         elif spec.links:
             cluster.make_place = partial(_newcomer, cluster, lease)
         if boot:
-            await cluster.start_all()
+            await cluster.unless_exited(cluster.start_all())
             if isinstance(driver, UserDriver):
-                await _formed(cluster, driver)
+                await cluster.unless_exited(_formed(cluster, driver))
         yield cluster
 
 

@@ -80,6 +80,8 @@ class Api:
                 "DELETE": self._delete_proxy,
             },
             ("proxies", "*", "reset_connections"): {"POST": self._reset_connections},
+            ("proxies", "*", "refuse"): {"POST": self._refuse},
+            ("proxies", "*", "accept"): {"POST": self._accept},
             ("proxies", "*", "toxics"): {"GET": self._list_toxics, "POST": self._add_toxic},
             ("proxies", "*", "toxics", "*"): {
                 "GET": self._show_toxic,
@@ -161,6 +163,14 @@ class Api:
         proxy = self._registry.get(names[0])
         body = fields_of(read_json(request), ("caller",)) if request.body else {}
         return answer(200, {"reset": proxy.reset_connections(read_string(body, "caller") or None)})
+
+    async def _refuse(self, request: Request, names: list[str]) -> Response:
+        self._registry.get(names[0]).refuse()
+        return NO_CONTENT
+
+    async def _accept(self, request: Request, names: list[str]) -> Response:
+        self._registry.get(names[0]).accept()
+        return NO_CONTENT
 
     async def _list_toxics(self, request: Request, names: list[str]) -> Response:
         return answer(200, [toxic.as_json() for toxic in self._registry.get(names[0]).toxics_in_order()])

@@ -172,6 +172,10 @@ class ProxyClient:
         body = {} if caller is None else {"caller": caller}
         return int((await self._object("POST", _path(proxy, "reset_connections"), body))["reset"])
 
+    async def set_refusing(self, proxy: str, refusing: bool) -> None:
+        """Refuse new connections until the upstream is back, or accept them again. Toxiproxy does not support this."""
+        await self._ask("POST", _path(proxy, "refuse" if refusing else "accept"))
+
     async def set_callers(self, pids: Mapping[str, Iterable[int]]) -> int:
         """Say which process ids each caller has (all callers at once); call it again after every restart.
 

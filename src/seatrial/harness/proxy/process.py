@@ -28,6 +28,7 @@ from seatrial.harness.proxy.registry import Registry
 from seatrial.inputs.addresses import is_loopback
 from seatrial.inputs.argparse_errors import explained
 from seatrial.inputs.files import text_of
+from seatrial.inputs.process_lifetime import open_pidfd
 
 EXIT_USAGE = 64
 EXIT_CANNOT_LISTEN = 69
@@ -164,10 +165,10 @@ def watch_parent(options: argparse.Namespace, stopped: asyncio.Event) -> list[in
         try:
             # A pidfd becomes readable when its process ends.  Unlike PR_SET_PDEATHSIG it does not fire when
             # merely the thread that spawned us does.
-            descriptor = os.pidfd_open(options.parent_pid)
+            descriptor = open_pidfd(options.parent_pid)
         except ProcessLookupError:
             raise StartError(f"--parent-pid {options.parent_pid} is not running", EXIT_USAGE) from None
-        except (AttributeError, OSError) as error:
+        except OSError as error:
             reason = f"--parent-pid needs pidfd_open ({error}); use --exit-on-stdin-eof"
             raise StartError(reason, EXIT_USAGE) from None
         loop.add_reader(descriptor, stopped.set)

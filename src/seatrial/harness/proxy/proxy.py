@@ -1,6 +1,6 @@
 """One proxy: a listening address, an upstream, its toxics and its live connections.
 
-Rules: `enabled` is true exactly while the listening socket is open; disabling drops all connections.  Adding,
+Invariants: an enabled proxy listens, except between `refuse` and `accept`. Disabling drops all connections. Adding,
 updating and removing a toxic acts on live connections before the call returns.
 """
 
@@ -17,13 +17,14 @@ from seatrial.harness.proxy.addresses import Address, bound_address, listen, par
 from seatrial.harness.proxy.caller_lookup import Callers, numeric
 from seatrial.harness.proxy.connection import Connection
 from seatrial.harness.proxy.counters import ProxyCounters, ToxicCounters
-from seatrial.harness.proxy.errors import toxic_already_exists, toxic_not_found
+from seatrial.harness.proxy.errors import ApiError, toxic_already_exists, toxic_not_found
 from seatrial.harness.proxy.events import EventLog
 from seatrial.harness.proxy.toxic import STREAMS, Toxic
 from seatrial.harness.proxy.traffic_log import Segments
 
 ACCEPTS_PER_TURN = 64
 ACCEPT_PAUSE_SECONDS = 0.1
+UPSTREAM_POLL_SECONDS = 0.05
 # Evidence of this many toxic names is kept for each proxy; the oldest that are gone make room.
 TOXIC_NAMES_MAX = 1024
 
@@ -60,6 +61,7 @@ class Proxy:
         self._toxics_added = 0
         self._listener: socket.socket | None = None
         self._accept_pause: asyncio.TimerHandle | None = None
+        self._refusing: tuple[Address, asyncio.Task[None]] | None = None
 
     def as_json(self) -> dict[str, Any]:
         return {
@@ -82,15 +84,53 @@ class Proxy:
 
     def stop(self) -> None:
         """Close the listening socket and every connection."""
-        if self._listener is None:
+        if not self.enabled:
             return
-        self._accept_off()
-        self._listener.close()
-        self._listener = None
+        self._stop_listening()
         self.enabled = False
         for connection in list(self._connections.values()):
             connection.abort("proxy stopped")
         self.events.add("proxy_stopped", proxy=self.name)
+
+    def refuse(self) -> None:
+        """Refuse new connections, as a dead server does, until the upstream accepts one or `accept` is called.
+
+        Live connections stay open, so bytes that are in flight still arrive.
+        """
+        if self._listener is not None:
+            address = bound_address(self._listener)
+            self._stop_listening()
+            self._refusing = address, asyncio.ensure_future(self._accept_when_upstream_does())
+            self.events.add("proxy_refusing", proxy=self.name)
+
+    def accept(self) -> None:
+        """Undo `refuse`. Raises ApiError if another process has taken the address."""
+        if self._refusing is not None:
+            listener = listen(self._refusing[0])
+            self._stop_listening()
+            self._listener = listener
+            self._accept_on()
+            self.events.add("proxy_accepting", proxy=self.name)
+
+    async def _accept_when_upstream_does(self) -> None:
+        loop = asyncio.get_running_loop()
+        while True:
+            await asyncio.sleep(UPSTREAM_POLL_SECONDS)
+            try:
+                transport, _ = await loop.create_connection(asyncio.Protocol, *self.upstream_address)
+                transport.close()
+                return self.accept()
+            except (OSError, ApiError):  # An explicit `accept` reports an address that stays taken.
+                continue
+
+    def _stop_listening(self) -> None:
+        if self._refusing is not None:
+            self._refusing[1].cancel()
+            self._refusing = None
+        if self._listener is not None:
+            self._accept_off()
+            self._listener.close()
+            self._listener = None
 
     def set_upstream(self, upstream: str) -> None:
         """Takes effect for connections made from now on."""

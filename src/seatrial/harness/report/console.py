@@ -121,6 +121,10 @@ class Console:
             self._printed_s = progress.elapsed_s
             self._rich.print(line, soft_wrap=True)
 
+    def notice(self, text: str) -> None:
+        """Print an event at once."""
+        self._rich.print(Text(printable(text), style="yellow"), soft_wrap=True)
+
     def verdict(self, verdict: Mapping[str, Json]) -> None:
         """The final block, from the object of verdict.json (`report` and `acknowledged` in it are shown)."""
         self.close()

@@ -14,6 +14,7 @@ others reach this node.  Nodes that talk by a second port too, say `gossip`, are
     install = "apt-get install mystore"         # said when the program is not there
     start_timeout = "60s"         # optional: for a node to take requests after its start (20s)
     failover_time = "8s"          # optional: until a silent leader is replaced; generated faults scale with it
+    critical_processes = ["mystore-worker"]     # optional: the exit of these programs is a crash of the node too
 
     [ports]                       # `peer` is what the nodes talk to each other by
     peer = 7000
@@ -103,6 +104,7 @@ class TemplateDriver:
         self.linked_ports = self._linked_ports()
         self.start_timeout = seconds(self._description.get("start_timeout", "0s")) or None
         self.failover_time = seconds(self._description.get("failover_time", "0s")) or None
+        self.critical_processes = tuple(self._description.get("critical_processes", ()))
 
     def _linked_ports(self) -> tuple[str, ...]:
         """Those that the nodes reach each other by: all of them where one address is advertised for all."""

@@ -26,6 +26,7 @@ KEYS: Mapping[str, type] = {
     "start_timeout": str,
     "failover_time": str,
     "files": dict,
+    "critical_processes": list,
 }
 TABLES: Mapping[str, Mapping[str, type]] = {  # the tables whose keys are ours to name
     "peers": {"format": str, "separator": str, "include_self": bool},
@@ -89,6 +90,8 @@ def _problem(description: Mapping[str, Any]) -> str | None:
     for name, content in description.get("files", {}).items():
         if not isinstance(content, str) and not (isinstance(content, dict) and list(content) == ["template"]):
             return f'[files] {name!r} has to be text in quotes, or {{ template = "FILE" }}'
+    if not all(isinstance(name, str) and name for name in description.get("critical_processes", ())):
+        return "critical_processes has to be a list of program names"
     for key in ("start_timeout", "failover_time"):
         try:
             seconds(description.get(key, "0s"))

@@ -30,7 +30,7 @@ from seatrial.inputs.structs import struct_of
 class Driver:
     """How one system is started and asked; extend it.  Only `start` is needed.
 
-    A node is whatever `start` has begun: all processes of its process group are killed, paused and ended together.
+    A node is the process that `start` describes and all of its descendants, including those that daemonize.
     """
 
     ports: ClassVar[Mapping[str, int]] = {
@@ -42,6 +42,7 @@ class Driver:
 
     client_ports: ClassVar[Sequence[str]] = ()  # of `ports`, those that clients alone use
     start_timeout: ClassVar[float | None] = None  # seconds for a node to be ready after its start; None: 20
+    critical_processes: ClassVar[Sequence[str]] = ()  # programs besides the first whose exit is a crash of the node
     # Seconds until a silent leader is replaced. Generated faults last up to three times as long; None: under 2 s.
     failover_time: ClassVar[float | None] = None
     clients: Mapping[str, type] = {}  # workload -> its client; the first is tried where none is named
@@ -114,6 +115,9 @@ class UserDriver:
         self.linked_ports = tuple(port for port in self.ports if port not in brought.client_ports)
         self.start_timeout = brought.start_timeout
         self.failover_time = brought.failover_time
+        self.critical_processes = brought.critical_processes
+        if isinstance(self.critical_processes, str):
+            raise ValueError(f"{type(brought).__name__}.critical_processes must be a list of names, not a string")
         self.clients = brought.clients
         self._packages = struct_of(dict(brought.packages()), Packages)
         self._found: Mapping[str, str] = {}

@@ -21,6 +21,7 @@ from seatrial.checkers.replica_equality import ReplicaEquality
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.cluster.errors import NodeExited
 from seatrial.harness.rundir import RunDirectory
+from seatrial.harness.trial.cross_check import discount_distorted_deadlines, find_contradictions
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.verdict import check_assumptions, document
 from seatrial.harness.workloads.base import Workload
@@ -47,7 +48,8 @@ def judge(
     checkers: list[Checker] = [checker for workload in workloads for checker in workload.checkers()]
     checkers += [by_model(name) for name in trial.checkers]
     checkers += cluster_checkers(trial, driver)
-    found = [*run_checkers(checkers, evidence), *more]
+    found = discount_distorted_deadlines([*run_checkers(checkers, evidence), *more], evidence)
+    unfinished = [*unfinished, *find_contradictions(evidence)]
     if merge(found) is Validity.UNKNOWN and (full := nearly_full(run)):
         unfinished = [*unfinished, full]
     verdicts = [*found, check_assumptions(trial, evidence, unfinished)]
@@ -103,6 +105,8 @@ def verdict_of_exits(exits: Sequence[NodeExited]) -> Verdict:
 
 
 def _cause_outside(exit: NodeExited) -> str | None:
+    if exit.cause is not None:
+        return exit.cause
     if -exit.exit_status in FROM_OUTSIDE:
         name = signal.Signals(-exit.exit_status).name
         return f"{exit.who} was ended by {name}, which was sent neither by this run nor by itself (out of memory?)"

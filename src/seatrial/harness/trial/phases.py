@@ -12,6 +12,7 @@ import traceback
 from collections.abc import Awaitable, Callable, Coroutine, Iterator, Sequence
 from contextlib import AsyncExitStack, ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field, replace
+from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol
 
 from seatrial.env import Clock, Rng
@@ -35,6 +36,7 @@ from seatrial.inputs.plugins import BadExtension
 
 if TYPE_CHECKING:
     from seatrial.harness.report.console import Progress
+    from seatrial.harness.trial.crash_watch import CrashWatch
 
 LEADER_TIMEOUT_S = 20.0
 SETUP_TIMEOUT_S = 30.0
@@ -44,6 +46,8 @@ LAST_LOOKS_MAX = 10
 FINAL_TIMEOUT_S = 60.0
 # For final reads and the last look, where the verdict is known: a cluster that broke a promise may never answer them.
 AFTER_VIOLATION_S = 10.0
+OVERDUE_NODE_S = 8.0  # The last chance of a node that has already exceeded its start timeout.
+WITHOUT_NODE_S = 4.0  # The time for all final reads if a node has crashed and cannot be restarted.
 PROGRESS_INTERVAL_S = 0.5
 MESSAGES_INTERVAL_S = 0.5
 PULSE_S = 0.05
@@ -98,6 +102,7 @@ class Collected:
     standstills: list[Standstill] = field(default_factory=list)
     unfinished: list[str] = field(default_factory=list)
     crashes: list[NodeExited] = field(default_factory=list)
+    watch: CrashWatch | None = None  # Only a run on real processes has one.
     violated: bool = False  # which ended the run
     faults_ns: int = 0  # when the phase with faults ended
     active: dict[int, str] = field(default_factory=dict)  # faults that are on now
@@ -166,6 +171,7 @@ async def carry_out(
     audience: Audience,
     begun: Callable[[Collected], None] = lambda collected: None,
     violation: Awaitable[str] | None = None,
+    watch: CrashWatch | None = None,
 ) -> Collected:
     """Everything between the first operation and the last final read.
 
@@ -175,7 +181,7 @@ async def carry_out(
     async with AsyncExitStack() as stack:
         recorder = Recorder(clock, sinks.history)
         poll = StatusPoll(cluster, sinks.status, recorder.now_ns)
-        collected = Collected(recorder=recorder, statuses=poll.samples)
+        collected = Collected(recorder=recorder, statuses=poll.samples, watch=watch)
         begun(collected)
         background = [asyncio.ensure_future(poll.run())]
         background.append(asyncio.ensure_future(_show_progress(trial, audience, collected, poll)))
@@ -183,14 +189,6 @@ async def carry_out(
         if sinks.standstills is not None:
             background.append(asyncio.ensure_future(_note_standstills(collected, sinks.standstills)))
         stack.push_async_callback(ended, background)
-
-        def emit(event: FaultEvent) -> None:
-            collected.faults.append(event)
-            sinks.faults(event)
-            if event.type == "inject":
-                collected.active[event.id] = event.description
-            else:
-                collected.active.pop(event.id, None)
 
         audience.phase("under faults" if plan.faults else "under load")
         rng = Rng(trial.seed)
@@ -206,7 +204,7 @@ async def carry_out(
         nemesis = run_plan(
             plan,
             cluster,
-            emit,
+            partial(_record_fault, collected, sinks),
             now_ns=recorder.now_ns,
             rng=rng.child("faults"),
             stop=enough,
@@ -214,15 +212,39 @@ async def carry_out(
         )
         if violation is not None:
             background.append(asyncio.ensure_future(_end_early(violation, enough, collected)))
+        if watch is not None:
+            background.append(asyncio.ensure_future(watch.run(partial(_give_up, enough, collected))))
         await _until(trial, nemesis, enough, load, collected)
         collected.faults_ns = recorder.now_ns()
         await asyncio.sleep(SETTLE_S)
         stop.set()
         await asyncio.gather(*load, return_exceptions=True)
         collected.unfinished.extend(_broken(load))
-        await _finish(cluster, workloads, endpoints, collected, poll, rng, audience)
+        await _unless_node_lost(_finish(cluster, workloads, endpoints, collected, poll, rng, audience), collected)
+        collected.crashes.extend(cluster.crashes())
         collected.unfinished.extend(_broken(background))
         return collected
+
+
+def _record_fault(collected: Collected, sinks: Sinks, event: FaultEvent) -> None:
+    collected.faults.append(event)
+    sinks.faults(event)
+    if collected.watch is not None:
+        collected.watch.record(event)
+    if event.type == "inject":
+        collected.active[event.id] = event.description
+    else:
+        collected.active.pop(event.id, None)
+
+
+def _give_up(enough: asyncio.Event, collected: Collected, reason: str) -> None:
+    if not enough.is_set():
+        collected.unfinished.append(f"ended after {collected.recorder.now_ns() / 1e9:.1f} s, because {reason}")
+        enough.set()
+
+
+def _lost_nodes(collected: Collected) -> list[int]:
+    return [] if collected.watch is None else collected.watch.lost_nodes()
 
 
 async def _until(
@@ -261,7 +283,7 @@ async def _time_is_up(trial: Trial, faults: asyncio.Future[None], enough: asynci
     kinds = {word.partition(":")[0] for word in trial.faults}
     written = {by_name(fault["kind"]).name for fault in trial.plan if fault["at_us"] < trial.duration_s * 1e6}
     late_s = 0.0
-    while not faults.done() and late_s < LATE_S_MAX:
+    while not faults.done() and late_s < LATE_S_MAX and not _lost_nodes(collected):
         bitten = {event.fault for event in collected.faults if event.bit}
         if kinds <= bitten and written <= {event.fault for event in collected.faults}:
             break
@@ -301,6 +323,25 @@ async def _heal_result(faults: asyncio.Future[None], collected: Collected) -> No
         collected.unfinished.append(f"the faults could not be carried out or healed: {error}")
 
 
+async def _unless_node_lost(finish: Coroutine[Any, Any, None], collected: Collected) -> None:
+    """Run the final phase, but cut it short if a node has crashed for good, since it would wait for that node."""
+    if collected.watch is None:
+        await finish
+        return
+    task = asyncio.ensure_future(finish)
+    try:
+        while not task.done() and not _lost_nodes(collected):
+            await asyncio.wait([task], timeout=PULSE_S)
+        await asyncio.wait([task], timeout=WITHOUT_NODE_S)
+        if task.done():
+            task.result()
+        else:
+            collected.unfinished.append("the final reads were cut short, because a node was lost")
+    finally:
+        await ended([task])
+    collected.watch.scan()
+
+
 async def _finish(
     cluster: Cluster,
     workloads: Sequence[Workload],
@@ -312,10 +353,15 @@ async def _finish(
 ) -> None:
     """After the last heal: all nodes agree, everything is read, every replica tells its digest."""
     audience.phase("waiting for consensus")
+    overdue = cluster.overdue_nodes()
+    timeout = OVERDUE_NODE_S if overdue else max(CONSENSUS_TIMEOUT_S, cluster.driver.start_timeout or 0)
     try:  # also after a violation: a replica that is read too early would be accused of more than it did
-        await cluster.wait_for_consensus(CONSENSUS_TIMEOUT_S)
+        if not _lost_nodes(collected):
+            await cluster.wait_for_consensus(timeout)
     except DeadlineExceeded as error:
         collected.unfinished.append(str(error))
+        if collected.watch is not None:
+            collected.watch.written_off.update(overdue)
     audience.phase("final reads")
     for workload in workloads:
         try:
@@ -337,7 +383,6 @@ async def _finish(
                 f"{request.key} on node {request.node}: {why}"
             )
     await _look_last(cluster, poll, AFTER_VIOLATION_S if collected.violated else CONSENSUS_TIMEOUT_S)
-    collected.crashes.extend(cluster.crashes())
 
 
 async def _look_last(cluster: Cluster, poll: StatusPoll, timeout: float) -> None:

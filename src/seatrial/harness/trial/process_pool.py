@@ -6,22 +6,21 @@ when it is killed.  For work that leaves its process as it was; else `zygote`.  
 
 from __future__ import annotations
 
-import ctypes
 import multiprocessing
 import os
 import signal
-import sys
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import FIRST_COMPLETED, Future, ProcessPoolExecutor, wait
 from concurrent.futures.process import BrokenProcessPool
 from itertools import islice
 from typing import Final, TypeVar
 
+from seatrial.inputs.process_lifetime import die_with_parent
+
 Item = TypeVar("Item")
 Result = TypeVar("Result")
 BATCH: Final = 4
 AHEAD: Final = 3  # batches on their way for each process
-_PR_SET_PDEATHSIG: Final = 1
 
 
 def in_batches(
@@ -86,10 +85,7 @@ class _Pool(ProcessPoolExecutor):
 def begin_below(parent: int) -> None:
     """Leave interrupts to the parent, and die with it."""
     signal.signal(signal.SIGINT, signal.SIG_IGN)
-    if sys.platform == "linux":
-        ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
-    if os.getppid() != parent:
-        os._exit(1)
+    die_with_parent(parent)
 
 
 def _all_of(function: Callable[[Item], Result], batch: list[Item]) -> list[Result]:

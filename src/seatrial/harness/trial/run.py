@@ -17,11 +17,12 @@ from seatrial.checkers.registry import by_model
 from seatrial.env import RealClock
 from seatrial.harness.cluster.cluster import NO_PACKETS, Cluster
 from seatrial.harness.cluster.driver import client_ports
-from seatrial.harness.cluster.errors import ClusterError
+from seatrial.harness.cluster.errors import ClusterError, NodeExited
 from seatrial.harness.cluster.machine_faults import NEEDS, simulation_lacks
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.faults.registry import by_name
+from seatrial.harness.local.cluster import ProcessCluster
 from seatrial.harness.local.machine_faults import machine_lacks, needed_at_start
 from seatrial.harness.local.spawn import spawn_cluster
 from seatrial.harness.report.console import Console
@@ -30,13 +31,14 @@ from seatrial.harness.rundir import RecordWriter, RunDirectory, client_log_of, w
 from seatrial.harness.systems import registry as systems
 from seatrial.harness.trial import loop_watchdog
 from seatrial.harness.trial.checking import judge, verdict_of_exits, workloads_of
+from seatrial.harness.trial.crash_watch import CrashWatch
 from seatrial.harness.trial.log_sizes import sampling_logs
 from seatrial.harness.trial.model import BadTrial, Trial
 from seatrial.harness.trial.online_check import looked_for
 from seatrial.harness.trial.phases import Collected, CouldNotRun, carry_out, files_of, prepare
 from seatrial.harness.trial.sizing import generated_plan
 from seatrial.harness.trial.verdict import write
-from seatrial.harness.workloads.base import Workload
+from seatrial.harness.workloads.base import Endpoint, Workload
 from seatrial.harness.workloads.user_workload import check_at_level
 from seatrial.history import Json
 from seatrial.inputs import cancellation, plugins
@@ -72,7 +74,7 @@ async def _on_processes(
         except (ClusterError, ValueError, TimeoutError, OSError) as error:
             raise CouldNotRun(str(error)) from error
         # The start is not watched: a driver may take its time to build what it starts.
-        endpoints = await loop_watchdog.watched(prepare(cluster, workloads, console))
+        endpoints = await loop_watchdog.watched(_prepared(cluster, workloads, console))
         standstills = stack.enter_context(closing(RecordWriter(run.standstills)))
         sinks = replace(stack.enter_context(files_of(run)), standstills=standstills.write)
         violation = None if keep_going else await stack.enter_async_context(looked_for(run))
@@ -88,9 +90,18 @@ async def _on_processes(
             audience=console,
             begun=lambda collected: sample_logs(collected.recorder.now_ns),
             violation=violation,
+            watch=CrashWatch(cluster, run, console.notice),
         )
         collected = await loop_watchdog.watched(under_way)
     return collected, cluster
+
+
+async def _prepared(cluster: ProcessCluster, workloads: Sequence[Workload], console: Console) -> list[Endpoint]:
+    """Prepare the workloads. Raises CouldNotRun, at once if a process exits."""
+    try:
+        return await cluster.unless_exited(prepare(cluster, workloads, console))
+    except NodeExited as error:
+        raise CouldNotRun(str(error)) from error
 
 
 def begin(trial: Trial, run: RunDirectory) -> str:

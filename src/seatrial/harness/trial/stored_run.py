@@ -20,7 +20,9 @@ from seatrial.harness.report.loading import read_records
 from seatrial.harness.report.summary import CheckerSummary, RunSummary, load_summary
 from seatrial.harness.rundir import RunDirectory
 from seatrial.harness.systems import registry as systems
-from seatrial.harness.trial.checking import cluster_checkers
+from seatrial.harness.trial.checking import cluster_checkers, verdict_of_exits
+from seatrial.harness.trial.crash_watch import load_crashes
+from seatrial.harness.trial.cross_check import discount_distorted_deadlines, find_contradictions
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.verdict import ASSUMPTIONS, document
 from seatrial.harness.workloads.registry import by_names
@@ -50,6 +52,10 @@ def check_run(run: RunDirectory, *, allow_code: bool = False, consistency: str |
     with _code(allow_code):
         checkers, unavailable = _history_checkers(trial, driver)
         verdicts = [*run_checkers([*checkers, *cluster_checkers(trial, driver)], evidence), *unavailable]
+    verdicts = discount_distorted_deadlines(verdicts, evidence)
+    if not run.verdict.exists():
+        problems += find_contradictions(evidence)
+        verdicts += [verdict_of_exits(crashes)] if (crashes := load_crashes(run)) else []
     repeated = {verdict.checker for verdict in verdicts}
     verdicts += [_copied(one) for one in recorded.checkers if one.checker not in repeated and _is_of_the_cluster(one)]
     if problems:

@@ -12,9 +12,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import ctypes
-import os
 import platform
-import signal
 import struct
 import sys
 import time
@@ -26,8 +24,9 @@ from typing import Final
 
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.shield import to_the_end
+from seatrial.harness.local.linux import deadlines
 from seatrial.harness.local.linux.vdso import image, mapped, unused
-from seatrial.harness.local.process_tree import family, kept_up
+from seatrial.harness.local.process_tree import briefly_stopped, family, kept_up
 
 # `clock_patch.S`, assembled; its last three numbers are the clock's settings.
 CODE: Final = bytes.fromhex(
@@ -94,9 +93,7 @@ class ClockPatch:
 
     def _written(self, changes: dict[int, bytes]) -> bool:
         """Stop the process, write, let it go on; whether it stood still, and nowhere in the way."""
-        stood_still = self._stands()
-        os.kill(self.pid, signal.SIGSTOP)
-        try:
+        with briefly_stopped(self.pid):
             for _ in range(1000):  # on a busy machine each thread has to come to its turn first
                 if self._stands():
                     break
@@ -108,9 +105,6 @@ class ClockPatch:
                     memory.seek(self._start + at)
                     memory.write(content)
             return True
-        finally:
-            if not stood_still:  # by another fault
-                os.kill(self.pid, signal.SIGCONT)
 
     def _threads(self, file: str) -> list[str]:
         found = []
@@ -146,31 +140,56 @@ def _room() -> int:
 async def skewed(
     pid: Callable[[], int], counted: Counter[str], *, offset_ms: float, drift_ppm: float
 ) -> AsyncIterator[None]:
-    """Do it to a node's process, to what that has started, and to those that replace them meanwhile.
+    """Skew the wall clock of every process of a node, including those that start during the fault.
 
-    counted: `wall_clock_off_us`, by how much the clocks were off in the end.
+    `counted` receives `wall_clock_off_us`, the final offset, if the patch was read back from a process. It receives
+    `processes_not_skewed` for processes that could not be patched, and `deadlines_distorted` for threads that are
+    left waiting for a deadline that they computed from the skewed clock.
     """
-    patches: dict[int, ClockPatch] = {}
+    patched: set[int] = set()
+    failed: set[int] = set()
     began = time.monotonic()
+    waits_before = await asyncio.to_thread(lambda: deadlines.pending(family(pid())))
 
     def off_us() -> int:
         return round(offset_ms * 1000 + drift_ppm * (time.monotonic() - began))
 
     def patch() -> None:
         for process in family(pid()):
-            with contextlib.suppress(OSError, StopIteration):  # it has just ended
-                if process not in patches or not patches[process].is_in_force():
-                    made = ClockPatch(process)
-                    made.set(offset_ns=off_us() * 1000, drift_ppm=drift_ppm)
-                    patches[process] = made
+            try:
+                clock = ClockPatch(process)
+                if process not in patched or not clock.is_in_force():
+                    clock.set(offset_ns=off_us() * 1000, drift_ppm=drift_ppm)
+                    if clock.is_in_force():
+                        patched.add(process)
+            except PermissionError:
+                failed.add(process)
+            except (OSError, StopIteration):  # The process has exited, or is in the middle of `exec`.
+                continue
+
+    def restore() -> bool:
+        """Return whether any process was still patched. A forked child inherits the patch of its parent."""
+        found = False
+        for process in family(pid()):
+            with contextlib.suppress(OSError, StopIteration):
+                if (clock := ClockPatch(process)).is_in_force():
+                    found = True
+                    clock.undo()
+        return found
 
     def undo() -> None:
-        if patches:  # also where another fault has ended the process since
+        # This comes first: the restoration interrupts each wait, and a thread that is runnable shows no system call.
+        waits = deadlines.pending(family(pid())) - waits_before
+        deadline = time.monotonic() + STOP_S
+        while restore():
+            if time.monotonic() > deadline:
+                raise ClusterError(f"the clock of process {pid()} could not be restored within {STOP_S:g} s")
+        if patched:  # Another fault may have killed the processes since.
             counted["wall_clock_off_us"] += off_us()
-        for made in patches.values():
-            with contextlib.suppress(OSError, StopIteration):
-                if made.is_in_force():
-                    made.undo()
+        if failed - patched:
+            counted["processes_not_skewed"] += len(failed - patched)
+        if distorted := deadlines.count_distorted(waits, off_us() / 1e6):
+            counted["deadlines_distorted"] += distorted
 
     try:
         async with kept_up(patch):

@@ -8,12 +8,10 @@ Rule: nothing has a name outside: whatever ends this process and the nodes ends 
 
 from __future__ import annotations
 
-import ctypes
 import json
 import os
 import resource
 import select
-import signal
 import socket
 import sys
 from collections.abc import Sequence
@@ -23,10 +21,10 @@ from seatrial.harness.local.netns.netlink import Listeners, Netlink
 from seatrial.harness.local.netns.packet_relay import Carrier
 from seatrial.harness.local.netns.port_forwarder import Doors
 from seatrial.harness.local.netns.unshare import enter_network, explained, new_network, own_network
+from seatrial.inputs.process_lifetime import die_with_parent
 
 MESSAGE_BYTES = 1 << 18
 DESCRIPTORS_MAX = 60
-_PR_SET_PDEATHSIG = 1
 
 
 def main(arguments: Sequence[str]) -> int:
@@ -61,24 +59,18 @@ def _tried() -> int:
     return 0
 
 
-def _die_with(parent: int) -> None:
-    ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
-    if os.getppid() != parent:
-        os._exit(1)
-
-
 class _Network:
     """All namespaces of one cluster.  Raises OSError."""
 
     def __init__(self, parent: int, seed: int) -> None:
         self._user = own_network()
-        _die_with(parent)  # once more: new rights may have undone it
+        die_with_parent(parent)  # once more: new rights may have undone it
         self._here = os.open("/proc/self/ns/net", os.O_RDONLY | os.O_CLOEXEC)
         self._to_doors, orders = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         mine = os.getpid()
         if not os.fork():
             self._to_doors.close()
-            _die_with(mine)
+            die_with_parent(mine)
             _serve_doors(orders)
         orders.close()
         self._carrier = Carrier(seed)

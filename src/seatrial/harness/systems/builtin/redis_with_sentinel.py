@@ -87,6 +87,7 @@ class Redis(Driver):
     ports = {"peer": 6379, "sentinel": 26379}
     failover_time = 2
     links = "per_destination"
+    critical_processes = ("redis-server",)  # The server is a child of the sentinel.
     clients = {"kv": Registers, "txn": Lists, "queue": Queue, "stream": Stream}
 
     def packages(self) -> dict[str, Any]:

@@ -1,0 +1,53 @@
+"""Finds threads that wait in the kernel for an absolute wall-clock deadline, on x86-64.
+
+The clock patch changes the time that a process reads, but not the kernel's clock. A thread that computes "now + 2 ms"
+from a clock that is ten minutes ahead and passes it to `pthread_cond_timedwait` therefore waits for ten minutes.
+"""
+
+from __future__ import annotations
+
+import struct
+import time
+from collections.abc import Iterable
+from pathlib import Path
+
+from seatrial.harness.local.subreaper import list_proc, read_proc
+
+FUTEX, CLOCK_NANOSLEEP, RESTART_SYSCALL = 202, 230, 219
+FUTEX_WAIT_BITSET_REALTIME, FUTEX_PRIVATE = 9 | 256, 128
+TIMER_ABSTIME = 1
+TIMESPEC = struct.Struct("<qq")
+OFFSET_S_MIN = 1.0  # A shorter distortion cannot be told from an ordinary wait.
+
+
+def pending(pids: Iterable[int]) -> set[tuple[int, float]]:
+    """Return the id and the deadline, in seconds since the epoch, of each waiting thread that can be inspected."""
+    found = set()
+    for pid in pids:
+        for thread in list_proc(f"{pid}/task"):
+            try:
+                if address := _deadline_address(read_proc(f"{pid}/task/{thread}/syscall").split()):
+                    with Path(f"/proc/{pid}/mem").open("rb", buffering=0) as memory:
+                        memory.seek(address)
+                        seconds, nanoseconds = TIMESPEC.unpack(memory.read(TIMESPEC.size))
+                    found.add((thread, seconds + nanoseconds / 1e9))
+            except (OSError, ValueError, OverflowError, struct.error):  # The thread has moved on.
+                continue
+    return found
+
+
+def count_distorted(waits: Iterable[tuple[int, float]], offset_s: float) -> int:
+    """Count the deadlines that are far enough ahead to have been computed from a clock with this offset."""
+    now = time.time()
+    return sum(deadline - now > offset_s / 2 for _, deadline in waits) if offset_s >= OFFSET_S_MIN else 0
+
+
+def _deadline_address(words: list[bytes]) -> int:
+    """Return the address of the deadline in a line of /proc/PID/syscall, or 0 if the call has none."""
+    if len(words) < 7:
+        return 0
+    number, (first, second, third, fourth) = int(words[0]), (int(word, 16) for word in words[1:5])
+    # After a stop, the kernel resumes a timed futex wait as restart_syscall, with the arguments still in place.
+    if number in (FUTEX, RESTART_SYSCALL) and second & ~FUTEX_PRIVATE == FUTEX_WAIT_BITSET_REALTIME:
+        return fourth
+    return third if number == CLOCK_NANOSLEEP and first == time.CLOCK_REALTIME and second == TIMER_ABSTIME else 0

@@ -1,0 +1,238 @@
+"""One incarnation of a node: the process that the driver starts, and all of its descendants.
+
+The main process is the one that was started. If it exits with status 0 and leaves other processes behind, it has
+daemonized, and the oldest of them becomes the main process. Any other exit of the main process, or the exit of a
+critical process, is a crash, and the remaining processes are killed.
+
+Invariant: a node is reported as down only after its last process has exited.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import signal
+import subprocess
+import sys
+from collections.abc import Callable, Sequence
+from pathlib import Path
+
+from seatrial.harness.cluster.errors import ClusterError, NodeExited
+from seatrial.harness.local import process_tree, subreaper
+from seatrial.harness.local.process import NodeProcess, Processes, die_with_parent
+from seatrial.harness.local.process_tree import ProcessInfo
+from seatrial.inputs import process_lifetime
+
+CRITICAL_POLL_S = 0.05
+
+
+def spawn_tree(
+    processes: Processes,
+    name: str,
+    argv: Sequence[str],
+    *,
+    environment: dict[str, str],
+    logs: Path,
+    inherited: Sequence[int],
+    namespace: Sequence[int],
+) -> NodeTree:
+    """Start a node below a subreaper of its own. The arguments and errors are those of `Processes.spawn`."""
+    harness = os.getpid()
+    reports, report = os.pipe()
+
+    def prepare() -> None:
+        # This runs between fork and exec. It forks again: the child goes on to execute the node's program, so the node
+        # does not wait for an interpreter to start, and the parent becomes the subreaper.
+        mask = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGCHLD, signal.SIGTERM})
+        process_lifetime.die_with_parent(harness, signal.SIGTERM)
+        process_lifetime.adopt_orphans()
+        parent = os.getpid()
+        if main := os.fork():
+            os.write(report, b"%10d" % main)
+            os.set_inheritable(report, True)
+            os.execv(sys.executable, [sys.executable, "-I", "-S", subreaper.__file__, str(report)])
+        signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+        os.setsid()
+        die_with_parent(parent, namespace)()
+
+    try:
+        popen, starts = processes.popen(name, argv, environment, logs, logs, inherited, prepare)
+    except BaseException:
+        os.close(reports)
+        raise
+    finally:
+        os.close(report)
+    tree = NodeTree(name, popen, starts, processes.on_exit, reports)
+    processes.add(tree)
+    return tree
+
+
+class NodeTree(NodeProcess):
+    """The processes of a node. `pid` and `exit_status` are those of the main process, or of the one that crashed."""
+
+    def __init__(
+        self,
+        name: str,
+        popen: subprocess.Popen[bytes],
+        log_starts: dict[Path, int],
+        on_exit: Callable[[NodeProcess], None],
+        reports: int,
+    ) -> None:
+        self.signalled = 0  # The number of processes that received the signal of `end`.
+        self._reports = reports
+        self._unread = b""
+        self._main_status: int | None = None
+        self._crashed = False
+        self._how: str | None = None
+        self._held: dict[int, None] = {}
+        self._critical: list[ProcessInfo] = []
+        main = int(os.read(reports, 10))
+        super().__init__(name, popen, log_starts, on_exit)
+        self.pid = main
+        process_tree.subreapers.add(self.child)
+
+    @property
+    def main_exited(self) -> bool:
+        return self._main_status is not None
+
+    def members(self) -> list[ProcessInfo]:
+        """Return the processes that have not exited. A parent comes before its children."""
+        return process_tree.living(self.child) if self.alive else []
+
+    def state(self) -> str:
+        """Return "stopped" only if every process is stopped, and otherwise the state of the first that is not."""
+        states = [member.state for member in self.members()]
+        return next((state for state in states if state != "stopped"), "stopped") if states else "gone"
+
+    def stop_next(self) -> bool:
+        """Stop more of the processes, and return whether all are stopped. Call it until they are.
+
+        A process is stopped after its parent, because a parent in `vfork` cannot stop until its child has run.
+        """
+        members = self.members()
+        done = {member.pid for member in members if member.state == "stopped" and member.pid in self._held}
+        waiting = {member.pid for member in members} - done
+        due = [member.pid for member in members if member.pid in waiting and member.parent not in waiting]
+        self._held.update(dict.fromkeys(due))
+        process_tree.hold(due)
+        # A process may have forked between the listing and its stop.
+        return bool(done) and not waiting and {member.pid for member in self.members()} <= done
+
+    def resume(self) -> None:
+        """Continue every process, children first."""
+        held, self._held = self._held, {}
+        self.paused = False
+        pids = [member.pid for member in reversed(self.members())]
+        process_tree.release(held.keys() - pids, resume=False)
+        process_tree.release(pids)
+
+    def end(self, number: signal.Signals) -> None:
+        """Send a signal to every process. The exit that follows is not a crash."""
+        if not self.alive:
+            raise ClusterError(f"{self.name} (pid {self.pid}) is not running: {self.how_it_ended()}")
+        self._read_reports(finish=False)  # A crash that has already happened must not pass for the requested exit.
+        self.end_requested = not self._crashed
+        pids = [member.pid for member in self.members()]
+        self.signalled = max(self.signalled, len(pids))
+        if number == signal.SIGKILL:
+            self._kill(pids)
+        else:
+            process_tree.send(pids, number)
+
+    def _kill(self, pids: Sequence[int]) -> None:
+        with contextlib.suppress(ClusterError):  # The wait for the exit reports a process that cannot be killed.
+            if len(pids) > 1:  # No process may react to the death of another.
+                process_tree.send(pids, signal.SIGSTOP)
+        with contextlib.suppress(ClusterError):
+            process_tree.send(pids, signal.SIGKILL)
+        os.kill(self.child, signal.SIGTERM)  # It kills the processes that were forked in the meantime.
+
+    def watch_critical(self, names: Sequence[str]) -> list[str]:
+        """Treat the exit of the processes that now have these names as a crash.
+
+        A worker that was forked from a process of the same name may come and go. Return the names that match no
+        process; nothing is watched unless there are none.
+        """
+        members = self.members() if names else []
+        found: list[ProcessInfo] = []
+        missing = []
+        for name in names:
+            named = {member.pid: member for member in members if member.has_name(name)}
+            found += [member for member in named.values() if not (member.forked and member.parent in named)]
+            missing += [] if named else [name]
+        if found and not missing:
+            self._critical = found
+            self._check_critical()
+        return missing
+
+    def _check_critical(self) -> None:
+        self._read_reports(finish=False)
+        for member in list(self._critical):
+            now = process_tree.inspect(member.pid)
+            if now is None or now.started != member.started:
+                if member.parent != self.child:  # Otherwise the subreaper is about to report the status.
+                    self._critical_exited(member, None)
+            elif now.state == "gone":
+                self._critical_exited(member, now.exit_status)
+        self._timer = self._loop.call_later(CRITICAL_POLL_S, self._check_critical)
+
+    def _critical_exited(self, member: ProcessInfo, status: int | None) -> None:
+        if self.end_requested or self._crashed:
+            return
+        detail = "" if status is None else f", which {NodeExited.describe_status(status)}"
+        self._how = f"lost its process {member.name} (pid {member.pid}){detail}"
+        self._crash(status or 0)
+
+    def _crash(self, status: int) -> None:
+        self._main_status, self._crashed = status, True
+        self._kill([member.pid for member in self.members()])
+
+    def how_it_ended(self) -> str:
+        return self._how if self._how and not self.alive else super().how_it_ended()
+
+    def exit_error(self) -> NodeExited:
+        assert self.exit_status is not None
+        return NodeExited(self.name, self.exit_status, self.log_tail(), how=self._how)
+
+    def _watch(self) -> None:
+        os.set_blocking(self._reports, False)
+        self._descriptor = self._reports
+        self._loop.add_reader(self._reports, self._read_reports)
+
+    def _read_reports(self, *, finish: bool = True) -> None:
+        try:
+            data = os.read(self._reports, 65536)
+        except BlockingIOError:
+            return
+        *lines, self._unread = (self._unread + data).split(b"\n")
+        for line in lines:
+            self._child_exited(*map(int, line.split()))
+        if finish and not data:
+            self._subreaper_exited()
+
+    def _child_exited(self, pid: int, status: int) -> None:
+        if self._crashed:
+            return
+        if self.end_requested:
+            if pid == self.pid:
+                self._main_status = status
+        elif pid == self.pid or self.main_exited:
+            # If the main process has exited without a successor, the successor exited before it could be listed.
+            heirs = [member for member in self.members() if member.parent == self.child]
+            if status != 0:
+                self._crash(status)
+            elif heirs:
+                self.pid, self._main_status = min(heirs, key=lambda member: (member.started, member.pid)).pid, None
+            else:
+                self._main_status = 0
+        if pid != self.pid and (critical := [member for member in self._critical if member.pid == pid]):
+            self._critical_exited(critical[0], status)
+
+    def _subreaper_exited(self) -> None:
+        status = self._popen.wait()
+        if status != 0:  # Something killed the subreaper, and the kernel then killed the process that it had started.
+            with contextlib.suppress(ProcessLookupError, PermissionError):
+                os.killpg(self.pid, signal.SIGKILL)
+        process_tree.subreapers.discard(self.child)
+        process_tree.release(self._held, resume=False)
+        self._finish(status if self._main_status is None else self._main_status)

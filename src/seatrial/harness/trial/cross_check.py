@@ -1,0 +1,76 @@
+"""Compares the evidence of the faults with the history and with the findings of the checkers."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+
+from seatrial.checkers.availability import Availability
+from seatrial.checkers.base import Evidence, Validity, Verdict
+from seatrial.history import FaultEvent, Op, OpType
+
+# A client cannot complete these without a server. It can complete others, such as a poll, from its own buffers.
+WRITES = frozenset({"write", "cas", "append", "add", "enqueue"})
+
+
+def find_contradictions(evidence: Evidence) -> list[str]:
+    """Describe each fault during which a supposedly dead or paused node completed operations.
+
+    The node that the history names is not proof by itself, because a client may follow a redirect or fail over. An
+    operation counts if no node at all should have been running, or if a server was seen at the halted node's address.
+    """
+    found = []
+    injected = {event.id: event.time_ns for event in evidence.faults if event.type == "inject"}
+    for heal in evidence.faults:
+        facts = heal.evidence or {}
+        if "halted_until_ns" not in facts or heal.id not in injected:
+            continue
+        halted, serving = facts["halted_nodes"], facts.get("still_serving", ())
+        everybody = set(halted) >= set(evidence.nodes)
+        if not everybody and not serving:
+            continue
+        completed = [
+            op
+            for op in _acknowledged_within(evidence, injected[heal.id], facts["halted_until_ns"])
+            if op.node in serving or (everybody and (serving or op.f in WRITES))
+        ]
+        if completed:
+            found.append(_describe(heal, completed, serving or halted))
+    return found
+
+
+def _acknowledged_within(evidence: Evidence, begin_ns: int, end_ns: int) -> Iterator[Op]:
+    begun = set()
+    for op in evidence.history:
+        if op.time_ns >= end_ns:
+            return
+        if op.type is OpType.INVOKE and op.time_ns > begin_ns:
+            begun.add(op.client)
+        elif op.type is OpType.OK and op.client in begun:
+            yield op
+
+
+def _describe(heal: FaultEvent, completed: Sequence[Op], nodes: Sequence[int]) -> str:
+    names = ", ".join(f"node {node}" for node in nodes)
+    return (
+        f"the fault '{heal.description}' did not stop {names}: {len(completed)} operations began and were acknowledged "
+        f"while it was active (the first is op {completed[0].index}). Either the server is not a descendant of the "
+        "command that the driver starts, or the client acknowledges operations without a response"
+    )
+
+
+def discount_distorted_deadlines(verdicts: Sequence[Verdict], evidence: Evidence) -> list[Verdict]:
+    """Turn an availability violation into UNKNOWN if the clock patch made a node wait for too long."""
+    distorted = [event for event in evidence.faults if (event.evidence or {}).get("deadlines_distorted")]
+    if not distorted:
+        return list(verdicts)
+    reason = (
+        f"the outage may have been caused by the harness: during the fault '{distorted[0].description}', a thread "
+        "passed a deadline from the skewed clock to the kernel, whose own clock is not skewed, and so waited too long"
+    )
+    return [
+        replace(verdict, validity=Validity.UNKNOWN, anomalies=(), reason=reason)
+        if verdict.checker == Availability().name and verdict.validity is Validity.INVALID
+        else verdict
+        for verdict in verdicts
+    ]

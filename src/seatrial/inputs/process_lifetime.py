@@ -1,0 +1,58 @@
+"""Linux system calls that tie one process to the lifetime of another.
+
+Some Python builds, such as conda-forge's, lack `os.pidfd_open` although the kernel has it, so the pidfd functions here
+fall back to the raw system call.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import errno
+import os
+import signal
+import sys
+
+PR_SET_PDEATHSIG = 1
+PR_SET_CHILD_SUBREAPER = 36
+SYS_PIDFD_SEND_SIGNAL = 424  # These two numbers are the same on x86-64 and on ARM.
+SYS_PIDFD_OPEN = 434
+
+_libc = ctypes.CDLL(None, use_errno=True) if sys.platform == "linux" else None
+
+
+def die_with_parent(parent: int, number: int = signal.SIGKILL) -> None:
+    """Have the kernel send this process a signal when the thread that created it exits.
+
+    The process exits at once if `parent` is no longer its parent. Only Linux sends the signal.
+    """
+    if _libc is not None:
+        _libc.prctl(PR_SET_PDEATHSIG, number)
+    if os.getppid() != parent:
+        os._exit(127)
+
+
+def adopt_orphans() -> None:
+    """Make this process the new parent of every descendant whose own parent exits. Raises OSError."""
+    _checked(-1 if _libc is None else _libc.prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0))
+
+
+def open_pidfd(pid: int) -> int:
+    """Return a descriptor that becomes readable when the process exits.
+
+    Raises ProcessLookupError if there is no such process, and another OSError if the kernel has no pidfds.
+    """
+    if hasattr(os, "pidfd_open"):
+        return os.pidfd_open(pid)
+    return _checked(-1 if _libc is None else _libc.syscall(SYS_PIDFD_OPEN, pid, 0))
+
+
+def signal_pidfd(descriptor: int, number: int) -> None:
+    """Send a signal to the process behind a pidfd. Raises OSError."""
+    _checked(-1 if _libc is None else _libc.syscall(SYS_PIDFD_SEND_SIGNAL, descriptor, number, None, 0))
+
+
+def _checked(result: int) -> int:
+    if result < 0:
+        number = errno.ENOSYS if _libc is None else ctypes.get_errno()
+        raise OSError(number, os.strerror(number))
+    return result

@@ -1,0 +1,64 @@
+"""The evidence of the faults is compared with the history."""
+
+from __future__ import annotations
+
+import pytest
+
+from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
+from seatrial.harness.trial.cross_check import discount_distorted_deadlines, find_contradictions
+from seatrial.history import FaultEvent, History, Op, OpType
+
+
+def evidence_of(facts, *, nodes=3, begin=20, end=30, f="write", node=1, outcome=OpType.OK):
+    """Return one operation, and a fault that halts its targets from time 10 to time 50."""
+    fault = {"id": 0, "fault": "pause", "description": "pause node 1", "targets": (1,)}
+    operation = {"client": 0, "f": f, "key": "x", "node": node}
+    return Evidence(
+        history=History(
+            [
+                Op(index=0, time_ns=begin, type=OpType.INVOKE, **operation),
+                Op(index=1, time_ns=end, type=outcome, **operation),
+            ]
+        ),
+        faults=[
+            FaultEvent(time_ns=10, type="inject", **fault),
+            FaultEvent(
+                time_ns=90, type="heal", evidence={"halted_nodes": [1], "halted_until_ns": 50, **facts}, **fault
+            ),
+        ],
+        nodes=tuple(range(1, nodes + 1)),
+    )
+
+
+@pytest.mark.parametrize(
+    ("facts", "operation"),
+    [({}, {"nodes": 1}), ({}, {"nodes": 1, "node": None}), ({"still_serving": [1]}, {"f": "transfer"})],
+)
+def test_an_operation_of_a_halted_node_is_a_contradiction(facts, operation):
+    (found,) = find_contradictions(evidence_of(facts, **operation))
+    assert "'pause node 1' did not stop node 1: 1 operations" in found
+
+
+@pytest.mark.parametrize(
+    ("facts", "operation"),
+    [
+        pytest.param({}, {}, id="the client failed over"),
+        pytest.param({"still_serving": [1]}, {"node": 2}, id="another node"),
+        pytest.param({}, {"nodes": 1, "begin": 5}, id="begun before the fault"),
+        pytest.param({}, {"nodes": 1, "end": 60}, id="completed during the restart"),
+        pytest.param({}, {"nodes": 1, "outcome": OpType.FAIL}, id="failed"),
+        pytest.param({}, {"nodes": 1, "f": "poll"}, id="served from a buffer"),
+    ],
+)
+def test_other_operations_are_not(facts, operation):
+    assert find_contradictions(evidence_of(facts, **operation)) == []
+
+
+@pytest.mark.parametrize(("distorted", "validity"), [(0, Validity.INVALID), (1, Validity.UNKNOWN)])
+def test_a_distorted_deadline_excuses_an_outage_and_nothing_else(distorted, validity):
+    found = [
+        Verdict(checker=name, validity=Validity.INVALID, anomalies=(Anomaly(name="found", message=""),))
+        for name in ("availability", "linearizability")
+    ]
+    outage, other = discount_distorted_deadlines(found, evidence_of({"deadlines_distorted": distorted}))
+    assert (outage.validity, other) == (validity, found[1])
