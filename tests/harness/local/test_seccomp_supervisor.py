@@ -8,6 +8,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 
+from seatrial.harness.local.linux import disk_faults
 from seatrial.harness.local.linux.disk_faults import DiskCalls, Trigger, unavailable
 from seatrial.harness.local.persistence import PAGE, Mode, Tree, crash_state
 from seatrial.harness.local.process import Processes
@@ -148,6 +149,15 @@ def test_an_unknown_action_is_rejected():
         Trigger("explode")
 
 
+def cut_power_after(root, program):
+    async def run():
+        async with opened(root) as bench:
+            await bench.run(program, lasting=True)
+            return await bench.disks.lose_writes(1, 0)
+
+    return asyncio.run(run()), (root / "data" / "log").read_bytes()
+
+
 MAPPED = "import mmap; os.write(f, b'old'); os.fsync(f); os.pwrite(f, b'new', 0); "
 SOURCE = "s = os.open('source', os.O_RDWR | os.O_CREAT); os.write(s, b'AAAA'); "
 AFTER_POWER_FAILURE = {
@@ -176,12 +186,50 @@ AFTER_POWER_FAILURE = {
 @pytest.mark.parametrize("way", AFTER_POWER_FAILURE)
 def test_a_power_failure_loses_exactly_the_unsynced_data(tmp_path, way):
     program, expected = AFTER_POWER_FAILURE[way]
-
-    async def run():
-        async with opened(tmp_path) as bench:
-            await bench.run(program, lasting=True)
-            return await bench.disks.lose_writes(1, 0)
-
-    cut = asyncio.run(run())
-    assert (tmp_path / "data" / "log").read_bytes() == expected
+    cut, content = cut_power_after(tmp_path, program)
+    assert content == expected
     assert cut.observed and not cut.notes
+
+
+def deny_in_supervisor(monkeypatch, pattern):
+    """Make the supervisor's attempts to open matching paths fail with EACCES."""
+    hook = (
+        "import sys, fnmatch\n"
+        "def deny(event, arguments):\n"
+        f"    if event == 'open' and fnmatch.fnmatch(str(arguments[0]), {pattern!r}):\n"
+        "        raise PermissionError(13, 'denied')\n"
+        "sys.addaudithook(deny)\n"
+    )
+    command = disk_faults._supervisor_command
+
+    def restricted(descriptors):
+        return [hook + word if word.startswith("import") else word for word in command(descriptors)]
+
+    monkeypatch.setattr(disk_faults, "_supervisor_command", restricted)
+
+
+def test_writes_are_lost_if_only_an_ancestor_may_read_the_memory_of_a_node(tmp_path, monkeypatch):
+    """This imitates Yama with ptrace_scope=1, where the supervisor is a sibling of the node."""
+    deny_in_supervisor(monkeypatch, "/proc/*/mem")
+    cut, content = cut_power_after(tmp_path, "os.wait() if os.fork() else os.writev(f, [b'AA', b'AA'])")
+    assert (content, cut.counted["writes_lost"], cut.counted["calls_unexamined"]) == (b"", 1, 0)
+
+
+def test_calls_that_cannot_be_examined_are_counted_and_lose_nothing(tmp_path, monkeypatch):
+    deny_in_supervisor(monkeypatch, "/proc/*/fdinfo/*")
+    cut, content = cut_power_after(tmp_path, "os.write(f, b'AA'); os.writev(f, [b'AA'])")
+    assert (content, cut.counted["calls_unexamined"], cut.observed) == (b"AAAA", 2, False)
+    assert "a call of writev could not be examined: PermissionError" in cut.notes[1]
+
+
+def test_the_availability_probe_notices_a_supervisor_that_cannot_examine_calls(monkeypatch):
+    deny_in_supervisor(monkeypatch, "/proc/*/fdinfo/*")
+    assert "could not be examined" in unavailable.__wrapped__()
+
+
+def test_nothing_is_lost_after_asynchronous_io_which_may_have_synced(tmp_path):
+    cut, content = cut_power_after(
+        tmp_path, "import ctypes; os.write(f, b'AA'); ctypes.CDLL(None).syscall(209, 0, 0, 0)"
+    )
+    assert (content, cut.observed) == (b"AA", False)
+    assert "uses Linux AIO" in cut.notes[0]

@@ -41,6 +41,13 @@ def test_a_fault_that_never_bit_makes_the_run_unknown() -> None:
     assert verdict.reason == "no pause left evidence that it bit"
 
 
+def test_the_reason_includes_the_note_of_a_fault_that_had_no_effect() -> None:
+    healed = FaultEvent(time_ns=2, type="heal", id=1, fault="pause", description="", evidence={"note": "it was idle"})
+    faults = [*fault("kill", 0, bit=True), fault("pause", 1, bit=False)[0], healed]
+    verdict = check_assumptions(TRIAL, Evidence(history=history(OpType.INVOKE, OpType.OK), faults=faults), ())
+    assert verdict.reason.endswith(": it was idle")
+
+
 def test_a_fault_that_was_never_injected_makes_the_run_unknown() -> None:
     evidence = Evidence(history=history(OpType.INVOKE, OpType.OK), faults=fault("kill", 0, bit=True))
     assert check_assumptions(TRIAL, evidence, ()).reason == "no pause was injected"

@@ -207,6 +207,11 @@ class LocalMachines(Machines):
                     await self._watch(node, lasting=True)
                 await asyncio.sleep(written_back_s)
                 self._reject_asynchronous_io(nodes)
+            notes = [
+                f"node {node} maps {', '.join(mapped[:3])} for writing, and stores through a mapping are not lost"
+                for node in nodes
+                if (mapped := disk_faults.mapped_files(family(self._pid(node)), self._data(node)))
+            ]
             written_back_at = time.monotonic() - written_back_s
             await asyncio.gather(*(self._kill(node) for node in nodes))
         except ClusterError:
@@ -217,7 +222,8 @@ class LocalMachines(Machines):
         counted: Counter[str] = Counter()
         for cut in cuts:
             counted.update(cut.counted)
-        return PowerCut(counted, any(cut.observed for cut in cuts), [note for cut in cuts for note in cut.notes])
+            notes += cut.notes
+        return PowerCut(counted, any(cut.observed for cut in cuts), notes)
 
     def _reject_asynchronous_io(self, nodes: Sequence[int]) -> None:
         for node in nodes:

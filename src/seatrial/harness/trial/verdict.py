@@ -47,7 +47,9 @@ def check_assumptions(trial: Trial, evidence: Evidence, unfinished: Sequence[str
                 f"no {kind} was injected" + "".join(f": {reason}" for reason in sorted(filter(None, skipped)))
             )
         elif not bit.get(kind):
-            missing.append(f"no {kind} left evidence that it bit")
+            details = [event.evidence or {} for event in evidence.faults if event.fault == kind]
+            notes = [detail["note"] for detail in details if "note" in detail]
+            missing.append(f"no {kind} left evidence that it bit" + (f": {notes[0]}" if notes else ""))
     if unfinished and evidence.duration_ns < trial.duration_s * 1e9:
         missing = []  # it ended before their time, for the reason that is there
     excused = len(kinds) >= MANY_KINDS and len(missing) <= len(kinds) // 4

@@ -141,6 +141,18 @@ def asynchronous_io(processes: Sequence[int]) -> str | None:
     return None
 
 
+def mapped_files(processes: Sequence[int], directory: Path) -> list[str]:
+    """Return the files below the directory that these processes can change through a shared mapping."""
+    prefix, found = f"{directory.resolve()}/", set()
+    for pid in processes:
+        with suppress(FileNotFoundError, ProcessLookupError, PermissionError):
+            for line in Path(f"/proc/{pid}/maps").read_text(errors="replace").splitlines():
+                _, permissions, *_, name = line.split(maxsplit=5)
+                if permissions[1::2] == "ws" and name.startswith(prefix):
+                    found.add(name.removeprefix(prefix))
+    return sorted(found)
+
+
 def describe_asynchronous_io(node: int, interface: str) -> str:
     return (
         f"node {node} uses {interface}, whose writes and syncs power-failure cannot observe; "

@@ -80,6 +80,7 @@ class Request:
     data: bytes | None = None  # The bytes to be written, if they are known in advance.
     target = ""  # The absolute new path of a rename or link.
     durable = False  # Whether a write is on the disk when the call returns.
+    direct = False  # Whether a write bypasses the page cache.
     moves_offset = False  # Whether a write uses and advances the offset of its descriptor.
     descriptor = -1
 
@@ -205,6 +206,7 @@ class Call:
         position, flags = self._offset_and_flags(request.descriptor)
         options = sixth if name == "pwritev2" else 0
         request.durable = bool(flags & os.O_DSYNC or options & (RWF_DSYNC | RWF_SYNC))
+        request.direct = bool(flags & os.O_DIRECT)
         if not self._reads_data:
             return request
         if copies:

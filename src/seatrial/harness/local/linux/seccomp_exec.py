@@ -21,7 +21,7 @@ WRITES = {
 }
 SYNCS = {"fsync": 74, "fdatasync": 75, "sync_file_range": 277, "msync": 26, "sync": 162, "syncfs": 306}
 OPENS = {"open": 2, "openat": 257, "creat": 85, "openat2": 437}
-ASYNCHRONOUS = {"io_uring_setup": 425, "io_setup": 206}
+ASYNCHRONOUS = {"io_uring_enter": 426, "io_submit": 209}
 NAMES = {
     "mkdir": 83, "mkdirat": 258, "unlink": 87, "unlinkat": 263, "rmdir": 84, "rename": 82, "renameat": 264,
     "renameat2": 316, "link": 86, "linkat": 265, "symlink": 88, "symlinkat": 266,
@@ -29,7 +29,7 @@ NAMES = {
 READS = {"read": 0, "pread64": 17, "readv": 19, "preadv": 295, "preadv2": 327, "getdents64": 217}
 # fmt: on
 FOR_FAULTS = WRITES | SYNCS | OPENS | ASYNCHRONOUS
-FOR_RECORDING = FOR_FAULTS | NAMES | {"mmap": 9, "close": 3}
+FOR_RECORDING = FOR_FAULTS | NAMES | {"mmap": 9, "close": 3, "io_uring_setup": 425, "io_setup": 206}
 MAP_SHARED = 1
 # Each scope lists the reported calls. Some are reported only if an argument, given by its index, has one of some bits.
 SCOPES = {

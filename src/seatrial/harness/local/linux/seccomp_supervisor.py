@@ -43,7 +43,12 @@ CONTINUE = 1
 WRITE = seccomp_exec.WRITES["write"]
 SYNCS = {seccomp_exec.SYNCS[name] for name in ("fsync", "fdatasync", "sync_file_range")}
 MESSAGE_BYTES = 1 << 16
-ASYNCHRONOUS: Final = {"io_uring_setup": "io_uring", "io_setup": "Linux AIO"}
+ASYNCHRONOUS: Final = {
+    "io_uring_setup": "io_uring",
+    "io_uring_enter": "io_uring",
+    "io_setup": "Linux AIO",
+    "io_submit": "Linux AIO",
+}
 PROBLEMS_MAX: Final = 20
 TIME: Final = struct.Struct("d")
 
@@ -104,7 +109,7 @@ class Node:
     rules: dict[int, Rule] = field(default_factory=dict)
     unexamined: int = 0
     problems: list[str] = field(default_factory=list)
-    asynchronous: str = ""  # The asynchronous I/O interface that the node has set up.
+    asynchronous: str = ""  # The asynchronous I/O interface that the node has used.
     full_file: str = ""  # The file whose next write fails, after a short write.
     stopped: bool = False
     interrupted: bool = False
@@ -128,11 +133,11 @@ class Node:
         """Count a failure to examine a call, instead of raising it while the node waits."""
         try:
             yield
-        except OSError as error:
+        except Exception as error:  # If the supervisor exited, every call of every node would fail.
             self.unexamined += 1
             for rule in self.rules.values():
                 rule.unexamined += 1
-            self.report(f"{what} could not be examined: {error.strerror or error}")
+            self.report(f"{what} could not be examined: {type(error).__name__}: {error}")
             if self.tracker is not None:
                 self.tracker.unexamined()
 

@@ -163,7 +163,9 @@ class Tracker(ABC):
         end = size if size > request.status.st_size else min(size, offset + request.length)
         if end > offset:
             yield self.operation("write", path, file, offset=offset, data=os.pread(descriptor, end - offset, offset))
-            if request.durable:
+            if request.durable or (
+                request.direct and size == request.status.st_size
+            ):  # An overwrite needs no metadata.
                 yield self.operation("sync", path, file, offset=offset, length=end - offset)
 
 

@@ -1,0 +1,113 @@
+"""A power failure reports what it observed, is rejected if it cannot observe, and works on restricted hosts."""
+
+import asyncio
+import json
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from seatrial.env import Rng
+from seatrial.harness.cluster.errors import Unavailable
+from seatrial.harness.cluster.spec import ClusterSpec
+from seatrial.harness.faults.base import injected
+from seatrial.harness.faults.machine import PowerFailure
+from seatrial.harness.local.linux.disk_faults import cannot_attach, unavailable
+from seatrial.harness.local.machine_faults import needed_at_start
+from seatrial.harness.local.spawn import spawn_cluster
+
+pytestmark = [pytest.mark.slow, pytest.mark.skipif(unavailable() is not None, reason=str(unavailable()))]
+LIKE_DOCKER = Path(__file__).parent / "testdata" / "like_docker.py"
+DRIVER = """
+import sys
+from seatrial.api import Driver
+
+class Once(Driver):
+    ports = {{"peer": 7000}}
+
+    def start(self, node):
+        at = node.address("peer")
+        return [sys.executable, "-I", "-S", "-c", {program!r}, node.directory, at.host, at.port]
+"""
+PROGRAM = """
+import ctypes, mmap, os, socket, sys
+os.chdir(sys.argv[1])
+{action}
+with socket.create_server((sys.argv[2], int(sys.argv[3]))) as server:
+    while True:
+        server.accept()[0].close()
+"""
+WRITE = "os.write(os.open('log', os.O_WRONLY | os.O_CREAT), b'unsynced')"
+
+
+def spec_of(directory, action, needs):
+    """Return the spec of one node that runs this code and then listens."""
+    (directory / "once.py").write_text(DRIVER.format(program=PROGRAM.format(action=action)))
+    return ClusterSpec(system=f"{directory}/once.py:Once", nodes=1, links=False, needs=needs)
+
+
+async def cut_power(spec):
+    async with spawn_cluster(spec) as cluster:
+        async with injected(PowerFailure(written_back_s=600), cluster, [1], Rng(1)) as injection:
+            pass
+        return injection
+
+
+def test_a_power_failure_that_saw_a_write_took_effect(tmp_path):
+    injection = asyncio.run(cut_power(spec_of(tmp_path, WRITE, ["power"])))
+    assert injection.bit
+    assert injection.evidence == {"calls_unexamined": 0, "writes_seen": 1, "writes_lost": 1, "nodes_lost_power": 1}
+
+
+def test_a_power_failure_that_saw_no_write_had_no_effect_and_names_the_likely_causes(tmp_path):
+    mapping = "f = os.open('db', os.O_RDWR | os.O_CREAT); os.ftruncate(f, 9); m = mmap.mmap(f, 9); m[0] = 1"
+    injection = asyncio.run(cut_power(spec_of(tmp_path, f"{mapping}; {WRITE.replace('log', '../log')}", ["power"])))
+    assert injection.bit is False
+    assert "no write of node 1 was observed" in injection.evidence["note"]
+    assert "node 1 maps db for writing" in injection.evidence["note"]
+
+
+@pytest.mark.parametrize(
+    ("interface", "setup"),
+    [("Linux AIO", "206, 1, ctypes.byref(ctypes.c_ulong())"), ("io_uring", "425, 1, ctypes.create_string_buffer(120)")],
+)
+def test_a_power_failure_is_rejected_for_asynchronous_io(tmp_path, interface, setup):
+    action = f"assert ctypes.CDLL(None).syscall({setup}) >= 0"
+    if subprocess.run([sys.executable, "-c", f"import ctypes; {action}"], capture_output=True).returncode:
+        pytest.skip(f"this host does not allow {interface}")
+
+    async def run():
+        async with spawn_cluster(spec_of(tmp_path, action, needed_at_start(["power"]))) as cluster:
+            with pytest.raises(Unavailable, match=f"uses {interface}.* ext4-power-failure"):
+                await cluster.machines.power_off([1])
+            assert cluster.running() == (1,)
+
+    asyncio.run(run())
+
+
+@pytest.mark.full
+def test_nodes_start_under_the_filter_with_the_default_profile_of_docker(tmp_path):
+    command = [sys.executable, LIKE_DOCKER, sys.executable, __file__, tmp_path]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=120)
+    assert done.returncode == 0, done.stderr
+    reason, evidence = json.loads(done.stdout)
+    assert reason is not None
+    assert evidence["writes_lost"] == 1
+
+
+def test_a_cluster_without_disk_faults_has_no_filter_and_no_supervisor(tmp_path):
+    def filters(pid):
+        return Path(f"/proc/{pid}/status").read_text().partition("Seccomp_filters:")[2].split()[0]
+
+    async def run():
+        async with spawn_cluster(spec_of(tmp_path, WRITE, needed_at_start([]))) as cluster:
+            assert filters(cluster.node_state(1).pid) == filters("self")
+            assert [process.name for process in cluster.processes.alive] == ["node 1"]
+
+    asyncio.run(run())
+
+
+if __name__ == "__main__":  # The Docker test runs this under its profile.
+    restricted = spec_of(Path(sys.argv[1]), WRITE, needed_at_start(["power"]))
+    print(json.dumps([cannot_attach(), asyncio.run(cut_power(restricted)).evidence]))
