@@ -71,7 +71,7 @@ def command_line() -> click.Group:
         help="Sea trials for replicated systems: start a real cluster, break it on purpose, prove whether it kept its "
         "word.",
         commands=[
-            *(command_of(function) for function in (run, sim, up, view, check, report)),
+            *(command_of(function) for function in (run, explore, sim, up, view, check, report)),
             command_of(catalogue, "list"),
             # The last two for `--help` only: the launcher takes them before this module is imported.
             *(command_of(function) for function in (zoo, docs, examples, members, serve, proxy)),
@@ -178,6 +178,54 @@ def _page() -> Any:
     from seatrial.harness.view.replay import shown
 
     return shown
+
+
+def explore(
+    *,
+    system: Annotated[
+        str | None, Option(help="As for run, or FILE.py:NAME of an embedded store; the default is own.")
+    ] = None,
+    system_version: Annotated[str | None, Option(help="The version of the system.")] = None,
+    option: Annotated[list[str] | None, Option(help="KEY=VALUE for the system's driver; repeatable.")] = None,
+    nodes: Annotated[int, Option(help="The number of nodes; only 1 is supported.")] = 1,
+    workload: Annotated[str | None, Option(help="One workload; the default is kv if the system supports it.")] = None,
+    client: Annotated[str | None, Option(help="FILE.py:NAME of your client.")] = None,
+    operations: Annotated[int | None, Option(help="The number of requests in the recorded run (60).")] = None,
+    faults: Annotated[
+        str | None, Option(help="Comma-separated fault modes, such as kill,EIO,power; the default is all.")
+    ] = None,
+    seed: Annotated[int | None, Option(help="The seed of the workload (0).")] = None,
+    budget: Annotated[str, Option(help="Start no new experiment after this time.")] = "10m",
+    jobs: Annotated[int, Option(help="The number of experiments at a time.")] = 1,
+    on: Annotated[str | None, Option(help="Run the experiments on the workers of this Dask scheduler.")] = None,
+    replay: Annotated[Path | None, Option(help="Repeat the finding in this directory.")] = None,
+    out: Annotated[Path | None, Option(help="Run directory; a fresh one under runs/ by default.")] = None,
+    junit: Annotated[Path | None, Option(help="Write the verdict as JUnit XML too, for CI.")] = None,
+    json: Json = False,
+) -> int:
+    """Crash one node at every distinct file operation, and fail each operation once."""
+    from seatrial.harness.explore.command import explore_command, replay_command
+    from seatrial.harness.explore.explorer import Limits
+    from seatrial.harness.explore.records import MODES
+    from seatrial.harness.explore.target import Target
+
+    fields: dict[str, Any] = {
+        "system": system,
+        "version": system_version,
+        "options": None if option is None else tuple(map(_key_and_value, option)),
+        "workload": workload,
+        "client": client,
+        "operations": operations,
+        "seed": seed,
+    }
+    given = {name: value for name, value in fields.items() if value is not None}
+    if replay is not None:
+        if given or (nodes, faults, jobs, on, out) != (1, None, 1, None, None):
+            raise BadTrial("--replay takes its settings from the finding; only --json and --junit can be added")
+        return replay_command(replay, json=json, junit_file=junit)
+    modes = tuple(MODES) if faults in (None, "all") else words(faults or "")
+    limits = Limits(modes=modes, budget_s=parse_duration(budget), jobs=jobs, on=on)
+    return explore_command(Target(**given), limits, nodes=nodes, out=out, json=json, junit_file=junit)
 
 
 def sim(

@@ -50,6 +50,8 @@ MAY_IMPORT = {
     "harness.view": "harness.report harness.rundir",
     "harness.trial": "harness.cluster harness.faults harness.local harness.node harness.report harness.rundir "
     "harness.simulated harness.systems harness.workloads checkers sim",
+    "harness.explore": "harness.cluster harness.local harness.node harness.report harness.rundir harness.systems "
+    "harness.trial harness.workloads checkers",
     "harness.zoo": "harness.local harness.systems harness.trial",
 }
 # These packages are pure state machines, so `marks` is the only shared module that they may use.

@@ -186,6 +186,16 @@ async def post_json(http: httpx.AsyncClient, url: str, body: object) -> object:
     return await _json_of(http, "POST", url, body)
 
 
+async def post(http: httpx.AsyncClient, url: str) -> None:
+    """Send a POST request without a body. Raises NoAnswer unless the status is 2xx."""
+    try:
+        response = await http.post(url)
+    except httpx.HTTPError as error:
+        raise NoAnswer(f"no answer from {url}: {error or type(error).__name__}") from error
+    if not response.is_success:
+        raise NoAnswer(f"HTTP status {response.status_code} from {url}")
+
+
 async def _json_of(http: httpx.AsyncClient, method: str, url: str, body: object) -> object:
     try:
         response = await http.request(method, url, json=body) if body is not None else await http.get(url)

@@ -43,16 +43,19 @@ PROXY_START_TIMEOUT_S = 30.0  # of a process that starts within a second; a busy
 
 
 @asynccontextmanager
-async def spawn_cluster(what: int | ClusterSpec = 3, *, boot: bool = True) -> AsyncIterator[ProcessCluster]:
+async def spawn_cluster(
+    what: int | ClusterSpec = 3, *, boot: bool = True, driver: Driver | None = None
+) -> AsyncIterator[ProcessCluster]:
     """A cluster of so many nodes of our own server, or as the spec says; every node accepts connections.
 
     boot: start the nodes; without it all of them are down.
+    driver: replaces the driver that the spec names.
 
     Raises ValueError for a spec that makes no sense, Unavailable when this machine cannot run it, NodeExited or
     DeadlineExceeded when a node does not come up.
     """
     spec = ClusterSpec(nodes=what) if isinstance(what, int) else what
-    driver = registry.by_name(spec.system, spec.version, spec.options)
+    driver = driver or registry.by_name(spec.system, spec.version, spec.options)
     if sys.platform != "linux":
         raise Unavailable(f"clusters of real processes require Linux, and this is {sys.platform}")
     reason = driver.unavailable()

@@ -79,15 +79,24 @@ def render(run: RunDirectory, verdict: Mapping[str, Json] | None = None, *, to: 
     return to or run.report
 
 
-def render_page(records: RunRecords) -> str:
-    """The page as text."""
-    environment = jinja2.Environment(
+def _environment() -> jinja2.Environment:
+    return jinja2.Environment(
         loader=jinja2.PackageLoader("seatrial.harness.report"),
         autoescape=True,
         trim_blocks=True,
         lstrip_blocks=True,
         undefined=jinja2.StrictUndefined,
     )
+
+
+def render_exploration(verdict: Mapping[str, Json]) -> str:
+    """Return the page for a verdict of `seatrial explore`."""
+    return _environment().get_template("exploration.html.j2").render(verdict=verdict, css=_static("report.css"))
+
+
+def render_page(records: RunRecords) -> str:
+    """The page as text."""
+    environment = _environment()
     environment.filters |= {"seconds": seconds, "duration": duration, "plain": plain, "thousands": thousands}
     environment.filters["short_name"] = short_name
     if not records.has_times:

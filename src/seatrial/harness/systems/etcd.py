@@ -65,6 +65,8 @@ class EtcdDriver:
     clients: Mapping[str, type] = {}
     gives_digests = True
     test_hooks = False
+    maintenance = ("defragment",)
+    explore_options: Mapping[str, Any] = {"snapshot_count": 20}
 
     def __init__(self, version: str | None = None, options: Mapping[str, Any] | None = None) -> None:
         for name in options or {}:
@@ -111,6 +113,9 @@ class EtcdDriver:
         # etcd answers nothing at its client port before it has joined a quorum, and a node that starts while the others
         # are cut off never does: that its listener accepts is all that can be asked of a start.
         await accepts(place.listen["client"])
+
+    async def maintain(self, operation: str, place: NodePlace, http: httpx.AsyncClient) -> None:
+        await post_json(http, f"http://{place.listen['client']}/v3/maintenance/{operation}", {})
 
     async def status(self, place: NodePlace, http: httpx.AsyncClient, *, digest: bool) -> tuple[NodeStatus, ...]:
         answer = await self._maintenance(place, http, "status")

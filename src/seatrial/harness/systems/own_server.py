@@ -12,7 +12,7 @@ from typing import Any
 
 import httpx
 
-from seatrial.harness.cluster.driver import Command, LinkStyle, NoAnswer, NodeAddresses, NodePlace, get_json
+from seatrial.harness.cluster.driver import Command, LinkStyle, NoAnswer, NodeAddresses, NodePlace, get_json, post
 from seatrial.harness.cluster.errors import Unavailable
 from seatrial.harness.cluster.status import NodeStatus
 from seatrial.harness.systems import certificates
@@ -77,6 +77,7 @@ class OwnDriver:
     failover_time = None  # the default faults are long enough
     clients: Mapping[str, type] = {}
     gives_digests = True
+    maintenance = ("snapshot",)
 
     def __init__(self, version: str | None = None, options: Mapping[str, Any] | None = None) -> None:
         if version is not None:
@@ -128,6 +129,11 @@ class OwnDriver:
 
     async def check_ready(self, place: NodePlace, http: httpx.AsyncClient) -> None:
         await get_json(http, f"http://{place.listen['http']}/api/v1/raft/info")
+
+    async def maintain(self, operation: str, place: NodePlace, http: httpx.AsyncClient) -> None:
+        """Take snapshots of the key-value store and the metadata, and trim their logs."""
+        for group in ("kv", "metadata"):
+            await post(http, f"http://{place.listen['http']}/api/v1/raft/groups/{group}/snapshot?keep=0")
 
     async def status(self, place: NodePlace, http: httpx.AsyncClient, *, digest: bool) -> tuple[NodeStatus, ...]:
         info = await get_json(http, f"http://{place.listen['http']}/api/v1/raft/info")

@@ -42,6 +42,9 @@ others reach this node.  Nodes that talk by a second port too, say `gossip`, are
     term = "raft.term"            # optional, and likewise commit_index, last_applied
     # or command = ["mystore", "leader"]   its output is JSON; without `leader`, the leader's name
 
+    [maintenance]                 # optional: `seatrial explore` sends a POST request to each URL
+    snapshot = "http://{http_address}/snapshot"
+
     [endpoints]                   # optional: where clients go; your own client finds any name in `node.endpoints`
     http = "http://{http_address}"
     kafka = "{kafka_address}"
@@ -73,6 +76,7 @@ from seatrial.harness.cluster.driver import (
     NotReady,
     accepts,
     get_json,
+    post,
 )
 from seatrial.harness.cluster.errors import Unavailable
 from seatrial.harness.cluster.status import UP, NodeStatus
@@ -101,6 +105,7 @@ class TemplateDriver:
         self.ports: Mapping[str, int] = self._description["ports"]
         self.group = self.name
         self.tells_leader = "status" in self._description
+        self.maintenance = tuple(self._description.get("maintenance", ()))
         self.linked_ports = self._linked_ports()
         self.start_timeout = seconds(self._description.get("start_timeout", "0s")) or None
         self.failover_time = seconds(self._description.get("failover_time", "0s")) or None
@@ -202,6 +207,9 @@ class TemplateDriver:
             raise NoAnswer(f"no answer from {url}: {error or type(error).__name__}") from error
         if answer.status_code != 200:
             raise NotReady(f"HTTP status {answer.status_code} from {url}")
+
+    async def maintain(self, operation: str, place: NodePlace, http: httpx.AsyncClient) -> None:
+        await post(http, self._fill(self._description["maintenance"][operation], self._words(place)))
 
     async def status(self, place: NodePlace, http: httpx.AsyncClient, *, digest: bool) -> tuple[NodeStatus, ...]:
         how = self._description.get("status")

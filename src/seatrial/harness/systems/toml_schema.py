@@ -27,6 +27,7 @@ KEYS: Mapping[str, type] = {
     "failover_time": str,
     "files": dict,
     "critical_processes": list,
+    "maintenance": dict,
 }
 TABLES: Mapping[str, Mapping[str, type]] = {  # the tables whose keys are ours to name
     "peers": {"format": str, "separator": str, "include_self": bool},
@@ -87,6 +88,9 @@ def _problem(description: Mapping[str, Any]) -> str | None:
         kind = bool if key == "sessions" else str
         if not isinstance(value, kind):
             return f"[endpoints] {key} has to be {KINDS[kind]}, not {value!r}"
+    for name, url in description.get("maintenance", {}).items():
+        if not isinstance(url, str):
+            return f"[maintenance] {name} has to be a URL in quotes, not {url!r}"
     for name, content in description.get("files", {}).items():
         if not isinstance(content, str) and not (isinstance(content, dict) and list(content) == ["template"]):
             return f'[files] {name!r} has to be text in quotes, or {{ template = "FILE" }}'

@@ -47,6 +47,10 @@ class Driver:
     failover_time: ClassVar[float | None] = None
     clients: Mapping[str, type] = {}  # workload -> its client; the first is tried where none is named
 
+    # `seatrial explore` calls `maintain` with each of these names, and uses these options unless the user sets them.
+    maintenance: Sequence[str] = ()
+    explore_options: ClassVar[Mapping[str, Any]] = {}
+
     def __init__(self, version: str | None = None, options: Mapping[str, Any] | None = None) -> None:
         self.version = version
         self.options = dict(options or {})
@@ -89,6 +93,10 @@ class Driver:
     async def form(self, nodes: Sequence[Node]) -> None:
         """Join the nodes, where a command does that: called once, when all of them are ready."""
 
+    async def maintain(self, operation: str, node: Node) -> None:
+        """Run one of the `maintenance` operations, such as a snapshot or a compaction. It must not change any value."""
+        raise TypeError(f"{type(self).__name__} lists the maintenance operation {operation} but has no method maintain")
+
     async def leader(self, node: Node) -> int | None:
         """The id of the node that leads, as this one sees it; raise anything where it cannot say."""
         raise NoAnswer("this driver does not say who leads")
@@ -119,6 +127,8 @@ class UserDriver:
         if isinstance(self.critical_processes, str):
             raise ValueError(f"{type(brought).__name__}.critical_processes must be a list of names, not a string")
         self.clients = brought.clients
+        self.maintenance = brought.maintenance
+        self.explore_options = brought.explore_options
         self._packages = struct_of(dict(brought.packages()), Packages)
         self._found: Mapping[str, str] = {}
         self._configured: set[int] = set()
@@ -167,6 +177,9 @@ class UserDriver:
 
     async def form(self, places: Sequence[NodePlace]) -> None:
         await self._ask(self._brought.form, [place.as_node() for place in places])
+
+    async def maintain(self, operation: str, place: NodePlace, http: httpx.AsyncClient) -> None:
+        await self._ask(self._brought.maintain, operation, place.as_node())
 
     async def status(self, place: NodePlace, http: httpx.AsyncClient, *, digest: bool) -> tuple[NodeStatus, ...]:
         if not self.tells_leader:

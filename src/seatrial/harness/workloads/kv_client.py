@@ -62,7 +62,7 @@ class KvClient:
         match request.f:
             case "read":
                 completion, _ = await self._read(request)
-            case "write":
+            case "write" | "delete":
                 completion = await self._write(request, request.value, {})
             case "cas":
                 completion = await self._compare_and_set(request)
@@ -122,8 +122,9 @@ class KvClient:
         return completion
 
     async def _write_once(self, request: Request, value: Json, headers: Mapping[str, str]) -> Completion:
+        method, content = ("DELETE", None) if request.f == "delete" else ("PUT", self._payload.written(value))
         try:
-            node, response = await self._send("PUT", request, self._payload.written(value), headers)
+            node, response = await self._send(method, request, content, headers)
         except httpx.HTTPError as error:
             return self._after(error, request)
         if response.status_code in WRITTEN:

@@ -37,6 +37,9 @@ class Registers(Client):
     async def write(self, key: str, value: int) -> None:
         await self.redis.set(key, value)
 
+    async def delete(self, key: str) -> None:
+        await self.redis.delete(key)
+
     async def close(self) -> None:
         await self.redis.aclose()
 
@@ -89,6 +92,8 @@ class Redis(Driver):
     links = "per_destination"
     critical_processes = ("redis-server",)  # The server is a child of the sentinel.
     clients = {"kv": Registers, "txn": Lists, "queue": Queue, "stream": Stream}
+    maintenance = ("rewrite-aof",)
+    explore_options = {"appendfsync": "always"}
 
     def packages(self) -> dict[str, Any]:
         return {"debian": {"redis-server": "redis-server"}}
@@ -129,6 +134,12 @@ class Redis(Driver):
                 await sentinel.sentinel_monitor("main", first.peers[1].host, first.peers[1].port, len(nodes) // 2 + 1)
                 await sentinel.sentinel_set("main", "down-after-milliseconds", self.option("down_after_ms"))
                 await sentinel.sentinel_set("main", "failover-timeout", 2000)
+
+    async def maintain(self, operation: str, node: Node) -> None:
+        async with connected(node.address("peer")) as redis:
+            await redis.bgrewriteaof()
+            while (await redis.info("persistence"))["aof_rewrite_in_progress"]:
+                await asyncio.sleep(0.02)
 
     async def leader(self, node: Node) -> int | None:
         async with connected(node.address("sentinel")) as sentinel:

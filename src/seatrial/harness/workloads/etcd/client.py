@@ -12,6 +12,7 @@ from seatrial.harness.workloads.base import Completion, Request
 from seatrial.harness.workloads.etcd.gateway import (
     EtcdError,
     encode,
+    post,
     put,
     put_if_all_exist,
     put_of,
@@ -71,6 +72,9 @@ class EtcdClient:
                 return Completion(type=OpType.OK, value=self._value(found.get(key)), node=node)
             case "write":
                 applied = await self._write(base, key, request.value)
+            case "delete":
+                await post(self._http, base, "kv/deleterange", {"key": encode(key)})
+                applied = True
             case "cas":
                 old, new = request.value
                 compare = [{"key": encode(key), "target": "VALUE", "result": "EQUAL", "value": encode(str(old))}]

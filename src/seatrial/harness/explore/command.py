@@ -1,0 +1,166 @@
+"""`seatrial explore`: validates the options, shows progress, prints the verdict and returns the exit status."""
+
+from __future__ import annotations
+
+import json as json_library
+import re
+import sys
+import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from datetime import datetime
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import rich.console
+from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeElapsedColumn
+
+from seatrial.exit_status import EXIT_STATUS, INTERRUPTED, complain
+from seatrial.harness.cluster.errors import ClusterError, Unavailable
+from seatrial.harness.explore.bench import WorkloadFailed
+from seatrial.harness.explore.explorer import Limits, explore, replay
+from seatrial.harness.explore.plan import Entry
+from seatrial.harness.explore.records import MODES, PARTIAL, Experiment
+from seatrial.harness.explore.results import RECIPE, Recipe, format_finding, write_results
+from seatrial.harness.explore.target import Target
+from seatrial.harness.local.linux import disk_faults
+from seatrial.harness.report.console import PLAIN_LINE_EVERY_S
+from seatrial.harness.report.junit import junit
+from seatrial.harness.rundir import RunDirectory, client_log_of
+from seatrial.harness.trial.dask_runner import NoWorkers
+from seatrial.harness.trial.model import BadTrial
+from seatrial.harness.trial.run_command import require_place_for_junit
+from seatrial.harness.workloads.base import Unsupported
+from seatrial.inputs import cancellation, plugins
+from seatrial.inputs.suggestions import unknown
+
+DETAILS_SHOWN = 2
+OPERATIONS_RANGE = range(3, 10_001)
+JOBS_RANGE = range(1, 65)
+
+
+def explore_command(
+    target: Target, limits: Limits, *, nodes: int, out: Path | None, json: bool, junit_file: Path | None
+) -> int:
+    """Explore a system and return the exit status. Raises BadTrial for invalid options."""
+    _validate(target, limits, nodes)
+    name = re.sub(r"[^\w.-]+", "-", Path(target.system).name)
+    root = out or Path("runs") / f"{datetime.now():%Y%m%d-%H%M%S}-explore-{name}"
+    if root.exists() and (not root.is_dir() or any(root.iterdir())):
+        raise BadTrial(f"{root} is not an empty directory; give another --out")
+
+    def run() -> dict[str, Any]:
+        _require_support(target)
+        root.mkdir(parents=True, exist_ok=True)
+        if not json:
+            options = ", ".join(f"{key}={value}" for key, value in target.effective_options().items())
+            print(f"exploring {target.driver().name}" + (f" with {options}" if options else ""), file=sys.stderr)
+        with client_log_of(RunDirectory(root)), _progress_bar(quiet=json) as progress:
+            result = cancellation.run(explore(target, limits, progress))
+        return write_results(result, limits.modes, root)
+
+    return _conclude(run, json=json, junit_file=junit_file)
+
+
+def replay_command(directory: Path, *, json: bool, junit_file: Path | None) -> int:
+    """Repeat a finding on the program as it is now. Raises BadTrial if the directory holds no finding."""
+    try:
+        recipe = msgspec.json.decode((directory / RECIPE).read_bytes(), type=Recipe)
+    except (OSError, msgspec.DecodeError) as error:
+        raise BadTrial(f"--replay needs a finding's directory, such as runs/NAME/findings/1: {error}") from error
+    if not recipe.trail or any(fault.mode not in MODES for fault in recipe.trail):
+        raise BadTrial(f"{directory / RECIPE} must list faults with the modes {', '.join(MODES)}")
+
+    def run() -> dict[str, Any]:
+        _require_support(recipe.target)
+        with client_log_of(RunDirectory(directory)):
+            outcome = cancellation.run(replay(recipe.target, Experiment(trail=recipe.trail)))
+        if outcome.error or not outcome.reached:
+            raise WorkloadFailed(outcome.error or "the node no longer performs the operation of this finding")
+        anomalies = [{"name": one.kind, "message": text} for one in outcome.symptoms for text in one.details]
+        recurs = any(one.kind == recipe.symptom for one in outcome.symptoms)
+        summary = f"Reproduced: {recipe.description}" if recurs else "The finding did not recur."
+        lines = [summary, *(f"   {one['name']}: {one['message']}" for one in anomalies)]
+        is_remark = recipe.trail[-1].mode == "posix" or all(one.kind == PARTIAL for one in outcome.symptoms)
+        validity = "VALID" if is_remark or not anomalies else "INVALID"
+        return {"validity": validity, "summary": "\n".join(lines), "anomalies": anomalies, "replay": str(directory)}
+
+    return _conclude(run, json=json, junit_file=junit_file)
+
+
+def _validate(target: Target, limits: Limits, nodes: int) -> None:
+    if nodes != 1:
+        raise BadTrial(f"--nodes {nodes}: explore tests a single node; use `seatrial run` for faults in a cluster")
+    for flag, value, allowed in (
+        ("operations", target.operations, OPERATIONS_RANGE),
+        ("jobs", limits.jobs, JOBS_RANGE),
+    ):
+        if value not in allowed:
+            raise BadTrial(f"--{flag} {value}: give a number from {allowed[0]} to {allowed[-1]}")
+    if target.seed < 0:
+        raise BadTrial(f"--seed {target.seed}: give 0 or more")
+    if limits.budget_s <= 0:
+        raise BadTrial("--budget must be longer than 0 s")
+    for mode in limits.modes or ("",):
+        if mode not in MODES:
+            raise BadTrial(unknown("fault mode", mode, MODES))
+
+
+def _require_support(target: Target) -> None:
+    try:
+        target.new_workload()
+    except ValueError as error:
+        raise BadTrial(str(error)) from error
+    if (reason := disk_faults.unavailable()) is not None:
+        raise Unavailable(reason)
+
+
+def _conclude(run: Callable[[], dict[str, Any]], *, json: bool, junit_file: Path | None) -> int:
+    require_place_for_junit(junit_file)
+    try:
+        verdict = run()
+    except (WorkloadFailed, ClusterError, Unsupported, NoWorkers, plugins.BadExtension) as error:
+        verdict = {"validity": "UNKNOWN", "reason": f"could not explore: {error}"}
+    except KeyboardInterrupt:
+        verdict = {"validity": "UNKNOWN", "reason": INTERRUPTED}
+    if junit_file is not None:
+        junit_file.write_bytes(junit(verdict))
+    if json:
+        print(json_library.dumps(verdict))
+    elif "summary" in verdict:
+        print(re.sub(r"[\x00-\x09\x0b-\x1f\x7f-\x9f]", " ", "\n".join(_format_verdict(verdict))))
+    return EXIT_STATUS[verdict["validity"]] if "summary" in verdict else complain(verdict["reason"])
+
+
+def _format_verdict(verdict: Mapping[str, Any]) -> Iterator[str]:
+    yield f"{verdict['validity']}  {verdict['summary']}"
+    for number, finding in enumerate(verdict.get("findings", ()), 1):
+        yield f"\n{number}. " + "\n".join(format_finding(finding, limit=DETAILS_SHOWN))
+    if "report" in verdict:
+        yield ""
+        yield from (f"remark  {remark['description']}" for remark in verdict["remarks"])
+        yield from (f"note    {note}" for note in verdict["notes"])
+        yield f"report  {verdict['report']}"
+
+
+@contextmanager
+def _progress_bar(*, quiet: bool) -> Iterator[Callable[[str, Sequence[Entry]], None]]:
+    """Provide a callback that draws a bar on a terminal, and prints an occasional line elsewhere."""
+    console = rich.console.Console(file=sys.stderr, quiet=quiet)
+    columns = (TextColumn("{task.description}"), BarColumn(), MofNCompleteColumn(), TimeElapsedColumn())
+    printed = ("", 0.0)
+    with Progress(*columns, console=console, transient=True, disable=not console.is_terminal) as bar:
+        task = bar.add_task("", total=None)
+
+        def show(phase: str, entries: Sequence[Entry]) -> None:
+            nonlocal printed
+            outcomes = [entry.outcome for entry in entries if entry.outcome is not None]
+            text = f"{phase}, {sum(bool(one.symptoms) for one in outcomes)} failed" if entries else phase
+            bar.update(task, description=text, completed=len(outcomes), total=len(entries) or None)
+            due = phase != printed[0] or time.monotonic() - printed[1] >= PLAIN_LINE_EVERY_S
+            if due and not console.is_terminal:
+                printed = (phase, time.monotonic())
+                console.out(f"{text}: {len(outcomes)} of {len(entries)} experiments" if entries else text)
+
+        yield show

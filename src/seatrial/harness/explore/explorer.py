@@ -1,0 +1,262 @@
+"""An exploration from the recording to the confirmed findings."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import math
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterator, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager
+from dataclasses import dataclass, field, replace
+from functools import partial
+from typing import TypeVar
+
+import msgspec
+
+from seatrial.harness.explore.bench import Bench, WorkloadFailed, open_bench
+from seatrial.harness.explore.experiments import run_batch, run_experiment
+from seatrial.harness.explore.findings import Failure, Finding, group
+from seatrial.harness.explore.logs import routine_patterns
+from seatrial.harness.explore.plan import Entry, Plan
+from seatrial.harness.explore.records import MODES, NOT_SITES, UNAVAILABLE, Experiment, Incarnation, Outcome
+from seatrial.harness.explore.target import Target
+from seatrial.harness.local.persistence import Tree
+from seatrial.harness.trial.dask_runner import on_workers
+
+T = TypeVar("T")
+TIMEOUT_MIN_S = 2.0
+TIMEOUT_FACTOR = 4  # An experiment may take this many times as long as the baseline recovery.
+CONFIRMATION_FACTOR = 5  # A confirmation waits this many times longer again, so that a slow start is not a finding.
+CONFIRMATION_GRACE_S = 60.0
+BATCH = 8  # Experiments per Dask task.
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Limits:
+    """The fault modes to explore, and the resources to use."""
+
+    modes: Collection[str] = tuple(MODES)
+    budget_s: float = math.inf
+    jobs: int = 1
+    on: str | None = None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Confirmation:
+    """The second observation of a failure."""
+
+    how: str
+    outcome: Outcome
+    file_systems: str
+
+
+@dataclass(slots=True, kw_only=True)
+class Exploration:
+    """The result of an exploration."""
+
+    target: Target
+    recorded: Incarnation
+    plan: Plan
+    version: str | None
+    command: Sequence[str]  # The node's command line, with $DATA in place of its directory.
+    findings: list[Finding] = field(default_factory=list)
+    confirmations: dict[tuple[Entry, str], Confirmation] = field(default_factory=dict)
+    notes: list[str] = field(default_factory=list)
+    routine: frozenset[str] = frozenset()  # The patterns of the error lines that a healthy node logs.
+    seconds: float = 0.0
+
+    def confirmation(self, finding: Finding) -> Confirmation | None:
+        return self.confirmations.get((finding.first.entry, finding.first.symptom.kind))
+
+
+async def explore(target: Target, limits: Limits, progress: Callable[[str, Sequence[Entry]], None]) -> Exploration:
+    """Explore a target. Raises WorkloadFailed or ClusterError if the workload cannot be recorded."""
+    began = time.monotonic()
+    async with AsyncExitStack() as stack:
+        progress("recording", ())
+        home = await stack.enter_async_context(_probed_bench(target))
+        recorded = await _record(home)
+        plan = Plan(recorded, limits.modes)
+        version, command = home.cluster.driver.version, home.command_line()
+        result = Exploration(target=home.target, recorded=recorded, plan=plan, version=version, command=command)
+        result.notes += recorded.problems
+        others = limits.jobs - 1 or (limits.on is not None)
+        benches = [home, *[await stack.enter_async_context(open_bench(home.target)) for _ in range(others)]]
+        explorer = _Explorer(result, benches, began + limits.budget_s, progress)
+        portable = await explorer.run_baseline()
+        if limits.on is not None and portable:
+            await explorer.run_on_workers(limits.on)
+        else:
+            await explorer.run_queue(benches[: limits.jobs] if portable else [home])
+        await explorer.confirm_findings(benches[: limits.jobs] if portable else [home])
+    result.seconds = time.monotonic() - began
+    return result
+
+
+async def replay(target: Target, experiment: Experiment) -> Outcome:
+    """Run the workload again and inject the faults of a finding."""
+    async with open_bench(target) as bench:
+        return await run_experiment(bench, experiment.from_scratch(), min(bench.full_timeout, 10.0))
+
+
+@asynccontextmanager
+async def _probed_bench(target: Target) -> AsyncIterator[Bench]:
+    async with open_bench(target) as bench:
+        if target.workload_name() == "kv":
+            bench.target = msgspec.structs.replace(target, abilities=await bench.probe())
+        yield bench
+
+
+async def _record(bench: Bench) -> Incarnation:
+    recorded = await bench.run_workload(None, bench.full_timeout, reads=True)
+    if different := Tree(recorded.operations).differences(bench.directory):
+        reasons = "".join(f"; {problem}" for problem in recorded.problems)
+        raise WorkloadFailed(f"the recording does not reproduce these files: {', '.join(different[:5])}{reasons}")
+    if all(operation.external or operation.kind in NOT_SITES for operation in recorded.operations):
+        raise WorkloadFailed("the node wrote no file below its data directory, so there is no crash point")
+    return recorded
+
+
+class _Explorer:
+    def __init__(
+        self,
+        result: Exploration,
+        benches: Sequence[Bench],
+        deadline: float,
+        progress: Callable[[str, Sequence[Entry]], None],
+    ) -> None:
+        self._result = result
+        self._plan = result.plan
+        self._benches = benches
+        self._deadline = deadline
+        self._progress = progress
+        self._timeout = self._long_timeout = benches[0].full_timeout
+
+    async def run_baseline(self) -> bool:
+        """Recover once to calibrate the timeouts, and return whether crash states also work on other benches."""
+        baseline = self._plan.baseline
+        outcome = await run_experiment(self._benches[0], baseline.experiment, self._timeout)
+        self._result.routine = routine_patterns(self._result.recorded.log)
+        if outcome.recovery is not None and not _kinds(outcome).intersection(UNAVAILABLE):
+            self._result.routine |= routine_patterns(outcome.recovery.log)
+        self._timeout = min(self._timeout, max(TIMEOUT_MIN_S, TIMEOUT_FACTOR * outcome.seconds))
+        self._long_timeout = min(self._long_timeout, CONFIRMATION_FACTOR * self._timeout)
+        self._plan.complete(baseline, outcome)
+        if len(self._benches) == 1:
+            return True
+        moved = await run_experiment(self._benches[1], baseline.experiment, self._long_timeout)
+        portable = not moved.error and _kinds(moved) <= _kinds(outcome)
+        if not portable:
+            self._result.notes.append(
+                "The node's files depend on its address or path, so one experiment ran at a time."
+            )
+        return portable
+
+    def _next(self) -> Entry | None:
+        return self._plan.pop() if time.monotonic() < self._deadline else None
+
+    def _complete(self, entry: Entry, outcome: Outcome) -> None:
+        self._plan.complete(entry, outcome)
+        self._progress("exploring", self._plan.entries)
+
+    async def run_queue(self, benches: Sequence[Bench]) -> None:
+        async def run(bench: Bench, entry: Entry) -> None:
+            outcome = await run_experiment(bench, entry.experiment, self._timeout)
+            if outcome.error or not outcome.reached:  # A busy machine can cause either, so it gets a second attempt.
+                outcome = await run_experiment(bench, entry.experiment, self._long_timeout)
+            self._complete(entry, outcome)
+
+        await _share(benches, self._next, run)
+
+    async def run_on_workers(self, scheduler: str) -> None:
+        try:
+            await asyncio.to_thread(self._feed_workers, scheduler)
+        except asyncio.CancelledError:
+            self._deadline = 0  # The thread ends when the running batches do.
+            raise
+
+    def _feed_workers(self, scheduler: str) -> None:
+        """Run the queue on Dask. The outer loop continues with the sites that the last batches revealed."""
+        function = partial(run_batch, self._result.target.with_absolute_paths(), self._long_timeout)
+        waiting: dict[int, Entry] = {}
+
+        def batches() -> Iterator[list[Experiment]]:
+            while batch := list(itertools.islice(iter(self._next, None), BATCH)):
+                waiting.update((id(entry.experiment), entry) for entry in batch)
+                yield [entry.experiment for entry in batch]
+
+        while first := next(remaining := batches(), None):
+            for experiments, outcomes in on_workers(scheduler, function, itertools.chain([first], remaining), ahead=1):
+                for experiment, outcome in zip(experiments, outcomes, strict=True):
+                    self._complete(waiting.pop(id(experiment)), outcome)
+
+    async def confirm_findings(self, benches: Sequence[Bench]) -> None:
+        """Repeat the first failure of each group. If it does not recur, regroup and try the next one."""
+        result = self._result
+        deadline = max(self._deadline, time.monotonic()) + CONFIRMATION_GRACE_S
+        while True:
+            self._progress("confirming", self._plan.entries)
+            result.findings = group(self._plan.entries, result.routine)
+            todo = [one.first for one in result.findings if not one.first.is_remark and not result.confirmation(one)]
+            if not todo or time.monotonic() > deadline:
+                return
+            await _share(benches, partial(next, iter(todo), None), self._confirm)
+
+    async def _confirm(self, bench: Bench, failure: Failure) -> None:
+        entry, kind = failure.entry, failure.symptom.kind
+        experiment = entry.experiment
+        live = all(MODES[fault.mode].certainty == "certain" for fault in experiment.trail)
+        how = "on a live process and its real directory" if live else "in a new recording, with the persistence model"
+        outcome = await run_experiment(bench, experiment.from_scratch(), self._long_timeout)
+        if kind not in _kinds(outcome):
+            how = "by repeating the experiment; a new run from the first boot did not show it"
+            outcome = await run_experiment(bench, experiment, self._long_timeout)
+        else:
+            experiment = experiment.from_scratch()
+        if kind in _kinds(outcome):
+            file_systems = await self._file_systems(bench, experiment, kind)
+            self._result.confirmations[entry, kind] = Confirmation(how=how, outcome=outcome, file_systems=file_systems)
+            return
+        assert entry.outcome is not None
+        others = [symptom for symptom in entry.outcome.symptoms if symptom.kind != kind]
+        if kind in UNAVAILABLE and outcome.reached and not outcome.error:  # The node was only slow.
+            entry.outcome = outcome
+        else:
+            error = f"{kind} was observed once and did not recur: {failure.symptom.details[0]}"
+            entry.outcome = replace(entry.outcome, symptoms=others, error=error)
+
+    async def _file_systems(self, bench: Bench, experiment: Experiment, kind: str) -> str:
+        strongest = max((fault.mode for fault in experiment.trail), key=list(MODES).index)
+        if strongest in ("power", "rollback"):
+            protected = replace(experiment.from_scratch(), auto_da_alloc=True)
+            outcome = await run_experiment(bench, protected, self._long_timeout)
+            if outcome.reached and not outcome.error and kind not in _kinds(outcome) and experiment.state is None:
+                return "ext4 with noauto_da_alloc, and others that do not flush a file when it replaces another"
+        return MODES[strongest].file_systems
+
+
+def _kinds(outcome: Outcome) -> set[str]:
+    return {symptom.kind for symptom in outcome.symptoms}
+
+
+async def _share(
+    benches: Sequence[Bench], take: Callable[[], T | None], run: Callable[[Bench, T], Awaitable[None]]
+) -> None:
+    """Run items on idle benches until none is left. A running item may make more of them available."""
+    idle = list(benches)
+    running: dict[asyncio.Future[None], Bench] = {}
+    try:
+        while True:
+            while idle and (item := take()) is not None:
+                bench = idle.pop(0)
+                running[asyncio.ensure_future(run(bench, item))] = bench
+            if not running:
+                return
+            for task in (await asyncio.wait(running, return_when=asyncio.FIRST_COMPLETED))[0]:
+                idle.append(running.pop(task))
+                task.result()
+    finally:
+        for task in running:
+            task.cancel()
+        await asyncio.gather(*running, return_exceptions=True)

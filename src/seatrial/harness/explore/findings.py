@@ -1,0 +1,159 @@
+"""Groups failed experiments by their probable cause, so that one bug is reported once and hides no other."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+from dataclasses import dataclass, field
+from functools import cached_property
+
+from seatrial.harness.explore.logs import complaint_in, pattern_of
+from seatrial.harness.explore.plan import Entry
+from seatrial.harness.explore.records import (
+    CHANGES,
+    NO_SERVICE,
+    NO_START,
+    NO_WRITES,
+    PARTIAL,
+    RANK,
+    STEADY,
+    UNAVAILABLE,
+    Fault,
+    State,
+    Symptom,
+)
+from seatrial.harness.explore.registers import CORRUPT, LOST, RESURRECTED
+from seatrial.harness.local.persistence import Operation
+
+CONSEQUENCES = {
+    NO_START: "the node does not start",
+    NO_SERVICE: "the node starts but does not serve its data",
+    NO_WRITES: "the node rejects new writes",
+    LOST: "acknowledged writes are lost",
+    RESURRECTED: "deleted data comes back",
+    CORRUPT: "the node returns a value that was never written",
+    PARTIAL: "the node temporarily serves incomplete data",
+}
+
+
+@dataclass(eq=False)
+class Failure:
+    """One symptom of one experiment."""
+
+    entry: Entry
+    symptom: Symptom
+    complaint: str = ""  # The pattern of the error that the node logged at its last start.
+
+    @property
+    def fault(self) -> Fault:
+        return self.entry.experiment.trail[-1]
+
+    @property
+    def is_remark(self) -> bool:
+        return self.fault.mode == "posix" or self.symptom.kind == PARTIAL
+
+    @property
+    def is_side_effect(self) -> bool:
+        """Whether the experiment has a more important symptom. A rollback, for example, also undoes deletions."""
+        symptoms = self.entry.outcome.symptoms if self.entry.outcome else ()
+        return self.symptom is not min(symptoms, key=lambda one: one.kind != LOST)
+
+    @cached_property
+    def damaged(self) -> frozenset[str]:
+        """The labels of the files that lost operations in the crash."""
+        state = self.entry.outcome.state if self.entry.outcome else None
+        return (
+            frozenset(one.label.split(" ", 1)[1].split(" -> ")[0] for one in dropped(state)) if state else frozenset()
+        )
+
+
+@dataclass(eq=False)
+class Finding:
+    """Failures with one probable cause. The first has the weakest fault at the earliest site."""
+
+    failures: list[Failure] = field(default_factory=list)
+
+    @property
+    def first(self) -> Failure:
+        return self.failures[0]
+
+    def describe(self) -> str:
+        faults = " and then ".join(fault.describe() for fault in self.first.entry.experiment.trail)
+        kind = self.first.symptom.kind
+        return f"{CONSEQUENCES.get(kind, f'the history shows the anomaly {kind}').capitalize()} after {faults}."
+
+    def explains(self, failure: Failure) -> bool:
+        """Return whether a failure under the same or a stronger fault probably has this finding's cause."""
+        first, symptom = self.first, failure.symptom
+        # One dropped or failed operation can lose a write at one site and a deletion at another.
+        both_data = first.fault.mode != "kill" and {symptom.kind, first.symptom.kind} <= {LOST, RESURRECTED}
+        if symptom.kind != first.symptom.kind and not both_data:
+            return False
+        if failure.is_remark or first.is_remark:
+            return failure.is_remark
+        if symptom.kind in UNAVAILABLE and first.complaint and failure.complaint == first.complaint:
+            return True
+        if first.fault.mode == "kill":
+            return self._explains_by_kill(failure)
+        if first.fault.is_error:
+            same_loss = failure.fault.at.phase == first.fault.at.phase and symptom.facts == first.symptom.facts
+            return failure.fault.is_error and (failure.fault.at.label == first.fault.at.label or same_loss)
+        return bool(first.damaged & failure.damaged)
+
+    def _explains_by_kill(self, failure: Failure) -> bool:
+        fault, facts = failure.fault, failure.symptom.facts
+        kills = [one for one in self.failures if one.fault.mode == "kill" and one.symptom.kind == failure.symptom.kind]
+        known = frozenset(fact for one in kills for fact in one.symptom.facts)
+        phases = {one.fault.at.phase for one in kills}
+        # A bug that a kill shows in steady state also shows after any other fault, with a loss of the same size.
+        steady = STEADY in phases or (fault.mode == "kill" and fault.at.phase == STEADY)
+        if steady and facts and any(abs(len(facts) - len(one.symptom.facts)) <= 1 for one in kills):
+            return True
+        if fault.is_error:
+            return False
+        if fault.mode == "kill" and not facts and failure.complaint != self.first.complaint:
+            return _file(fault) == _file(self.first.fault)
+        if fault.mode == "kill":
+            return fault.at.phase in phases or bool(facts & known)
+        return facts <= known and (bool(facts) or any(one.fault.at == fault.at for one in kills))
+
+
+def group(entries: Iterable[Entry], routine: Collection[str]) -> list[Finding]:
+    """Return the findings, and then the remarks. `routine` holds the log patterns of a healthy node."""
+    failures = [
+        Failure(entry, symptom, pattern_of(complaint_in(entry.outcome.logs[-1][1], routine)))
+        for entry in entries
+        if entry.outcome
+        for symptom in entry.outcome.symptoms
+    ]
+    failures.sort(key=_strength)
+    findings: list[Finding] = []
+    by_entry: dict[Entry, Finding] = {}  # A side effect that nothing else explains joins its main symptom.
+    for failure in failures:
+        finding = next((one for one in findings if one.explains(failure)), None) or by_entry.get(failure.entry)
+        if finding is None:
+            findings.append(finding := Finding())
+        finding.failures.append(failure)
+        by_entry[failure.entry] = finding
+    return findings
+
+
+def dropped(state: State) -> list[Operation]:
+    """Return the operations before a crash that did not reach the disk completely."""
+    kept = {id(operation) for operation in state.operations}
+    return [one for one in state.before if id(one) not in kept and one.kind in CHANGES and not one.error]
+
+
+def _strength(failure: Failure) -> tuple[int, ...]:
+    ranks = [RANK[fault.mode] for fault in failure.entry.experiment.trail]
+    return (
+        failure.is_side_effect,
+        failure.is_remark,
+        max(ranks),
+        len(ranks),
+        len(failure.damaged),
+        failure.entry.position,
+    )
+
+
+def _file(fault: Fault) -> str:
+    return fault.at.label.split(" ", 1)[-1]

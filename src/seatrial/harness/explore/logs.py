@@ -1,0 +1,26 @@
+"""Finds the line of a node's log that is most likely to explain a failure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection
+from typing import Final
+
+COMPLAINT: Final = re.compile(r"(?i)panic|fatal|error|exception|corrupt|\b(ERR|FTL|WRN|bad)\b")
+LINE_MAX: Final = 400
+
+
+def pattern_of(line: str) -> str:
+    """Return a line without its times, counters and identifiers."""
+    return re.sub(r"[0-9a-f]*\d[0-9a-f]*", "#", line.strip())[:LINE_MAX]
+
+
+def routine_patterns(log: str) -> frozenset[str]:
+    """Return the patterns of the error lines in the log of a healthy run."""
+    return frozenset(pattern_of(line) for line in log.splitlines() if COMPLAINT.search(line))
+
+
+def complaint_in(log: str, routine: Collection[str] = ()) -> str:
+    """Return the last error line whose pattern is not routine, or an empty string."""
+    lines = (line for line in reversed(log.splitlines()) if COMPLAINT.search(line))
+    return next((line.strip()[:LINE_MAX] for line in lines if pattern_of(line) not in routine), "")

@@ -1,0 +1,175 @@
+"""Turns recorded incarnations into sites, and sites into a queue of experiments without duplicates."""
+
+from __future__ import annotations
+
+import heapq
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import dataclass, field
+
+from seatrial.harness.explore.records import (
+    CHANGES,
+    MODES,
+    NOT_SITES,
+    RANK,
+    RECOVERED,
+    RECOVERY,
+    SHUTDOWN,
+    SYNC_THEN_POWER,
+    UNAVAILABLE,
+    Experiment,
+    Fault,
+    Incarnation,
+    Outcome,
+    Point,
+    Site,
+    State,
+)
+from seatrial.harness.local.persistence import Tree
+from seatrial.history import OpType
+
+DEPTH = 2  # A trail has at most one fault in the workload and one in the recovery from it.
+ERROR_NTH_MAX = 8  # A later occurrence has more data at risk, but takes longer to reach.
+POSIX_FAILURES_MAX = 5  # One unsynced directory fails at every site, and each failure may cost a timeout.
+
+
+@dataclass(slots=True, eq=False)
+class Entry:
+    """An experiment, the cells of the coverage map that it decides, and its outcome once it has run."""
+
+    experiment: Experiment
+    position: int
+    cells: list[tuple[Site, str]] = field(default_factory=list)
+    outcome: Outcome | None = None
+    skipped: bool = False
+
+
+class Plan:
+    """The queue. It grows as recoveries reveal new sites."""
+
+    def __init__(self, recorded: Incarnation, modes: Collection[str]) -> None:
+        self.entries: list[Entry] = []
+        self.sites: dict[Site, None] = {}
+        self._modes = [mode for mode in MODES if mode in modes]
+        self._queue: list[tuple[int, int, Entry]] = []
+        self._by_state: dict[tuple[object, ...], Entry] = {}
+        self._crashed: set[tuple[object, ...]] = set()
+        self._failed: set[tuple[str, str]] = set()
+        self._posix_failures = 0
+        self.baseline = self._baseline(recorded)
+        self._add(recorded, None, frozenset())
+
+    def pop(self) -> Entry | None:
+        """Return the most promising experiment that has not run."""
+        while self._queue:
+            entry = heapq.heappop(self._queue)[2]
+            entry.skipped = entry.experiment.mode == "posix" and self._posix_failures >= POSIX_FAILURES_MAX
+            if not entry.skipped:
+                return entry
+        return None
+
+    def complete(self, entry: Entry, outcome: Outcome) -> None:
+        """Store an outcome, and queue the new sites of its recovery."""
+        experiment, recovery = entry.experiment, outcome.recovery
+        self._posix_failures += experiment.mode == "posix" and bool(outcome.symptoms)
+        served = recovery is not None and not any(one.kind in UNAVAILABLE for one in recovery.symptoms)
+        if recovery is not None and served and len(experiment.trail) < DEPTH and experiment.mode != "posix":
+            known = frozenset(fact for symptom in recovery.symptoms for fact in symptom.facts)
+            parent = Experiment(trail=experiment.trail, state=outcome.state)
+            self._add(recovery, parent, known)
+        # A passed experiment does not need its records any more, and there may be thousands.
+        entry.outcome = (
+            outcome if outcome.symptoms or outcome.error else Outcome(reached=outcome.reached, seconds=outcome.seconds)
+        )
+
+    def _baseline(self, recorded: Incarnation) -> Entry:
+        """Return a kill at the end of the workload. Its recovery reads the most data, so it runs first."""
+        points = _crash_points(recorded)
+        index = max((index for index, point in points.items() if point.phase != SHUTDOWN), default=max(points))
+        state = recorded.crash(index + 1, "kill")
+        assert state is not None
+        entry = Entry(Experiment(trail=(_crash("kill", index, points),), state=state, records_reads=True), index)
+        self.entries.append(entry)
+        self._by_state[_identity(state)] = entry
+        return entry
+
+    def _add(self, run: Incarnation, parent: Experiment | None, inherited: frozenset[tuple[object, ...]]) -> None:
+        points, trail = _crash_points(run), () if parent is None else parent.trail
+        site_of, previous = {}, "start"
+        occurrences: dict[tuple[object, ...], list[int]] = {}
+        for index, point in points.items():
+            site_of[index] = site = Site(point.phase, previous, point.label)
+            previous = point.label
+            occurrences.setdefault((site, *_context(run, index)), []).append(index)
+        new = {key: indexes for key, indexes in occurrences.items() if key not in self._crashed}
+        self._crashed.update(new)
+        self.sites.update(dict.fromkeys(site_of.values()))
+        for mode in (mode for mode in self._modes if not MODES[mode].fails):
+            for indexes in new.values():
+                # The last occurrence at which the mode applies has the most data to lose.
+                states = ((index, run.crash(index + 1, mode)) for index in reversed(indexes))
+                for index, state in states:
+                    if state is not None:
+                        faults = (*trail, _crash(mode, index, points))
+                        self._add_crash(
+                            Experiment(trail=faults, state=state, inherited=inherited), index, site_of[index]
+                        )
+                        break
+        for index, fault in self._errors(run):
+            site = site_of.get(index, Site(fault.at.phase, "", fault.at.label))
+            self.sites[site] = None
+            start = None if parent is None else parent.state
+            experiment = Experiment(trail=(*trail, fault), state=start, pending=(fault,), inherited=inherited)
+            priority = 1 if fault.at.phase == RECOVERY else 4 + (fault.mode == SYNC_THEN_POWER)
+            self._push(Entry(experiment, index, [(site, fault.mode)]), priority)
+
+    def _add_crash(self, experiment: Experiment, index: int, site: Site) -> None:
+        assert experiment.state is not None
+        identity, mode = _identity(experiment.state), experiment.mode
+        twin = self._by_state.get(identity)
+        if twin is None or (twin.experiment.mode == "posix" and mode != "posix"):
+            twin = self._by_state[identity] = Entry(experiment, index)
+            # Most findings are next to a change of names, and a budget may end the queue early.
+            names = any(label.split()[0] in CHANGES - {"write"} for label in site[1:])
+            base = {"kill": 0, "hole": 4, "posix": 9}.get(mode, 2)
+            self._push(twin, base + (0 if names else 2) + 2 * (len(experiment.trail) - 1))
+        twin.cells.append((site, mode))
+
+    def _errors(self, run: Incarnation) -> Iterator[tuple[int, Fault]]:
+        occurrences: dict[tuple[str, str], list[tuple[int, Point]]] = {}
+        for index, point in run.points().items():
+            if point.phase != RECOVERED and point[:2] not in self._failed:
+                occurrences.setdefault(point[:2], []).append((index, point))
+        self._failed.update(occurrences)
+        for (phase, _), found in occurrences.items():
+            chosen = dict((found[0], found[-1]) if phase == RECOVERY else [found[min(len(found) // 2, ERROR_NTH_MAX)]])
+            for index, point in chosen.items():
+                for mode in self._modes:
+                    if run.operations[index].kind in MODES[mode].fails:
+                        yield index, Fault(mode, point)
+
+    def _push(self, entry: Entry, priority: int) -> None:
+        self.entries.append(entry)
+        heapq.heappush(self._queue, (priority * len(RANK) + RANK[entry.experiment.mode], len(self.entries), entry))
+
+
+def _crash_points(run: Incarnation) -> dict[int, Point]:
+    """Return the operations after which a crash can leave a different state."""
+    return {index: point for index, point in run.points().items() if run.operations[index].kind not in NOT_SITES}
+
+
+def _crash(mode: str, index: int, points: Mapping[int, Point]) -> Fault:
+    return Fault(mode, points[index], next((point for later, point in points.items() if later > index), None))
+
+
+def _context(run: Incarnation, index: int) -> tuple[str, bool]:
+    """Return the client operation that was sent last, and whether it is acknowledged before the next file operation."""
+    step = next((step for step in reversed(run.steps) if step.sent <= index), None)
+    if step is None or run.operations[index].phase == RECOVERY:
+        return "", False
+    return step.request.f, step.completion.type is OpType.OK and step.answered <= index + 1
+
+
+def _identity(state: State) -> tuple[object, ...]:
+    """Return a key that is equal for equal directories with equal expectations."""
+    outcomes = "".join(step.completion.type.value[0] for step in state.steps)
+    return Tree(state.operations).fingerprint(), state.set_up, outcomes

@@ -1,0 +1,176 @@
+"""The default workload of an exploration: one client writes, overwrites and deletes registers.
+
+The history holds small numbers. The store receives each number padded with digits, so that writes cross page
+boundaries and reach rotation thresholds. A probe finds out whether the store supports long values and deletion.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from typing import Any, Final
+
+from seatrial.checkers.base import Anomaly, Checker, Evidence, Validity, Verdict
+from seatrial.env import Rng
+from seatrial.harness.workloads.base import Client, Completion, Endpoint, Generator, Request
+from seatrial.harness.workloads.detect_protocol import Dialect, with_http
+from seatrial.harness.workloads.etcd.client import EtcdClient
+from seatrial.harness.workloads.kv_client import KvClient
+from seatrial.harness.workloads.node_choice import NodeChoice
+from seatrial.harness.workloads.payload import Payload
+from seatrial.harness.workloads.user_client import Client as UserClient
+from seatrial.harness.workloads.user_client import Session
+from seatrial.history import Json, Op, OpType
+
+DIGITS: Final = (4000, 40, 300, 900, 2500, 4000)  # Python converts at most 4,300 digits between int and str.
+HOT_KEYS: Final = 6
+NEW_KEY_EVERY: Final = 5
+DELETE_EVERY: Final = 7
+LOST, RESURRECTED, CORRUPT = "lost-write", "resurrected", "corrupt-value"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Abilities:
+    """The protocol of a store and the optional operations that it supports."""
+
+    dialect: Dialect | None = None
+    long_values: bool = False
+    deletes: bool = False
+
+
+class Registers:
+    """The workload. It implements `workloads.base.Workload` for a single client."""
+
+    name = "kv"
+    clients = 1
+    rate = 0.0
+
+    def __init__(self, kind: type[UserClient] | None, abilities: Abilities, seed: int) -> None:
+        self._kind = kind
+        self._abilities = abilities
+        self._rng = Rng(seed).child("sizes")
+        self._keys: dict[str, None] = {"kv.0": None}
+        self._count = 0
+
+    async def setup(self, endpoints: Sequence[Endpoint], *, timeout: float) -> None:
+        """Do nothing, because registers exist without being created."""
+
+    def generator(self, rng: Rng) -> Generator:
+        return self
+
+    def next(self, client: int) -> Request:
+        """Return the next write. Consecutive writes use different keys, so that they do not hide a recent loss."""
+        number = self._count = self._count + 1
+        key = f"kv.once{number}" if number % NEW_KEY_EVERY == 1 else f"kv.{number % HOT_KEYS}"
+        deletes = self._abilities.deletes and number % DELETE_EVERY == 0 and key in self._keys
+        self._keys[key] = None
+        return Request("delete", key) if deletes else Request("write", key, number)
+
+    def completed(self, request: Request, completion: Completion) -> None:
+        """Ignore the outcome, because the sequence of writes is fixed."""
+
+    def client(self, endpoints: Sequence[Endpoint], number: int, rng: Rng) -> Client:
+        if self._kind is not None:
+            return _PaddingClient(Session(self._kind, endpoints, rng, understood=_recorded), self)
+        nodes = NodeChoice(with_http(endpoints, self.name), rng)
+        if self._abilities.dialect is Dialect.ETCD:
+            return _PaddingClient(EtcdClient(nodes), self)
+        return _PaddingClient(KvClient(nodes, rng, session=False, payload=_WholeText()), self)
+
+    def final(self, endpoints: Sequence[Endpoint]) -> Sequence[Request]:
+        return [Request("read", key) for key in self._keys]
+
+    def checkers(self) -> Sequence[Checker]:
+        return (Durability(),)
+
+    def pad(self, number: int) -> int:
+        """Return the value that the store receives for a number. Number 0, which the probe writes, is the longest."""
+        if not self._abilities.long_values:
+            return number
+        rng = self._rng.child(str(number))
+        digits = rng.choice(DIGITS) if number else DIGITS[0]
+        filler = str(int.from_bytes(rng.bytes(digits * 2 // 5)))
+        return int(f"1{number:06}{filler}")
+
+    def unpad(self, value: Json) -> Json:
+        """Return the number that a stored value stands for, or a description of a value that was never written."""
+        if value is None:
+            return None
+        text = str(value)
+        digits = text[1:7] if self._abilities.long_values else text[:7]
+        if digits.isascii() and digits.isdigit() and str(self.pad(int(digits))) == text:
+            return int(digits)
+        return f"{text[:24]!r} ({len(text)} characters)"
+
+
+def _recorded(request: Request, result: Any) -> Any:
+    if request.f != "read":
+        return False if result is False else None
+    return result.decode(errors="replace") if isinstance(result, bytes) else result
+
+
+class _WholeText(Payload):
+    def read(self, content: bytes) -> Json:
+        return content.strip().strip(b'"').decode(errors="replace")
+
+
+class _PaddingClient:
+    def __init__(self, inner: Client, registers: Registers) -> None:
+        self._inner = inner
+        self._registers = registers
+
+    async def perform(self, request: Request) -> Completion:
+        sent = replace(request, value=self._registers.pad(request.value)) if request.f == "write" else request
+        completion = await self._inner.perform(sent)
+        if completion.type is not OpType.OK:
+            return completion
+        if request.f == "read":
+            return replace(completion, value=self._registers.unpad(completion.value))
+        if completion.value is False:
+            return Completion(type=OpType.INFO, error=f"{request.f} returned False")
+        return replace(completion, value=request.value)
+
+    async def reconnect(self) -> None:
+        await self._inner.reconnect()
+
+    async def close(self) -> None:
+        await self._inner.close()
+
+
+class Durability:
+    """A checker for a sequential history: a read returns the last acknowledged write, or an unacknowledged one.
+
+    A rejected write counts as unacknowledged, because a store may report a disk error after the data was written.
+    """
+
+    name = "durability"
+
+    def check(self, evidence: Evidence) -> Verdict:
+        writes: dict[str | None, list[Op]] = {}
+        acknowledged: dict[str | None, Op] = {}
+        unsettled: dict[str | None, list[Json]] = {}
+        anomalies = []
+        for op in evidence.history:
+            if op.f != "read" and op.type is OpType.INVOKE:
+                writes.setdefault(op.key, []).append(op)
+            elif op.f != "read" and op.type is OpType.OK:
+                acknowledged[op.key] = writes[op.key][-1]
+            elif op.f != "read":
+                unsettled.setdefault(op.key, []).append(writes[op.key][-1].value)
+            elif op.type is OpType.OK:
+                last = acknowledged.get(op.key)
+                if op.value not in (None if last is None else last.value, *unsettled.get(op.key, ())):
+                    anomalies.append(_anomaly(op, last, [write.value for write in writes.get(op.key, ())]))
+        validity = Validity.INVALID if anomalies else Validity.VALID
+        return Verdict(checker=self.name, validity=validity, anomalies=tuple(anomalies))
+
+
+def _anomaly(read: Op, last: Op | None, written: Sequence[Json]) -> Anomaly:
+    if last is None or read.value not in (None, *written):
+        name, message = CORRUPT, f"{read.key} holds {read.value}, which was never written to it"
+    elif last.f == "delete":
+        name, message = RESURRECTED, f"{read.key} was deleted, but holds the value of write {read.value} again"
+    else:
+        found = "is missing" if read.value is None else f"holds the value of write {read.value}"
+        name, message = LOST, f"{read.key} {found}, although write {last.value} was acknowledged"
+    return Anomaly(name=name, message=message, key=read.key, ops=() if last is None else (last.index,))

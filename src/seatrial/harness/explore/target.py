@@ -1,0 +1,109 @@
+"""The system under exploration, as data that can be sent to a worker process or stored with a finding."""
+
+from __future__ import annotations
+
+import functools
+import shlex
+from typing import Any
+
+import msgspec
+
+from seatrial.harness.cluster.driver import Driver
+from seatrial.harness.explore.embedded import EmbeddedDriver
+from seatrial.harness.explore.registers import Abilities, Registers
+from seatrial.harness.systems import registry as systems
+from seatrial.harness.systems import user_driver
+from seatrial.harness.workloads import registry as workloads
+from seatrial.harness.workloads.base import Workload
+from seatrial.harness.workloads.user_client import Client
+from seatrial.harness.workloads.user_workload import require_methods
+from seatrial.inputs import plugins
+
+OPERATIONS = 60
+
+
+class Target(msgspec.Struct, frozen=True, kw_only=True):
+    """A system, its options and its workload. The field `abilities` holds the result of the probe."""
+
+    system: str = "own"
+    version: str | None = None
+    options: tuple[tuple[str, str], ...] = ()
+    workload: str | None = None
+    client: str | None = None
+    operations: int = OPERATIONS
+    seed: int = 0
+    abilities: Abilities = Abilities()
+
+    def driver(self) -> Driver:
+        """Return a shared driver for looking up its properties. Raises ValueError."""
+        return _shared_driver(self.system, self.version, self.options)[0]
+
+    def new_driver(self) -> Driver:
+        """Return a driver for one cluster. A driver remembers which nodes it has configured."""
+        return _with_defaults(self.system, self.version, self.options)[0]
+
+    def effective_options(self) -> dict[str, Any]:
+        """Return the options that the driver receives, including its own defaults for exploration."""
+        return _shared_driver(self.system, self.version, self.options)[1]
+
+    def workload_name(self) -> str:
+        driver = self.driver()
+        if self.workload is not None:
+            return self.workload
+        if self.client is not None or "kv" in driver.clients:
+            return "kv"
+        return next(iter(driver.clients), "log" if "kafka" in driver.ports and "http" not in driver.ports else "kv")
+
+    def register_client(self) -> type[Client] | None:
+        """Return the user's client for registers, or None if the built-in HTTP clients apply."""
+        kind = workloads.found(self.client, Client, "client") if self.client else self.driver().clients.get("kv")
+        if kind is not None:
+            require_methods("kv", kind, ("read", "write"))
+        return kind
+
+    def new_workload(self) -> Workload:
+        """Return the workload in its initial state. Raises ValueError."""
+        name = self.workload_name()
+        if name == "kv":
+            return Registers(self.register_client(), self.abilities, self.seed)
+        first, *others = workloads.by_names(name, client=self.client, clients=self.driver().clients)
+        if others:
+            raise ValueError(f"--workload {name}: an exploration runs one workload")
+        return first
+
+    def with_absolute_paths(self) -> Target:
+        """Return a copy that names the same files in any working directory."""
+
+        def absolute(name: str) -> str:
+            file = plugins.file_of(name)
+            return name if file is None else name.replace(str(file), str(file.expanduser().absolute()), 1)
+
+        named = {field: getattr(self, field) for field in ("system", "workload", "client")}
+        return msgspec.structs.replace(self, **{field: absolute(name) for field, name in named.items() if name})
+
+    def command(self) -> str:
+        """Return the shell command that explores this target."""
+        words = ["seatrial", "explore", "--system", self.system]
+        for flag, value in (("system-version", self.version), ("workload", self.workload), ("client", self.client)):
+            words += [] if value is None else [f"--{flag}", value]
+        for key, value in self.options:
+            words += ["--option", f"{key}={value}"]
+        words += [] if self.operations == OPERATIONS else ["--operations", str(self.operations)]
+        return shlex.join([*words, "--seed", str(self.seed)])
+
+
+def _with_defaults(
+    system: str, version: str | None, options: tuple[tuple[str, str], ...]
+) -> tuple[Driver, dict[str, Any]]:
+    if plugins.is_reference(system):
+        found = plugins.find(system)
+        if isinstance(found, type) and not issubclass(found, user_driver.Driver):
+            if version is not None:
+                raise ValueError(f"the embedded store {found.__name__} has no version to choose")
+            embedded = EmbeddedDriver(found, dict(options))
+            return user_driver.UserDriver(embedded, plugins.kebab(found.__name__)), dict(options)
+    merged = {**getattr(systems.by_name(system, version, dict(options)), "explore_options", {}), **dict(options)}
+    return systems.by_name(system, version, merged), merged
+
+
+_shared_driver = functools.cache(_with_defaults)

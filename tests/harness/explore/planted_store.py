@@ -1,0 +1,140 @@
+"""A store with a write-ahead log and snapshots. It is correct unless the option `bug` selects a planted defect."""
+
+# Importing pathlib would lengthen every start.
+# ruff: noqa: PTH104, PTH108, PTH118, PTH123
+
+import json
+import os
+import zlib
+from contextlib import suppress
+
+
+class Store:
+    maintenance = ("snapshot",)
+
+    def __init__(self, directory, bug=""):
+        self.directory, self.bugs = directory, bug.split("+")
+        self.data, self.broken = {}, False
+        self.load_snapshot()
+        self.log = os.open(self.path("log"), os.O_RDWR | os.O_CREAT | os.O_APPEND)
+        self.sync_directory()
+        self.replay()
+
+    def path(self, name):
+        return os.path.join(self.directory, name)
+
+    def sync_directory(self):
+        descriptor = os.open(self.directory, os.O_RDONLY)
+        try:
+            os.fsync(descriptor)
+        finally:
+            os.close(descriptor)
+
+    def load_snapshot(self):
+        missing = OSError if "unreadable-snapshot-is-empty" in self.bugs else FileNotFoundError
+        with suppress(missing), open(self.path("snapshot"), "rb") as file:
+            self.data = json.loads(file.read())
+        if "unreadable-snapshot-is-empty" in self.bugs and not self.data:
+            self.save_snapshot()
+
+    def replay(self):
+        content = b""
+        with suppress(*[OSError] * ("read-error-is-end-of-log" in self.bugs)):
+            while part := os.read(self.log, 16384):
+                content += part
+        valid = 0
+        for line in content.splitlines(keepends=True):
+            if not line.endswith(b"\n") or line[:8] != b"%08x" % zlib.crc32(line[8:]):
+                if "torn-tail-is-fatal" in self.bugs:
+                    raise ValueError("the log is damaged")
+                break
+            self.apply(*json.loads(line[8:]))
+            valid += len(line)
+        if "recovery-rewrites-log" in self.bugs:
+            os.ftruncate(self.log, 0)
+            self.write_all(self.log, content[:valid])
+        elif valid < os.fstat(self.log).st_size and "torn-tail-is-kept" not in self.bugs:
+            os.ftruncate(self.log, valid)
+        os.fsync(self.log)
+
+    def apply(self, key, value):
+        if value is None:
+            self.data.pop(key, None)
+        else:
+            self.data[key] = value
+
+    def write_all(self, descriptor, content):
+        while content:
+            content = content[os.write(descriptor, content) :]
+
+    def read(self, key):
+        return self.data.get(key)
+
+    def write(self, key, value):
+        if self.broken:
+            raise OSError("the store is read-only after a disk error")
+        record = json.dumps([key, value]).encode() + b"\n"
+        record = b"%08x" % zlib.crc32(record) + record
+        self.broken = True
+        if "short-write-ignored" in self.bugs:
+            os.write(self.log, record)
+        elif not (value is None and "delete-not-logged" in self.bugs):
+            with suppress(*[OSError] * ("write-error-ignored" in self.bugs)):
+                self.write_all(self.log, record)
+        if "log-not-synced" not in self.bugs:
+            with suppress(*[OSError] * ("sync-error-ignored" in self.bugs)):
+                os.fsync(self.log)
+        self.broken = False
+        self.apply(key, value)
+
+    def delete(self, key):
+        self.write(key, None)
+
+    def snapshot(self):
+        if self.broken:
+            raise OSError("the store is read-only after a disk error")
+        self.broken = True
+        if "log-trimmed-first" in self.bugs:
+            os.ftruncate(self.log, 0)
+        self.save_snapshot()
+        os.ftruncate(self.log, 0)
+        os.fsync(self.log)
+        self.broken = False
+
+    def save_snapshot(self):
+        name = "snapshot" if "snapshot-in-place" in self.bugs else "snapshot.new"
+        descriptor = os.open(self.path(name), os.O_WRONLY | os.O_CREAT | os.O_TRUNC)
+        try:
+            self.write_all(descriptor, json.dumps(self.data).encode())
+            if "rename-before-sync" not in self.bugs:
+                os.fsync(descriptor)
+        finally:
+            os.close(descriptor)
+        if "unlink-before-rename" in self.bugs:
+            with suppress(FileNotFoundError):
+                os.unlink(self.path("snapshot"))
+        if name != "snapshot":
+            os.rename(self.path(name), self.path("snapshot"))
+        self.sync_directory()
+
+
+class FilePerKey(Store):
+    """A store that replaces one file for each write."""
+
+    maintenance = ()
+
+    def __init__(self, directory, bug=""):
+        self.directory, self.bugs = directory, bug.split("+")
+
+    def read(self, key):
+        with suppress(FileNotFoundError), open(self.path("key-" + key.encode().hex())) as file:
+            return file.read() or None
+
+    def write(self, key, value):
+        with open(self.path("new"), "w") as file:
+            file.write(value or "")
+            file.flush()
+            os.fsync(file.fileno())
+        os.rename(self.path("new"), self.path("key-" + key.encode().hex()))
+        if "directory-not-synced" not in self.bugs:
+            self.sync_directory()

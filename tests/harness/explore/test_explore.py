@@ -1,0 +1,177 @@
+"""`seatrial explore` on real processes: every planted bug is found, and correct stores pass."""
+
+from __future__ import annotations
+
+import json
+import shutil
+import sys
+from pathlib import Path
+from xml.etree import ElementTree
+
+import pytest
+
+from seatrial.cli import run_arguments
+from seatrial.harness.local.linux.disk_faults import unavailable
+
+PLANTED = Path(__file__).with_name("planted_store.py")
+SQLITE = f"{Path(__file__).parents[3] / 'examples' / 'sqlite_store.py'}:Sqlite"
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+
+# Each entry has the fault mode that reveals the bug, the symptom, and a part of the site.
+BUGS = {
+    "unlink-before-rename": ("kill", "lost-write", "unlink snapshot"),
+    "log-trimmed-first": ("kill", "lost-write", "truncate log"),
+    "snapshot-in-place": ("kill", "does-not-start", "snapshot"),
+    "delete-not-logged": ("kill", "resurrected", ""),
+    "recovery-rewrites-log": ("kill", "lost-write", "truncate log"),
+    "write-error-ignored": ("ENOSPC", "lost-write", "write log"),
+    "short-write-ignored": ("short", "lost-write", "write log"),
+    "unreadable-snapshot-is-empty": ("EMFILE", "lost-write", "open snapshot"),
+    "read-error-is-end-of-log": ("EIO", "lost-write", "read log"),
+    "sync-error-ignored": ("EIO+power", "lost-write", "sync log"),
+    "log-not-synced": ("power", "lost-write", "log"),
+    "rename-before-sync": ("power", "does-not-start", "snapshot"),
+    "torn-tail-is-fatal": ("torn", "does-not-start", "write log"),
+    "torn-tail-is-kept": ("torn", "lost-write", "write log"),
+    "directory-not-synced": ("rollback", "lost-write", "rename new"),
+}
+
+
+@pytest.fixture
+def explore(tmp_path, capsys):
+    """Return a function that runs the command and returns its JSON verdict."""
+    if reason := unavailable():
+        pytest.skip(reason)
+
+    def run(*arguments):
+        settings = (
+            [] if "--replay" in arguments else ["--out", str(tmp_path / "run"), "--operations", "9", "--jobs", "2"]
+        )
+        status = run_arguments(["explore", "--json", *settings, *map(str, arguments)])
+        verdict = json.loads(capsys.readouterr().out)
+        assert status == {"VALID": 0, "INVALID": 1, "UNKNOWN": 2}[verdict["validity"]]
+        return verdict
+
+    return run
+
+
+def statuses(verdict):
+    return {status for row in verdict["coverage"]["map"] for status in row["cells"].values()}
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("bug", BUGS)
+def test_a_planted_bug_is_reported_once_at_its_site(explore, bug):
+    mode, symptom, site = BUGS[bug]
+    store = "FilePerKey" if bug == "directory-not-synced" else "Store"
+    verdict = explore("--system", f"{PLANTED}:{store}", "--option", f"bug={bug}", "--faults", mode)
+    (finding,) = verdict["findings"]
+    assert (finding["mode"], finding["symptom"]) == (mode, symptom)
+    assert site in finding["site"]["label"]
+    assert ("live process" in finding["confirmed"]) == (finding["certainty"] == "certain")
+    assert ("noauto_da_alloc" in finding["file_systems"]) == (bug == "rename-before-sync")
+
+
+@pytest.mark.full
+def test_the_correct_store_passes_in_every_mode(explore):
+    verdict = explore("--system", f"{PLANTED}:Store")
+    assert (verdict["validity"], statuses(verdict)) == ("VALID", {"passed"})
+    tested = {mode for row in verdict["coverage"]["map"] for mode in row["cells"]}
+    assert tested == set(verdict["coverage"]["modes"])
+    phases = {row["phase"] for row in verdict["coverage"]["map"]}
+    assert phases >= {"first boot", "steady state", "maintenance: snapshot", "recovery"}
+
+
+@pytest.mark.full
+def test_two_bugs_do_not_hide_each_other_and_a_fixed_one_does_not_replay(explore, tmp_path):
+    store = Path(shutil.copy(PLANTED, tmp_path / "<b>store.py"))
+    bugs = "bug=delete-not-logged+unlink-before-rename"
+    verdict = explore("--system", f"{store}:Store", "--option", bugs, "--faults", "kill", "--junit", tmp_path / "j.xml")
+    findings = {finding["symptom"]: finding for finding in verdict["findings"]}
+    assert sorted(one["symptom"] for one in verdict["findings"]) == ["lost-write", "resurrected"]
+    assert len(ElementTree.parse(tmp_path / "j.xml").findall("testcase/failure")) == 2
+    page = Path(verdict["report"]).read_text()
+    assert 'title="kill: failed"' in page and 'title="kill: passed"' in page and "<b>store" not in page
+
+    directory = Path(findings["lost-write"]["directory"])
+    assert findings["lost-write"]["last_operations"][-1] == "unlink snapshot"
+    assert sorted(path.name for path in (directory / "data").iterdir()) == ["log", "snapshot.new"]
+    assert explore("--replay", directory)["summary"].startswith("Reproduced")
+    store.write_text(store.read_text().replace('"delete-not-logged" in self.bugs', "False"))
+    assert explore("--replay", findings["resurrected"]["directory"])["validity"] == "VALID"
+
+
+@pytest.mark.full
+@pytest.mark.parametrize(("synchronous", "modes"), [("EXTRA", set()), ("FULL", {"rollback"}), ("OFF", {"power"})])
+def test_sqlite_is_as_durable_as_its_documentation_states(explore, synchronous, modes):
+    faults = "power" if synchronous == "OFF" else "power,rollback"
+    verdict = explore("--system", SQLITE, "--option", f"synchronous={synchronous}", "--faults", faults)
+    assert {finding["mode"] for finding in verdict["findings"]} == modes
+    assert verdict["validity"] == ("INVALID" if modes else "VALID")
+
+
+def test_an_exhausted_budget_reports_the_remaining_experiments(explore):
+    verdict = explore("--system", f"{PLANTED}:Store", "--budget", "1ms")
+    assert (verdict["validity"], verdict["coverage"]["experiments"]) == ("UNKNOWN", 1)
+    assert verdict["coverage"]["left"]["kill"] > 0 and "experiments left" in verdict["summary"]
+    assert statuses(verdict) == {"passed", "not reached"}
+
+
+@pytest.mark.parametrize(
+    ("write", "reason"), [("self.data[key] = value", "wrote no file"), ("pass", "cannot be read back")]
+)
+def test_a_store_that_cannot_be_explored_is_unknown(explore, tmp_path, write, reason):
+    (tmp_path / "store.py").write_text(
+        "class Store:\n"
+        "    def __init__(self, directory): self.data = {}\n"
+        "    def read(self, key): return self.data.get(key)\n"
+        f"    def write(self, key, value): {write}\n"
+    )
+    verdict = explore("--system", f"{tmp_path / 'store.py'}:Store")
+    assert verdict["validity"] == "UNKNOWN" and reason in verdict["reason"]
+
+
+@pytest.mark.full
+def test_a_server_from_a_toml_file_is_explored_with_its_maintenance(explore, tmp_path):
+    server = Path(__file__).with_name("planted_server.py")
+    (tmp_path / "store.toml").write_text(f"""
+        name = "store"
+        command = ["{sys.executable}", "{server}", "{{data_dir}}", "{{peer_host}}", "{{peer_port}}",
+                   "log-trimmed-first"]
+        ports = {{ peer = 7000 }}
+        endpoints = {{ http = "http://{{peer_address}}" }}
+        maintenance = {{ compact = "http://{{peer_address}}/snapshot" }}
+    """)
+    (finding,) = explore("--system", tmp_path / "store.toml", "--faults", "kill")["findings"]
+    assert (finding["symptom"], finding["site"]["phase"]) == ("lost-write", "maintenance: compact")
+
+
+@pytest.mark.full
+@pytest.mark.external
+def test_dask_workers_run_the_experiments(explore):
+    distributed = pytest.importorskip("distributed", reason="--on requires Dask")
+    settings = {"n_workers": 1, "threads_per_worker": 1, "host": "127.0.0.1", "dashboard_address": None}
+    with distributed.LocalCluster(**settings) as cluster:
+        options = ("--option", "bug=recovery-rewrites-log", "--faults", "kill", "--on", cluster.scheduler_address)
+        verdict = explore("--system", f"{PLANTED}:Store", *options)
+    assert [finding["site"]["phase"] for finding in verdict["findings"]] == ["recovery"]
+    assert not verdict["coverage"]["left"]
+
+
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [
+        (["--nodes", "3"], "explore tests a single node"),
+        (["--faults", "kil"], "did you mean 'kill'"),
+        (["--jobs", "0"], "--jobs 0"),
+        (["--system", "ectd"], "did you mean 'etcd'"),
+        (["--system", SQLITE, "--option", "sync=OFF"], "unexpected keyword argument 'sync'"),
+        (["--replay", "nowhere"], "needs a finding's directory"),
+        (["--replay", "nowhere", "--system", "etcd"], "takes its settings from the finding"),
+    ],
+)
+def test_invalid_options_are_rejected_before_anything_starts(arguments, message, capsys, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    assert run_arguments(["explore", *arguments]) == 64
+    assert message in capsys.readouterr().err
+    assert not list(tmp_path.iterdir())
