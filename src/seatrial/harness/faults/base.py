@@ -163,9 +163,8 @@ async def injected(fault: Fault, cluster: Cluster, nodes: Sequence[int], rng: Rn
 
     starting_s = 2 * (cluster.driver.start_timeout or 0)  # Undoing a fault may start nodes twice in a row.
     life = asyncio.ensure_future(live())
-    if fault.may_exit:
-        cluster.may_exit.update(targets)
-        life.add_done_callback(lambda _: cluster.may_exit.subtract(targets))
+    excusing = targets if fault.may_exit else ()
+    cluster.may_exit.update(excusing)
     try:
         await reached(begun, "begun", BEGIN_TIMEOUT_S + starting_s)
         yield injection
@@ -173,8 +172,11 @@ async def injected(fault: Fault, cluster: Cluster, nodes: Sequence[int], rng: Rn
         over.set()
         if begun.done():
             begun.exception()  # seen, also where we were cancelled meanwhile
-        if not given_up:
-            await to_the_end(reached(life, "undone", UNDO_TIMEOUT_S + starting_s))
+        try:
+            if not given_up:
+                await to_the_end(reached(life, "undone", UNDO_TIMEOUT_S + starting_s))
+        finally:
+            cluster.may_exit.subtract(excusing)
 
 
 def _as_told(fault: Fault, error: Exception) -> Exception:
