@@ -86,7 +86,8 @@ def test_the_pytest_plugin_keeps_its_options_marks_and_fixtures(tmp_path):
 def test_the_stored_run_is_reported_and_checked(release):
     output_of(*SEATRIAL, "report", "run", cwd=release)
     assert (release / "run/report.html").exists()
-    for model in ("kv", "compacted"):
+    output_of(*SEATRIAL, "check", "run", cwd=release)
+    for model in ("kv", "compacted", "log", "groups", "transactions"):
         output_of(*SEATRIAL, "check", "run", "--model", model, cwd=release)
 
 

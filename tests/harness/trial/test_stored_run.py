@@ -1,7 +1,7 @@
 """`seatrial check DIR` and `seatrial report DIR` reproduce a run's verdict, and do not trust its directory."""
 
 import json
-from itertools import combinations
+from dataclasses import replace
 
 import pytest
 
@@ -42,14 +42,29 @@ def stored(tmp_path, trial="", read=1, key="kv.0"):
 
 @pytest.mark.slow
 @pytest.mark.full
-@pytest.mark.parametrize("pair", [",".join(pair) for pair in combinations(SIMULATED, 2)])
-def test_check_reproduces_the_verdict_of_every_pair_of_workloads(pair, tmp_path, capfd):
+def test_check_reproduces_the_verdict_of_every_pair_of_workloads(tmp_path, capfd):
+    """All workloads share one history, so each checker meets the operations of every other workload."""
     options = ("--env", "sim", "--faults", "none", "--duration", "1s", "--seed", "1", "--out", tmp_path / "run")
-    status, ran = json_of(capfd, "run", "--workload", pair, *options)
+    status, ran = json_of(capfd, "run", "--workload", ",".join(SIMULATED), *options)
     checked_status, checked = json_of(capfd, "check", tmp_path / "run")
-    assert (checked_status, results(checked)) == (status, results(ran))
-    if pair.startswith("log,"):
-        assert json_of(capfd, "check", tmp_path / "run", "--model", "log")[0] == 0
+    assert (status, checked_status, results(checked)) == (0, 0, results(ran))
+    for model in ("log", "kv", "groups", "transactions", "compacted"):
+        assert json_of(capfd, "check", tmp_path / "run", "--model", model)[0] == 0, model
+
+
+@pytest.mark.slow
+@pytest.mark.full
+def test_check_finds_a_violation_in_any_workload_of_the_run(tmp_path, capfd):
+    options = ("--env", "sim", "--faults", "none", "--duration", "1s", "--seed", "1", "--out", tmp_path / "run")
+    assert json_of(capfd, "run", "--workload", "log,kv", *options)[0] == 0
+    run = RunDirectory(tmp_path / "run")
+    ops = list(run.load_history())
+    acknowledged = next(op for op in ops if op.f == "append" and op.type is OpType.OK)
+    ops[acknowledged.index] = replace(acknowledged, value=[acknowledged.value[0] + 1000, acknowledged.value[1]])
+    run.history.write_text("".join(to_json(op) + "\n" for op in ops))
+    status, checked = json_of(capfd, "check", run.root)
+    invalid = {name for name, (validity, *_) in results(checked).items() if validity == "INVALID"}
+    assert (status, invalid) == (1, {"partition-log (log)"})
 
 
 @pytest.mark.slow

@@ -6,6 +6,7 @@ import json as json_library
 import sys
 from collections.abc import Sequence
 from dataclasses import asdict, replace
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -64,16 +65,10 @@ def check_command(
         with budget(seconds=time_limit_s, memory_bytes=memory_limit_bytes or default_memory_bytes()):
             stored = load(path, named.operations, needs_invocations=named.needs_invocations)
             warnings, events = stored.warnings, len(stored.ops)
-            if run is not None:
-                stored, consistency = _as_in_run(run, stored, known, consistency, allow_code)
-            verdict = judge(
-                stored,
-                model,
-                consistency=consistency,
-                initial=start,
-                durability=durability,
-                seconds_max=time_limit_s,
-                memory_bytes_max=memory_limit_bytes,
+            parts, level = _as_in_run(run, stored, known, allow_code) if run else ([stored], None)
+            check = partial(judge, model=model, consistency=consistency or level, initial=start, durability=durability)
+            verdict = _combined(
+                [check(part, seconds_max=time_limit_s, memory_bytes_max=memory_limit_bytes) for part in parts]
             )
     except (UnknownModel, BadExtension) as error:
         raise BadTrial(str(error)) from error
@@ -150,16 +145,29 @@ def _scoped_checkers(run: RunDirectory, allow_code: bool) -> list[ScopedChecker]
 
 
 def _as_in_run(
-    run: RunDirectory, stored: StoredHistory, checker: Checker, consistency: str | None, allow_code: bool
-) -> tuple[StoredHistory, str | None]:
-    """Restrict the history to the workloads that the run checked with `checker`, and default to the run's level."""
+    run: RunDirectory, stored: StoredHistory, checker: Checker, allow_code: bool
+) -> tuple[list[StoredHistory], str | None]:
+    """Return the history of each workload that the run checked with `checker`, and the run's consistency level."""
     same = [one for one in _scoped_checkers(run, allow_code) if one.checker.name == checker.name]
-    if not same:
-        return stored, consistency
-    if isinstance(same[0].checker, Transactional):
-        consistency = consistency or same[0].checker.consistency
-    prefixes = tuple(one.prefix for one in same)
-    return replace(stored, history=stored.history.select(lambda op: (op.key or "").startswith(prefixes))), consistency
+    level = next((one.checker.consistency for one in same if isinstance(one.checker, Transactional)), None)
+
+    def scoped(prefix: str) -> StoredHistory:
+        return replace(stored, history=stored.history.select(lambda op: (op.key or "").startswith(prefix)))
+
+    return [scoped(one.prefix) for one in same] or [stored], level
+
+
+def _combined(verdicts: Sequence[Verdict]) -> Verdict:
+    """Return the worst verdict, with the anomalies and the counts of all."""
+    worst = max(verdicts, key=lambda one: (one.validity, not one.not_checked))
+    if len(verdicts) == 1:
+        return worst
+    return replace(
+        worst,
+        anomalies=tuple(anomaly for one in verdicts for anomaly in one.anomalies),
+        examined=sum(one.examined or 0 for one in verdicts) or worst.examined,
+        ignored=sum(one.ignored for one in verdicts),
+    )
 
 
 def _require_level(consistency: str, checker: Checker | None) -> None:

@@ -31,7 +31,7 @@ from seatrial.history import FaultEvent, History, Json, Op, Standstill, StatusSa
 from seatrial.inputs import plugins
 
 ALLOW_CODE: Final = "pass --allow-code if you trust this run directory"
-RECORDED: Final = "recorded during the run, not checked again"
+RECORDED: Final = "copied from the stored verdict"
 
 
 def check_run(run: RunDirectory, *, allow_code: bool = False, consistency: str | None = None) -> dict[str, Json]:
@@ -65,7 +65,8 @@ def check_run(run: RunDirectory, *, allow_code: bool = False, consistency: str |
         reason = "the run itself was INVALID: the history or the checkers have changed since then"
         verdicts.append(Verdict(checker="stored verdict", validity=Validity.UNKNOWN, reason=reason))
     verdict = document(trial=trial, run=run, verdicts=verdicts, evidence=evidence, started=recorded.started)
-    return verdict | {"versions": recorded.versions}
+    assumptions = [text for text in verdict["assumptions"] if text != RECORDED]
+    return verdict | {"versions": recorded.versions, "assumptions": assumptions}
 
 
 def checkers_of(run: RunDirectory, *, allow_code: bool = False) -> Sequence[Checker]:

@@ -130,5 +130,7 @@
     setTimeout(() => { copy.textContent = "Copy"; }, 1500);
   });
   addEventListener("beforeprint", () => { for (const details of document.querySelectorAll("details")) details.open = true; });
+  const mark = document.querySelector(".log mark");
+  if (mark) mark.parentNode.scrollTop = mark.offsetTop - mark.parentNode.offsetTop - mark.parentNode.clientHeight * 0.75;
   show(0, 1);
 })();
