@@ -233,3 +233,29 @@ def test_nothing_is_lost_after_asynchronous_io_which_may_have_synced(tmp_path):
     )
     assert (content, cut.observed) == (b"AA", False)
     assert "uses Linux AIO" in cut.notes[0]
+
+
+@pytest.mark.parametrize(("afterwards", "published"), [("os.write(2, b'giving up')", True), ("os.fsync(f)", False)])
+def test_an_interrupted_call_is_published_unless_the_node_goes_on_using_its_files(tmp_path, afterwards, published):
+    program = """
+import ctypes, signal
+os.fsync(f)
+os.kill({supervisor}, signal.SIGSTOP)
+while open('/proc/{supervisor}/stat').read().rpartition(') ')[2][0] != 'T': pass
+signal.signal(signal.SIGALRM, lambda *_: None)
+signal.setitimer(signal.ITIMER_REAL, 0.01, 0.01)
+result = ctypes.CDLL(None).write(f, b'x', 1)
+signal.setitimer(signal.ITIMER_REAL, 0)
+os.kill({supervisor}, signal.SIGCONT)
+assert result == -1
+{afterwards}
+"""
+
+    async def run():
+        async with opened(tmp_path) as bench:
+            (supervisor,) = bench.processes.alive
+            await bench.run(program.format(supervisor=supervisor.pid, afterwards=afterwards))
+            assert bench.disks.interrupted_at(2) is None
+            return bench.disks.interrupted_at(1)
+
+    assert (asyncio.run(run()) is not None) == published

@@ -1,6 +1,6 @@
-"""Faults of a node's machine: its disk, its clock, its power.
+"""Faults of a node's host: its disk, clock, resource limits and power.
 
-Rule: each node is hit by itself, and tells what its disk refused, delayed or lost.
+Each fault affects only its target nodes, and counts the calls that it failed or delayed and the writes that it lost.
 """
 
 from __future__ import annotations

@@ -197,6 +197,11 @@ class ProcessCluster(Nodes, Cluster):
             await self._proxies.set_caller(node, pids)
 
     def _harness_cause(self, exited: NodeExited) -> str | None:
+        if any(exited.who == f"node {node}" and self._local.was_just_interrupted(node) for node in self.nodes):
+            return (
+                f"{exited.who} exited after a signal interrupted a system call (EINTR), which the seccomp filter for "
+                "disk faults can cause and a local disk does not"
+            )
         found = FILTER_ERRORS.search("\n".join(exited.log_tail.splitlines()[-FILTER_ERROR_LINES:]))
         if found is None or not self._local.intercepts_calls:
             return None

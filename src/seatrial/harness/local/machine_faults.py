@@ -34,6 +34,7 @@ from seatrial.harness.local.process import Processes
 from seatrial.harness.local.process_tree import family
 
 WATCHED: Final = {"disks", "calls", "power"}  # These need the seccomp supervisor.
+INTERRUPTED_S: Final = 1.0  # An exit this soon after an interrupted call is attributed to the filter.
 ATTACH_ROUNDS: Final = 3  # A process can fork between being listed and being attached.
 
 # Where processes can have it: for the documentation, which is of no particular machine.
@@ -105,6 +106,11 @@ class LocalMachines(Machines):
     def intercepts_calls(self) -> bool:
         """Whether any node has been put under the seccomp filter."""
         return self._disks is not None
+
+    def was_just_interrupted(self, node: int) -> bool:
+        """Return whether the node has just stopped using its files after a signal interrupted a filtered call."""
+        at = self._disks.interrupted_at(node) if self._disks else None
+        return at is not None and time.monotonic() - at < INTERRUPTED_S
 
     def close(self) -> None:
         """When the nodes have ended."""

@@ -239,6 +239,14 @@ class DiskCalls:
         """Return whether a new process of this node must be started under the filter."""
         return node in self._hit.values() or node in self._tracked or node in self._scopes
 
+    def interrupted_at(self, node: int) -> float | None:
+        """Return the monotonic time at which a signal interrupted a filtered call, if no file operation followed."""
+        if self._interruptions.closed:
+            return None
+        size = seccomp_supervisor.TIME.size
+        published = os.pread(self._interruptions.fileno(), size, node * size).ljust(size, b"\0")
+        return float(seccomp_supervisor.TIME.unpack(published)[0]) or None
+
     async def power_off(self, node: int, written_back_s: float) -> int:
         """Lose the unsynced writes that a node, which has exited, made in the last seconds. Return their number."""
         return (await self.lose_writes(node, time.monotonic() - written_back_s)).counted["writes_lost"]

@@ -306,8 +306,7 @@ class Supervisor:
         received, node = bytearray(80), self._listeners[listener]
         try:
             fcntl.ioctl(listener, RECEIVE, received)
-        except FileNotFoundError:  # A signal has interrupted the call.
-            node.set_interrupted(True)
+        except FileNotFoundError:  # The call was interrupted, or its thread was killed.
             return
         identifier, thread, _, number, _, _, *arguments = struct.unpack_from("<QIIiIQ6q", received)
         # The kernel numbers the notifications of a filter, so a gap is a call that was interrupted before this point.
