@@ -1,4 +1,4 @@
-"""What users extend and call: a system of their own, its clients, workloads, faults and checkers.
+"""The public API for writing drivers, clients, workloads, faults and checkers.
 
 from seatrial.api import Client, Driver
 """

@@ -1,9 +1,9 @@
-"""How a command ends that cannot go on: exit status 1 means INVALID and nothing else.
+"""Maps every way in which a command can end to an exit status. Status 1 always means INVALID.
 
-A defect, a full disk or a signal says nothing of the cluster under test: UNKNOWN, with the reason.  Whoever closes the
-pipe that our output goes to has seen enough: everything is stopped, in silence, as by any Unix tool.
+An internal error, a full disk or a signal says nothing about the cluster under test, so it gives UNKNOWN with a reason.
+If the reader closes the output pipe, the command stops silently, like any Unix tool.
 
-Rule: imports nothing that `seatrial serve` does not need at its start.
+Invariant: this module imports only what `seatrial serve` needs at startup.
 """
 
 from __future__ import annotations
@@ -20,14 +20,14 @@ from typing import Any, Final, TextIO
 from seatrial.inputs.terminal import printable
 
 UNKNOWN: Final = 2
-EXIT_STATUS: Final = {"INVALID": 1, "UNKNOWN": UNKNOWN, "VALID": 0}  # by verdict, the worst first
-READER_GONE: Final = 141  # 128 and the number of SIGPIPE, as shells have it
-THREADS_S: Final = 5.0  # for threads to end, once the command has
+EXIT_STATUS: Final = {"INVALID": 1, "UNKNOWN": UNKNOWN, "VALID": 0}  # by verdict, worst first
+READER_GONE: Final = 141  # 128 + SIGPIPE, as in shells
+THREADS_S: Final = 5.0  # how long to wait for threads after the command has finished
 INTERRUPTED: Final = "interrupted; everything that was started has been stopped"
 
 
 def ended(run: Callable[[], int]) -> int:
-    """The exit status of a command, whatever happens in it; what it printed has been written by then."""
+    """Run a command, flush its output, and return its exit status, whatever it raises."""
     streams = [_Stream(sys.stdout, "standard output"), _Stream(sys.stderr, "standard error")]
     sys.stdout, sys.stderr = (stream.text for stream in streams)
     sys.unraisablehook = _unraisable
@@ -53,7 +53,7 @@ def ended(run: Callable[[], int]) -> int:
 
 
 def leave_threads_behind(status: int) -> None:
-    """Python ends when its last thread does, and one of a user's library may never: exit with this status anyway."""
+    """Exit with `status` after THREADS_S even if a non-daemon thread, such as one of a user's library, never ends."""
     if "threading" not in sys.modules:
         return
     import threading
@@ -74,13 +74,13 @@ def leave_threads_behind(status: int) -> None:
 
 
 def complain(reason: str) -> int:
-    """Say why there is no verdict; the exit status for that."""
+    """Print why there is no verdict and return the UNKNOWN exit status."""
     print(f"seatrial: {printable(reason)}", file=sys.stderr, flush=True)
     return UNKNOWN
 
 
 def explain(error: BaseException) -> str:
-    """What went wrong, for people: a refusal of the operating system by name, a defect of ours with its traceback."""
+    """Describe an error: an OS error by its file name, and an internal error by its traceback."""
     if isinstance(error, OSError) and error.filename is not None and error.strerror:
         return f"{error.filename}: {error.strerror}"
     import traceback
@@ -89,15 +89,15 @@ def explain(error: BaseException) -> str:
 
 
 def interrupt(number: int, frame: FrameType | None) -> None:
-    """What a Ctrl-C does now, for other signals and reasons."""
+    """Act as Ctrl-C would. This is the handler for other signals."""
     if callable(signal.getsignal(signal.SIGINT)):
-        signal.raise_signal(signal.SIGINT)  # not a call of the handler: an event loop's does nothing but wake it
+        signal.raise_signal(signal.SIGINT)  # calling an event loop's handler directly would do nothing
     else:
         signal.default_int_handler(number, frame)
 
 
 def _unraisable(dropped: sys.UnraisableHookArgs) -> None:
-    """Python drops what is raised in a callback of its own, such as each import has, also a Ctrl-C: it comes again."""
+    """Raise a KeyboardInterrupt again if Python discarded it in an internal callback, such as during an import."""
     if dropped.exc_type is KeyboardInterrupt:
         import threading
 
@@ -107,7 +107,7 @@ def _unraisable(dropped: sys.UnraisableHookArgs) -> None:
 
 
 def _interrupt_again(main: int) -> None:
-    """Once that thread has left `_unraisable`, in which it would be dropped as well."""
+    """Send SIGINT after the main thread has left `_unraisable`, where it would be discarded again."""
     import time
 
     while True:
@@ -121,17 +121,17 @@ def _interrupt_again(main: int) -> None:
 
 
 class _Stream(io.FileIO):
-    """A standard stream whose errors name it; messages that nobody can be told are no reason to stop."""
+    """A standard stream whose errors include its name. A failure to write to standard error is ignored."""
 
     def __init__(self, like: TextIO | None, name: str) -> None:
-        # A descriptor that is closed goes to the null device, before a file of ours gets its number.
+        # Replace a closed descriptor with the null device before another file gets its number.
         super().__init__(os.open(os.devnull, os.O_WRONLY) if like is None else like.fileno(), "w", closefd=False)
         self.reader_gone = False
-        self.is_over = False  # whatever is written from now on is of no use
-        self.has_failed = False  # which is raised once
+        self.is_over = False  # further writes are discarded
+        self.has_failed = False  # the error is raised only once
         self._told_as = name
         encoding = "utf-8" if like is None else like.encoding
-        # What Python was told not to buffer (PYTHONUNBUFFERED) is not buffered "by line" to it.
+        # With PYTHONUNBUFFERED, Python sets `write_through` but not `line_buffering`.
         at_once = getattr(like, "write_through", False)
         by_line = like is not None and bool(like.isatty() or like.line_buffering or at_once)
         self.text = io.TextIOWrapper(io.BufferedWriter(self), encoding, "backslashreplace", line_buffering=by_line)

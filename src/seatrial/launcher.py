@@ -1,6 +1,6 @@
-"""Where the `seatrial` command begins: a node and a proxy start without the cost of importing the rest.
+"""The entry point of the `seatrial` command. A node or a proxy starts without importing the rest of the package.
 
-Rule: nothing is imported here that `serve` does not need; boot time is part of what users see.
+Invariant: this module imports only what `serve` needs, because startup time matters to users.
 """
 
 from __future__ import annotations
@@ -16,9 +16,9 @@ from seatrial.exit_status import complain, ended, interrupt, leave_threads_behin
 def main() -> NoReturn:
     """Run the command in sys.argv and exit with its status."""
     status = ended(_run)
-    if sys.argv[1:2] != ["serve"]:  # whose threads write its data
+    if sys.argv[1:2] != ["serve"]:  # its threads must finish writing data
         leave_threads_behind(status)
-    gc.freeze()  # all that is left goes with the process: to look for garbage in it takes a quarter of a short command
+    gc.freeze()  # collecting garbage at exit takes a quarter of a short command's time
     sys.exit(status)
 
 
@@ -37,7 +37,7 @@ def _run() -> int:
     for number in (signal.SIGTERM, signal.SIGHUP):
         if signal.getsignal(number) is signal.SIG_DFL:
             signal.signal(number, interrupt)
-    gc.set_threshold(200_000, 20, 50)  # nearly all that a command imports and reads stays to its end
+    gc.set_threshold(200_000, 20, 50)  # nearly everything that a command allocates lives until it exits
     from seatrial.cli import run_arguments
 
     return run_arguments(sys.argv[1:])
