@@ -145,7 +145,7 @@ class Node:
         self.multiraft.listeners[INTRODUCTIONS] = self.introductions.receive
         self.hooks = self._test_hooks() if config.test_hooks else None
         settings = broker_settings(config, self._test_journal())
-        self.listener = KafkaListener(Dispatcher(self.broker, settings), listener_limits(config), logger, loop)
+        self.listener = KafkaListener(self._dispatcher(settings), listener_limits(config), logger, loop)
         self.http = HttpConnections(http_limits(config), logger, loop.time)
         self.retaining, self.compacting = self._make_retaining(settings), self._make_compacting(settings)
 
@@ -412,6 +412,9 @@ class Node:
 
     def replica_named(self, name: str) -> Replica | None:
         return next((r for r in self.multiraft.replicas.values() if r.name == name), None)
+
+    def _dispatcher(self, settings: BrokerSettings) -> Dispatcher:
+        return Dispatcher(self.broker, settings, () if self.hooks is None else self.hooks.request_faults)
 
     def _test_journal(self) -> Journal | None:
         path = self.config.test_journal

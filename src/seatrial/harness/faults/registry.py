@@ -6,7 +6,7 @@ import inspect
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from seatrial.harness.faults import clients, machine, messages, network, process
+from seatrial.harness.faults import clients, kafka_requests, machine, messages, network, process
 from seatrial.harness.faults.base import Fault
 from seatrial.inputs import plugins
 from seatrial.inputs.fault_names import fault_name
@@ -36,6 +36,11 @@ FAULTS: Mapping[str, type[Fault]] = {
         process.Restart,
         process.Cpu,
         messages.Messages,
+        kafka_requests.RequestError,
+        kafka_requests.DropResponse,
+        kafka_requests.DelayResponse,
+        kafka_requests.Rebalance,
+        kafka_requests.FenceProducer,
         machine.DiskFull,
         machine.SlowDisk,
         machine.DiskError,

@@ -12,7 +12,6 @@ from dataclasses import dataclass, field
 from typing import Any, cast
 
 from seatrial.harness.cluster.connectivity import Link
-from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.faults.base import Injection
 from seatrial.harness.faults.plan import build_fault
 from seatrial.scenario import ScenarioCluster
@@ -60,17 +59,12 @@ class FaultsUnderWay:
         settings: Mapping[str, Any],
         duration_s: float | None,
     ) -> UnderWay:
-        """It is there when this returns.  target: nodes, a word, `leader:GROUP`, or links.  duration_s: None: for good.
+        """Start a fault on nodes, a target word, a role (`node_of`) or links, and return once it is active.
 
-        Raises ValueError and ClusterError where it cannot be done.
+        It lasts until it is ended if `duration_s` is None. Raises ValueError or ClusterError if it cannot be started.
         """
-        if isinstance(target, str) and (group := target.partition(":")[2]):
-            if not target.startswith("leader:"):
-                raise ValueError(f"target {target!r}: write leader:TOPIC/PARTITION, such as leader:orders/0")
-            leader = await self._cluster.leader(group)
-            if leader is None:
-                raise ClusterError(f"nobody leads {group} now")
-            target = leader
+        if isinstance(target, str) and ":" in target:
+            target = await self._cluster.node_of(target)
         if target == []:
             raise ValueError(f"{fault} needs at least one node, or link")
         built = build_fault(fault, settings)

@@ -1,13 +1,13 @@
-"""Test hooks: the node's message filters over HTTP, only with `--test-hooks`.
+"""Test hooks: the node's message filters and Kafka request faults over HTTP, only with `--test-hooks`.
 
-    POST   /api/v1/test/filters              {"rule": "drop-appends", "value": 3, "to": [2], …}: attach; answers its id
-    GET    /api/v1/test/filters              what is attached, with counters; and which rules there are
-    POST   /api/v1/test/filters/{id}/release let go what it holds
-    DELETE /api/v1/test/filters/{id}         detach (?release=false loses what it holds); answers the counters
+    POST   /api/v1/test/filters              {"rule": "drop-appends", "value": 3, "to": [2], …}: attach a filter
+                                             {"action": "drop", "api": "Produce", …}: attach a request fault
+    GET    /api/v1/test/filters              list what is attached, with counters, and the available rules
+    POST   /api/v1/test/filters/{id}/release deliver the messages that it holds
+    DELETE /api/v1/test/filters/{id}         detach and return the counters (?release=false drops held messages)
     DELETE /api/v1/test/filters              detach all
 
-Rule: every change is in the log as a warning, so that nobody takes a node that was tampered with for an honest one.
-Knows nothing of what messages do.
+Invariant: every change is logged as a warning, so that a modified node cannot be mistaken for a normal one.
 """
 
 from __future__ import annotations
@@ -22,6 +22,7 @@ from seatrial.inputs.structs import struct_of_json
 from seatrial.inputs.suggestions import unknown
 from seatrial.server.errors import BadFilter, NoSuchFilter
 from seatrial.server.json_logging import Logger
+from seatrial.server.kafka.request_faults import RequestFault, RequestRule
 from seatrial.server.raft.ids import GroupId, NodeId
 from seatrial.server.raft.messages import Message
 from seatrial.server.transport.filters.filter_set import ActiveFilter, FilterSet
@@ -49,6 +50,22 @@ class FilterRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True, ren
 TYPES: Final[Mapping[str, type[Message]]] = {message.__name__: message for types in KINDS.values() for message in types}
 
 
+class _Kind(msgspec.Struct):
+    action: str | None = None  # only a request fault has one
+
+
+def _parse(body: bytes) -> FilterRequest | RequestRule:
+    try:
+        is_request_fault = msgspec.json.decode(body, type=_Kind).action is not None
+    except (ValueError, RecursionError):
+        is_request_fault = False  # the error is reported below
+    try:
+        return struct_of_json(body, RequestRule) if is_request_fault else struct_of_json(body, FilterRequest)
+    except ValueError as error:
+        example = "" if is_request_fault else '; write for example {"rule": "drop-appends", "value": 3, "to": [2]}'
+        raise BadFilter(f"{error}{example}") from None
+
+
 class TestHooks:
     """The filters that tests attached to this node, by id, from 1."""
 
@@ -65,19 +82,23 @@ class TestHooks:
         self._node_id = node_id
         self._group_named = group_named
         self._logger = logger
-        self._requests: dict[int, FilterRequest] = {}
-        self._active: dict[int, ActiveFilter] = {}
+        self.request_faults: list[RequestFault] = []  # the dispatcher applies them
+        self._last_number = 0
+        self._requests: dict[int, FilterRequest | RequestRule] = {}
+        self._active: dict[int, ActiveFilter | RequestFault] = {}
 
     def attach(self, body: bytes) -> dict[str, Any]:
-        """Attach what the JSON says.  Raises BadFilter."""
-        try:
-            request = struct_of_json(body, FilterRequest)
-        except ValueError as error:
-            raise BadFilter(f'{error}; write for example {{"rule": "drop-appends", "value": 3, "to": [2]}}') from None
-        active = self._filters.attach(self._described(request))
-        self._requests[active.number], self._active[active.number] = request, active
-        self._logger.warning("TEST_HOOKS", message="a message filter is attached", filter=self._told(active.number))
-        return self._told(active.number)
+        """Attach the message filter or request fault that the JSON describes. Raises BadFilter."""
+        request = _parse(body)
+        active: ActiveFilter | RequestFault
+        if isinstance(request, RequestRule):
+            active = RequestFault(request, self.request_faults)
+        else:
+            active = self._filters.attach(self._described(request))
+        number = self._last_number = self._last_number + 1
+        self._requests[number], self._active[number] = request, active
+        self._logger.warning("TEST_HOOKS", message="a message filter is attached", filter=self._told(number))
+        return self._told(number)
 
     def _described(self, request: FilterRequest) -> Filter:
         for name in request.messages:
@@ -129,7 +150,7 @@ class TestHooks:
             },
         }
 
-    def _find(self, number: int) -> ActiveFilter:
+    def _find(self, number: int) -> ActiveFilter | RequestFault:
         active = self._active.get(number)
         if active is None:
             raise NoSuchFilter(number, sorted(self._active))

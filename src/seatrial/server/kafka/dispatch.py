@@ -9,7 +9,7 @@ import asyncio
 import struct
 from collections.abc import Coroutine, Mapping, Sequence
 from functools import cache
-from typing import Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from seatrial.server.kafka.backend import Backend, BrokerSettings, Sendable
 from seatrial.server.kafka.context import Call, ClientContext, CloseConnection, Handler
@@ -22,6 +22,9 @@ from seatrial.server.kafka.metadata_cache import PartitionAnswers
 from seatrial.server.kafka.protocol.apis import APIS, Api, ApiKey
 from seatrial.server.kafka.protocol.codec import message
 from seatrial.server.kafka.protocol.primitives import MalformedMessage, read_string, skip_tagged_fields
+
+if TYPE_CHECKING:
+    from seatrial.server.kafka.request_faults import RequestFault
 
 __all__ = ["ClientContext", "CloseConnection", "Dispatcher", "Response"]
 
@@ -136,7 +139,8 @@ def admin_handlers() -> Mapping[ApiKey, Handler]:
 class Dispatcher:
     """Serves all connections of one broker."""
 
-    def __init__(self, backend: Backend, settings: BrokerSettings) -> None:
+    def __init__(self, backend: Backend, settings: BrokerSettings, faults: Sequence[RequestFault] = ()) -> None:
+        self._faults = faults  # tests add and remove them while the node runs
         self._backend = backend
         self._settings = settings
         self.partition_answers = PartitionAnswers()
@@ -191,6 +195,24 @@ class Dispatcher:
         def reply(body: Sequence[Sendable]) -> Response:
             return _framed(correlation_id, body, flexible=flexible)
 
+        if not self._faults:
+            return self._start(api, version, data, position, client, reply)
+        from seatrial.server.kafka.request_faults import Incoming, serve_under  # only with --test-hooks
+
+        incoming = Incoming(
+            api=api.message,
+            version=version,
+            client_id=client.client_id or "",
+            body=data[position:],
+            backend=self._backend,
+            serve=lambda: self._start(api, version, data, position, client, reply),
+            reply=reply,
+        )
+        return serve_under(self._faults, incoming)
+
+    def _start(
+        self, api: Api, version: int, data: memoryview, position: int, client: ClientContext, reply: produce.Reply
+    ) -> Response | asyncio.Future[Response] | None:
         if api.key == ApiKey.PRODUCE:
             return produce.serve(self._backend, self._settings, client, data, position, version, reply)
         if api.key == ApiKey.FETCH:

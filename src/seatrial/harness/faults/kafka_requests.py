@@ -1,0 +1,166 @@
+"""Faults of single Kafka requests on the built-in server: errors, lost or late responses, rebalances and fencing.
+
+The nodes apply them (`server.kafka.request_faults`), and the evidence is the number of requests that they affected.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, Mapping
+from typing import Annotated, Any, ClassVar, Final
+
+import msgspec
+
+from seatrial.env import Rng
+from seatrial.harness.cluster.cluster import Cluster
+from seatrial.harness.faults.base import Delay, Effect, Fault, node_names
+from seatrial.harness.faults.targets import Target
+from seatrial.inputs.suggestions import unknown
+
+Count = Annotated[int, msgspec.Meta(ge=1)]
+
+# The clients that feed and check an application must not use up a fault that is meant for the application.
+SPARED: Final = ("seatrial-feed", "seatrial-judge")
+_COORDINATOR: Final = ("NOT_COORDINATOR", "COORDINATOR_NOT_AVAILABLE", "COORDINATOR_LOAD_IN_PROGRESS")
+_TRANSACTION: Final = (*_COORDINATOR, "CONCURRENT_TRANSACTIONS")
+# Transient errors that Apache Kafka returns for each API without applying the request. The first is the default.
+ERRORS: Final[Mapping[str, tuple[str, ...]]] = {
+    "Produce": ("NOT_LEADER_OR_FOLLOWER", "NOT_ENOUGH_REPLICAS", "KAFKA_STORAGE_ERROR", "UNKNOWN_TOPIC_OR_PARTITION"),
+    "Fetch": ("NOT_LEADER_OR_FOLLOWER", "KAFKA_STORAGE_ERROR", "UNKNOWN_TOPIC_OR_PARTITION"),
+    "ListOffsets": ("NOT_LEADER_OR_FOLLOWER", "UNKNOWN_TOPIC_OR_PARTITION"),
+    "OffsetCommit": _COORDINATOR,
+    "OffsetFetch": ("NOT_COORDINATOR", "COORDINATOR_LOAD_IN_PROGRESS"),
+    "FindCoordinator": ("COORDINATOR_NOT_AVAILABLE",),
+    "JoinGroup": _COORDINATOR,
+    "SyncGroup": ("NOT_COORDINATOR", "COORDINATOR_NOT_AVAILABLE", "REBALANCE_IN_PROGRESS"),
+    "Heartbeat": ("NOT_COORDINATOR", "COORDINATOR_NOT_AVAILABLE", "REBALANCE_IN_PROGRESS"),
+    "LeaveGroup": _COORDINATOR,
+    "ConsumerGroupHeartbeat": _COORDINATOR,
+    "InitProducerId": ("COORDINATOR_LOAD_IN_PROGRESS",),
+    "AddPartitionsToTxn": _TRANSACTION,
+    "AddOffsetsToTxn": _TRANSACTION,
+    "TxnOffsetCommit": _COORDINATOR,
+    "EndTxn": _TRANSACTION,
+}
+# Generated plans favor the requests that every Kafka workload sends.
+_WRITES: Final = ("Produce", "Produce", "Produce", "Produce", "OffsetCommit", "EndTxn")
+
+
+class _RequestFault(Fault):
+    """Attaches one rule to the nodes. `client_id` restricts it to one client."""
+
+    needs: ClassVar[str] = "messages"
+    targets: ClassVar[tuple[Target, ...]] = (Target.ALL,)
+    takes_out: ClassVar[bool] = False
+    by_name: ClassVar[bool] = True  # it has no effect without a Kafka workload
+    on_us: ClassVar[tuple[int, int] | None] = (2_000_000, 3_000_000)
+    client_id: str = ""
+
+    def rule(self) -> dict[str, Any]:
+        raise NotImplementedError
+
+    def describe(self, nodes: tuple[int, ...]) -> str:
+        raise NotImplementedError
+
+    def reach(self, cluster: Cluster, nodes: tuple[int, ...]) -> tuple[int, ...]:
+        return nodes
+
+    async def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
+        effect = Effect(description=self.describe(nodes))
+        rule = {**self.rule(), "client_id": self.client_id, "spared": SPARED}
+        async with cluster.filtered(self.reach(cluster, nodes), [rule]) as fault:
+            yield effect
+        effect.counted.update(fault.counters)
+        effect.details = {"nodes": {str(node): counted for node, counted in fault.by_node.items()}}
+        if fault.lost:
+            effect.details["lost"] = fault.lost
+
+
+class _OfApi(_RequestFault):
+    api: str = "Produce"
+    count: Count = 1
+
+    def __post_init__(self) -> None:
+        if self.api not in ERRORS:
+            raise ValueError(unknown("API", self.api, ERRORS))
+
+
+class RequestError(_OfApi):
+    """Reject the next `count` Kafka requests of an API on each target with an error code, without applying them.
+
+    `error` is Kafka's name of any error. By default it is a transient error that Apache Kafka returns for the API.
+    """
+
+    error: str = ""
+
+    @classmethod
+    def draw(cls, rng: Rng) -> dict[str, Any]:
+        api = rng.choice((*_WRITES, "Fetch", "Fetch", "Heartbeat"))
+        return {"api": api, "error": rng.choice(ERRORS[api]), "count": rng.integer(1, 5)}
+
+    def rule(self) -> dict[str, Any]:
+        return {"action": "error", "api": self.api, "count": self.count, "error": self.error or ERRORS[self.api][0]}
+
+    def describe(self, nodes: tuple[int, ...]) -> str:
+        return f"{self.rule()['error']} for {self.count} {self.api} on {node_names(nodes)}"
+
+
+class DropResponse(_OfApi):
+    """Apply the next `count` Kafka requests of an API on each target, and disconnect instead of responding."""
+
+    @classmethod
+    def draw(cls, rng: Rng) -> dict[str, Any]:
+        return {"api": rng.choice(_WRITES), "count": rng.integer(1, 3)}
+
+    def rule(self) -> dict[str, Any]:
+        return {"action": "drop", "api": self.api, "count": self.count}
+
+    def describe(self, nodes: tuple[int, ...]) -> str:
+        return f"drop {self.count} {self.api} responses on {node_names(nodes)}"
+
+
+class DelayResponse(_OfApi):
+    """Apply the next `count` Kafka requests of an API on each target, and delay their responses."""
+
+    delay_ms: Delay = 1000
+
+    @classmethod
+    def draw(cls, rng: Rng) -> dict[str, Any]:
+        return {"api": rng.choice(_WRITES), "count": rng.integer(1, 3), "delay_ms": rng.integer(100, 2000)}
+
+    def rule(self) -> dict[str, Any]:
+        return {"action": "delay", "api": self.api, "count": self.count, "delay_ms": self.delay_ms}
+
+    def describe(self, nodes: tuple[int, ...]) -> str:
+        return f"delay {self.count} {self.api} responses by {self.delay_ms:g} ms on {node_names(nodes)}"
+
+
+class _OnCoordinator(_RequestFault):
+    """Attaches to every running node whatever the target, because any of them may be the coordinator."""
+
+    def reach(self, cluster: Cluster, nodes: tuple[int, ...]) -> tuple[int, ...]:
+        return cluster.running()
+
+
+class Rebalance(_OnCoordinator):
+    """Make each member of a consumer group, or of all groups, rejoin at its next heartbeat."""
+
+    on_us: ClassVar[tuple[int, int] | None] = (3_500_000, 5_500_000)  # clients send a heartbeat every 3 to 5 s
+    group: str = ""
+
+    def rule(self) -> dict[str, Any]:
+        return {"action": "rebalance", "name": self.group}
+
+    def describe(self, nodes: tuple[int, ...]) -> str:
+        return f"rebalance {self.group or 'all groups'}"
+
+
+class FenceProducer(_OnCoordinator):
+    """Fence a transactional producer just before its next EndTxn, which aborts its transaction."""
+
+    transactional_id: str = ""
+
+    def rule(self) -> dict[str, Any]:
+        return {"action": "fence", "name": self.transactional_id}
+
+    def describe(self, nodes: tuple[int, ...]) -> str:
+        return f"fence {self.transactional_id or 'a producer'}"

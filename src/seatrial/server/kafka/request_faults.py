@@ -1,0 +1,166 @@
+"""Faults of single Kafka requests, which tests attach to a node through `--test-hooks`.
+
+Invariant: a request that receives an injected error is not applied. A request whose response is dropped or delayed is
+applied as usual. Each fault counts the requests that it affected.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
+from typing import Annotated, Any, Final, Literal, TypeAlias
+
+import msgspec
+
+from seatrial.server.kafka.backend import Backend, Sendable
+from seatrial.server.kafka.context import CloseConnection
+from seatrial.server.kafka.error_responses import BUILDERS, error_response
+from seatrial.server.kafka.protocol.codec import message
+from seatrial.server.kafka.protocol.errors import ErrorCode
+
+Response: TypeAlias = list[Sendable]
+Outcome: TypeAlias = Response | asyncio.Future[Response] | None
+
+FENCE_TIMEOUT_MS: Final = 60_000  # the transaction timeout of the instance that fences
+# The error that makes a member rejoin, by the heartbeat of its group protocol.
+REJOIN: Final = {"Heartbeat": ErrorCode.REBALANCE_IN_PROGRESS, "ConsumerGroupHeartbeat": ErrorCode.FENCED_MEMBER_EPOCH}
+
+
+class RequestRule(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """Selects requests and says what happens to them. Raises ValueError.
+
+    Attributes:
+        api: The request's name. `rebalance` and `fence` imply theirs.
+        count: The number of requests to affect. `rebalance` affects each member once instead.
+        name: The group to rebalance or the transactional id to fence. Empty means any.
+        client_id: Affect only this client. Empty means any but those in `spared`.
+    """
+
+    action: Literal["error", "drop", "delay", "rebalance", "fence"]
+    api: str = ""
+    error: str = ""
+    count: Annotated[int, msgspec.Meta(ge=1)] = 1
+    delay_ms: Annotated[float, msgspec.Meta(ge=0)] = 0
+    name: str = ""
+    client_id: str = ""
+    spared: tuple[str, ...] = ()
+
+    def __post_init__(self) -> None:
+        if self.action in ("error", "drop", "delay") and self.api not in BUILDERS:
+            raise ValueError(f"there is no request fault for the API {self.api!r}; there are: {', '.join(BUILDERS)}")
+        if self.action == "error" and not ErrorCode.__members__.get(self.error):
+            raise ValueError(f"{self.error!r} is not the name of a Kafka error, such as NOT_LEADER_OR_FOLLOWER")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Incoming:
+    """A request that has not started. `serve` starts it, and `reply` frames a response body."""
+
+    api: str
+    version: int
+    client_id: str
+    body: memoryview
+    backend: Backend
+    serve: Callable[[], Outcome]
+    reply: Callable[[Sequence[Sendable]], Response]
+
+    def decode(self) -> Any:
+        return message(f"{self.api}Request").decode(self.body, 0, self.version)[0]
+
+
+class RequestFault:
+    """An attached rule. It has the interface that `http.test_hooks` expects of a message filter."""
+
+    held = ()
+
+    def __init__(self, rule: RequestRule, attached: list[RequestFault]) -> None:
+        self.counters: Counter[str] = Counter()
+        self._rule = rule
+        self._left = rule.count
+        self._rejoined: set[tuple[str, str]] = set()  # group and member
+        self._attached = attached
+        attached.append(self)
+
+    @property
+    def bit(self) -> bool:
+        return any(self.counters.values())
+
+    def release(self) -> int:
+        return 0
+
+    def remove(self, *, release: bool = True) -> None:
+        self._attached.remove(self)
+
+    def claim(self, incoming: Incoming) -> Callable[[], Outcome] | None:
+        """Return the function that serves the request under this fault, or None if the fault does not apply."""
+        rule = self._rule
+        is_chosen = incoming.client_id == rule.client_id if rule.client_id else incoming.client_id not in rule.spared
+        if not is_chosen or not self._left:
+            return None
+        if rule.action == "rebalance":
+            return self._claim_heartbeat(incoming) if incoming.api in REJOIN else None
+        if incoming.api != ("EndTxn" if rule.action == "fence" else rule.api):
+            return None
+        request = incoming.decode()
+        if incoming.api == "Produce" and request.acks == 0:
+            return None  # it has no response
+        if rule.action == "fence" and rule.name not in ("", request.transactional_id):
+            return None
+        self._left -= 1
+        if rule.action == "error":
+            self.counters["requests_failed"] += 1
+            return lambda: _rejected(incoming, request, ErrorCode[rule.error])
+        if rule.action == "fence":
+            return lambda: asyncio.ensure_future(self._fence(incoming, request.transactional_id))
+        return lambda: self._withhold(incoming.serve())
+
+    def _claim_heartbeat(self, incoming: Incoming) -> Callable[[], Outcome] | None:
+        request = incoming.decode()
+        member = request.group_id, request.member_id
+        is_member = incoming.api == "Heartbeat" or request.member_epoch > 0  # neither joining nor leaving
+        if not is_member or member in self._rejoined or self._rule.name not in ("", request.group_id):
+            return None
+        self._rejoined.add(member)
+        self.counters["members_told_to_rejoin"] += 1
+        return lambda: _rejected(incoming, request, REJOIN[incoming.api])
+
+    def _withhold(self, outcome: Outcome) -> Outcome:
+        async def later() -> Response:
+            response = await _finished(outcome)
+            if self._rule.action == "drop":
+                self.counters["responses_dropped"] += 1
+                raise CloseConnection("a test dropped the response")  # the protocol cannot skip a response
+            self.counters["responses_delayed"] += 1
+            await asyncio.sleep(self._rule.delay_ms / 1000)
+            return response
+
+        return asyncio.ensure_future(later())
+
+    async def _fence(self, incoming: Incoming, transactional_id: str) -> Response:
+        """Initialize the transactional id as a new instance would, and then serve the old instance's EndTxn."""
+        coordinator = incoming.backend.transactions.coordinator_of(transactional_id)
+        error = coordinator
+        if not isinstance(coordinator, ErrorCode):
+            error = (await coordinator.begin_producer(transactional_id, None, FENCE_TIMEOUT_MS)).error
+        if error in (ErrorCode.NONE, ErrorCode.CONCURRENT_TRANSACTIONS):  # the latter: the abort is in progress
+            self.counters["producers_fenced"] += 1
+        else:
+            self._left += 1
+        return await _finished(incoming.serve())
+
+
+def _rejected(incoming: Incoming, request: Any, error: ErrorCode) -> Response:
+    return incoming.reply((error_response(incoming.api, request, incoming.version, error),))
+
+
+async def _finished(outcome: Awaitable[Response] | Response | None) -> Response:
+    assert outcome is not None, "only a Produce with acks=0 has no response"
+    return outcome if isinstance(outcome, list) else await outcome
+
+
+def serve_under(faults: Sequence[RequestFault], incoming: Incoming) -> Outcome:
+    """Serve the request under the first fault that applies to it, or normally."""
+    claims = (fault.claim(incoming) for fault in faults)
+    return next((serve for serve in claims if serve is not None), incoming.serve)()
