@@ -58,15 +58,24 @@ class Conversation:
 
     def ask(self, name: str, version: int, **fields: Any) -> Any:
         """The response itself; structures among the fields are dictionaries.  None where none comes."""
+        self._socket.sendall(self._frame(name, version, fields))
+        return None if name == "Produce" and fields["acks"] == 0 else self._response(name, version)
+
+    def pipeline(self, *requests: tuple[str, int, Mapping[str, Any]]) -> list[Any]:
+        """Send all requests (name, version, fields) in one write, and return their responses."""
+        self._socket.sendall(b"".join(self._frame(*request) for request in requests))
+        return [self._response(name, version) for name, version, _ in requests]
+
+    def _frame(self, name: str, version: int, fields: Mapping[str, Any]) -> bytes:
         api, number, codec = BY_MESSAGE[name], next(self._numbers), message(f"{name}Request")
         asked = codec.new(**{key: _made(codec, codec.schema.fields, key, value) for key, value in fields.items()})
         head = struct.pack(">hhih", api.key, version, number, 4) + b"talk" + b"\0" * (version >= api.flexible_from)
         frame = head + codec.encode(asked, version)
-        self._socket.sendall(struct.pack(">i", len(frame)) + frame)
-        if name == "Produce" and fields["acks"] == 0:
-            return None
+        return struct.pack(">i", len(frame)) + frame
+
+    def _response(self, name: str, version: int) -> Any:
         answer = self._read(*struct.unpack(">i", self._read(4)))
-        header = 4 + (version >= api.flexible_from and name != "ApiVersions")
+        header = 4 + (version >= BY_MESSAGE[name].flexible_from and name != "ApiVersions")
         return message(f"{name}Response").decode(answer, header, version)[0]
 
     def hear(self, name: str, version: int, **fields: Any) -> Any:

@@ -15,6 +15,7 @@ import pytest
 from about_compaction import compacted
 from about_groups import groups
 from about_members import members
+from about_order import pipelined
 from about_records import fetched, idempotent, positions, produced
 from about_rights import passwords, rights
 from about_topics import described, made, settings
@@ -30,6 +31,7 @@ DIALOGUES: Final = (
     *(described, made, settings),
     *(groups, members, transactions, compacted),
     *(rights, passwords),
+    pipelined,
 )
 AS_KAFKA: Final = {
     "acls": True,

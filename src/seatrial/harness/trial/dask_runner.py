@@ -15,6 +15,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import CancelledError
 from importlib import import_module
+from importlib.util import find_spec
 from itertools import islice
 from typing import Any, Final
 
@@ -48,6 +49,8 @@ def on_workers(
     ended: queue.SimpleQueue[Any] = queue.SimpleQueue()
     try:
         with dask.Client(scheduler, timeout=CONNECT_S) as client:
+            if client.run_on_scheduler(find_spec, "seatrial") is None:  # it unpickles each task
+                raise NoWorkers(f"the scheduler {scheduler} lacks Seatrial: install it there and on every worker")
             for threads in _threads(client, scheduler):
                 for item in islice(waiting, max(0, ahead * threads - len(running))):
                     future = client.submit(_call, pickle.dumps((function, item)), ours, pure=False)

@@ -81,6 +81,11 @@ class MoveLeaders(Fault):
     targets = (Target.ALL,)
     every_s: float = 2
 
+    def unavailable(self, cluster: Any) -> str | None:
+        if not hasattr(KafkaAdminClient, "alter_partition_reassignments"):
+            return f"{self.name} requires kafka-python 3.0.5 or later"
+        return super().unavailable(cluster)
+
     async def inject(self, cluster: Any, nodes: Sequence[int], rng: Rng) -> AsyncGenerator[Effect, None]:
         effect = Effect(description="planned changes of leaders")
         changing = asyncio.create_task(self.change(cluster, list(cluster.nodes), effect))

@@ -21,6 +21,7 @@ from seatrial.server.kafka.protocol.errors import ErrorCode
 
 TRANSACTION_VERSION: Final = 2
 GROUP_VERSION: Final = 1
+LEVEL_ZERO_SINCE: Final = 4  # older clients reject a feature whose minimum level is 0, so Kafka omits it for them
 _SOFTWARE: Final = re.compile(r"[a-zA-Z0-9](?:[a-zA-Z0-9.-]*[a-zA-Z0-9])?")
 
 
@@ -37,7 +38,7 @@ def api_versions(call: Call) -> Any:
         features["transaction.version"] = TRANSACTION_VERSION
         if call.backend.knows_consumers():
             features["group.version"] = GROUP_VERSION
-    return _response(ErrorCode.NONE, features)
+    return _response(ErrorCode.NONE, features, call.version)
 
 
 def unsupported_api_versions() -> Any:
@@ -45,7 +46,7 @@ def unsupported_api_versions() -> Any:
     return _response(ErrorCode.UNSUPPORTED_VERSION)
 
 
-def _response(error: ErrorCode, features: Mapping[str, int] = MappingProxyType({})) -> Any:
+def _response(error: ErrorCode, features: Mapping[str, int] = MappingProxyType({}), version: int = 0) -> Any:
     codec = message("ApiVersionsResponse")
     api = codec.structure("ApiVersion")
     ranges = [
@@ -58,5 +59,12 @@ def _response(error: ErrorCode, features: Mapping[str, int] = MappingProxyType({
     levels = [
         finalized(name=name, max_version_level=level, min_version_level=level) for name, level in features.items()
     ]
-    # None is taken back, so their number tells what is newer.
-    return codec.new(error_code=error, api_keys=ranges, finalized_features=levels, finalized_features_epoch=len(levels))
+    supported = codec.structure("SupportedFeatureKey")
+    listed = features if version >= LEVEL_ZERO_SINCE else {}
+    return codec.new(
+        error_code=error,
+        api_keys=ranges,
+        supported_features=[supported(name=name, min_version=0, max_version=level) for name, level in listed.items()],
+        finalized_features=levels,
+        finalized_features_epoch=len(levels),  # features are only ever added, so their number serves as an epoch
+    )

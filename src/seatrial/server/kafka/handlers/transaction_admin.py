@@ -98,7 +98,7 @@ def _is_wanted(call: Call, transaction: Transaction) -> bool:
 
 
 def describe_producers(call: Call) -> Any:
-    """DescribeProducers 0: what a partition's leader knows of idempotent and transactional producers."""
+    """Serve DescribeProducers 0. As on Kafka, any replica reports the producers that it knows."""
     codec = message("DescribeProducersResponse")
     topic_result = codec.structure("TopicResponse")
     return codec.new(
@@ -114,9 +114,8 @@ def describe_producers(call: Call) -> Any:
 def _producers(call: Call, topic: str, index: int) -> Any:
     result = message("DescribeProducersResponse").structure("PartitionResponse")
     found = local_partition(call.backend, topic, index)
-    if isinstance(found, ErrorCode) or not found.is_leader:
-        error = found if isinstance(found, ErrorCode) else ErrorCode.NOT_LEADER_OR_FOLLOWER
-        return result(partition_index=index, error_code=error)
+    if isinstance(found, ErrorCode):
+        return result(partition_index=index, error_code=found)
     state = message("DescribeProducersResponse").structure("ProducerState")
     return result(
         partition_index=index,

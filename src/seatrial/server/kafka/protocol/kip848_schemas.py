@@ -1,4 +1,4 @@
-"""Definitions of the consumer protocol messages (KIP-848), which kafka-python lacks, in the format of `schemas`."""
+"""The definitions of the messages of the consumer protocol (KIP-848), which `definitions/` does not include."""
 
 from __future__ import annotations
 

@@ -1,19 +1,17 @@
-"""Load Kafka's message definitions (the JSON files in `clients/src/main/resources/common/message`).
+"""Loads Apache Kafka's message definitions.
 
-The definitions are read from the files that kafka-python ships, except for the few that it lacks (`kip848_schemas`).
-That package is located but not imported, because importing it takes a tenth of a second and the server needs none of
-its code.
+The definitions are Kafka's own JSON files, in `definitions/` (see its NOTICE), and those of `kip848_schemas`. They ship
+with Seatrial so that the server does not depend on the version of any client library beside it.
 """
 
 from __future__ import annotations
 
-import importlib.util
 import json
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import cache
-from importlib.abc import FileLoader
+from importlib.machinery import SourceFileLoader
 from pathlib import PurePath
 from typing import Any, Final, NamedTuple
 
@@ -72,7 +70,7 @@ class MessageSchema:
 
 
 class UnknownMessage(LookupError):
-    """The installed kafka-python ships no such definition."""
+    """There is no definition of this message."""
 
 
 @cache
@@ -91,16 +89,11 @@ def load_schema(name: str) -> MessageSchema:
 
 
 def _read_definition(name: str) -> str:
-    spec = importlib.util.find_spec("kafka")
-    if spec is None or spec.origin is None or not isinstance(spec.loader, FileLoader):
-        raise UnknownMessage(
-            "kafka-python is not installed; its message definitions are needed: pip install kafka-python"
-        )
-    path = PurePath(spec.origin).parent / "protocol" / "schemas" / "resources" / f"{name}.json"
+    path = PurePath(__file__).parent / "definitions" / f"{name}.json"
     try:
-        return spec.loader.get_data(str(path)).decode()
+        return SourceFileLoader(name, str(path)).get_data(str(path)).decode()  # package data, not the node's files
     except OSError as error:
-        raise UnknownMessage(f"the installed kafka-python has no message definition {name!r}") from error
+        raise UnknownMessage(f"there is no message definition {name!r}") from error
 
 
 def parse_versions(text: str) -> Versions:
