@@ -195,6 +195,20 @@ def test_a_stall_is_measured_by_the_broker_although_timestamps_are_kept(app: Ben
     assert 450 <= stall_ms < 600_000
 
 
+def test_commits_in_an_earlier_topic_of_the_same_name_do_not_count(app: Bench) -> None:
+    async def recreate() -> None:
+        async with administered(app.cluster.bootstrap_servers) as admin:
+            await admin.delete_topics([app.source], timeout_ms=60_000)
+        await create(app.cluster, [app.source])
+
+    app.feed()
+    app.work(lambda record: [])
+    app.run(recreate())
+    app.feed()
+    app.work(app.copy)
+    assert app.check() == outcome(False)
+
+
 def test_a_misspelt_group_is_an_error(app: Bench) -> None:
     app.feed()
     app.work(app.copy)

@@ -33,6 +33,7 @@ class Journal:
         self._path, self._group, self._topics = path, group, topics
         self._appends: dict[Place, list[Append]] = defaultdict(list)
         self._pending: dict[tuple[int, int], list[Any]] = defaultdict(list)  # offsets by producer id and epoch
+        self._topic_ids: dict[str, str] = {}
         self._read_to = 0
 
     def read_on(self) -> None:
@@ -54,8 +55,10 @@ class Journal:
     def _add(self, entry: list[Any], position: int) -> None:
         offsets = []
         match entry:
-            case ["append", time_ms, topic, partition, base, count] if topic in self._topics:
-                self._appends[topic, partition].append(Append(base, base + count, position, time_ms))
+            case ["append", time_ms, topic, topic_id, partition, base, count]:
+                self._forget_if_recreated(topic, topic_id)
+                if topic in self._topics:
+                    self._appends[topic, partition].append(Append(base, base + count, position, time_ms))
             case ["commit", _, self._group, committed]:
                 offsets = committed
             case ["pending", _, self._group, pending, producer, epoch]:
@@ -63,7 +66,17 @@ class Journal:
             case ["end", _, is_committed, producer, epoch]:
                 pending = self._pending.pop((producer, epoch), [])
                 offsets = pending if is_committed else []
-        self.commits += [Commit((topic, partition), offset, position) for topic, partition, offset in offsets]
+        for topic, topic_id, partition, offset in offsets:
+            self._forget_if_recreated(topic, topic_id)
+            self.commits.append(Commit((topic, partition), offset, position))
+
+    def _forget_if_recreated(self, topic: str, topic_id: str) -> None:
+        """Drop the entries of an earlier topic that had this name."""
+        if self._topic_ids.setdefault(topic, topic_id) != topic_id:
+            self._topic_ids[topic] = topic_id
+            self.commits = [commit for commit in self.commits if commit.place[0] != topic]
+            for place in [place for place in self._appends if place[0] == topic]:
+                del self._appends[place]
 
     def append_of(self, place: Place, offset: int) -> Append | None:
         """Return the first acknowledgement of the batch that holds this record."""

@@ -189,15 +189,15 @@ def _start(
         return _refused(order, key, _failed(index, partition, error))
     order.appended(key, epoch)
     if settings.journal is not None:  # before the callback that sends the response
-        future.add_done_callback(partial(_record_append, settings.journal, topic, index, info.record_count))
+        future.add_done_callback(partial(_record_append, settings.journal, partition, info.record_count))
     if (room := partition.waits_for()) is not None:
         client.hold(info.size, room)
     return _Started(partition, future, latest if rule.is_appended else -1)
 
 
-def _record_append(journal: Journal, topic: str, index: int, count: int, ended: Append) -> None:
+def _record_append(journal: Journal, partition: PartitionBackend, count: int, ended: Append) -> None:
     if not ended.cancelled() and ended.exception() is None and not APPEND_ERRORS[ended.result().error]:
-        journal.appended(topic, index, ended.result().base_offset, count)
+        journal.appended(partition.topic, partition.topic_id, partition.partition, ended.result().base_offset, count)
 
 
 def _plain(partition: PartitionBackend, records: Buffer, info: BatchInfo, latest: int) -> bytes:
