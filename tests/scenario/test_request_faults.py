@@ -72,10 +72,10 @@ def test_the_next_requests_get_the_error_and_are_not_applied(shared: Shared) -> 
         shared,
         lambda: [send(producer, "errors", value) for value in (b"1", b"2", b"3")],
         "request-error",
-        error="TOPIC_AUTHORIZATION_FAILED",
+        error="INVALID_RECORD",
         count=2,
     )
-    assert errors == [KafkaError.TOPIC_AUTHORIZATION_FAILED] * 2 + [None]
+    assert errors == [KafkaError.INVALID_RECORD] * 2 + [None]
     assert (injection.bit, injection.evidence["requests_failed"], values_in(shared, "errors")) == (True, 2, [b"3"])
 
 

@@ -250,8 +250,8 @@ def test_clients_are_told_of_version_2_once_all_nodes_know_it(version: int) -> N
             software = {"client_software_name": "c", "client_software_version": "1"}
             response = await client.ask(ApiKey.API_VERSIONS, version, **software)
             assert (response.finalized_features_epoch >= 0) is bool(response.finalized_features)
-            newer = await client.ask(ApiKey.API_VERSIONS, 4, client_software_name="a", client_software_version="1")
-            assert [one.name for one in newer.supported_features] == [one.name for one in response.finalized_features]
+            finalized = [feature.name for feature in response.finalized_features]
+            assert [feature.name for feature in response.supported_features] == (finalized if version >= 4 else [])
             return {feature.name: feature.max_version_level for feature in response.finalized_features}
 
         assert await told() == ({"transaction.version": 2, "group.version": 1} if version >= 3 else {})

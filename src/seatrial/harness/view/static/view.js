@@ -2,7 +2,8 @@
 // Shows GET /state twice a second; every button is one request of the control API.  Text is only ever set as text.
 
 const ACTIONS = [["kill", "Kill"], ["pause", "Pause"], ["isolate", "Isolate"], ["cut-clients", "Disconnect clients"],
-  ["slow-disk", "Slow disk"], ["disk-full", "Fill disk"], ["clock-skew", "Skew clock", { offset_ms: 60000 }]];
+  ["slow-disk", "Slow disk"], ["disk-full", "Fill disk"], ["clock-skew", "Skew clock", { offset_ms: 60000 }],
+  ["request-error", "Fail a produce"], ["drop-response", "Drop a response"], ["rebalance", "Rebalance"]];
 const SVG = ["g", "line", "circle", "text", "svg", "rect", "path", "title"];
 const $ = (id) => document.getElementById(id);
 let chosen = null; // the link that the buttons below the picture are for: "1-2"

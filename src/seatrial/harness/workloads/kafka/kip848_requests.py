@@ -11,11 +11,38 @@ from io import BytesIO
 from typing import Any, Final, TypeAlias
 
 from aiokafka.protocol.abstract import AbstractType
-from aiokafka.protocol.api import Request, RequestStruct, Response
-from aiokafka.protocol.types import CompactArray, CompactString, Int8, Int16, Int32, Int64, Schema, TaggedFields
+from aiokafka.protocol.api import Request, RequestHeader_v2, RequestStruct, Response, ResponseHeader_v1
+from aiokafka.protocol.types import CompactArray, CompactString, Int8, Int16, Int32, Int64, Schema, UnsignedVarInt32
 
 Owned: TypeAlias = dict[bytes, set[int]]  # partitions by the id of their topic
 NO_TAGS: Final[dict[int, bytes]] = {}
+
+
+class TaggedFields(AbstractType[dict[int, bytes]]):
+    """The tagged fields that end a structure (KIP-482). aiokafka 0.15 no longer has this type. None are ever sent."""
+
+    @classmethod
+    def encode(cls, value: dict[int, bytes]) -> bytes:
+        assert not value, value
+        return b"\0"
+
+    @classmethod
+    def decode(cls, data: BytesIO) -> dict[int, bytes]:
+        fields = {}
+        for _ in range(UnsignedVarInt32.decode(data)):
+            tag = UnsignedVarInt32.decode(data)
+            fields[tag] = data.read(UnsignedVarInt32.decode(data))
+        return fields
+
+
+class Flexible:
+    """Selects the headers with tagged fields, for which each version of aiokafka has a different switch."""
+
+    def build_request_header(self, correlation_id: int, client_id: str) -> RequestHeader_v2:
+        return RequestHeader_v2(self, correlation_id=correlation_id, client_id=client_id)
+
+    def parse_response_header(self, read_buffer: BytesIO | bytes) -> ResponseHeader_v1:
+        return ResponseHeader_v1.decode(read_buffer)
 
 
 class _TopicId(AbstractType[bytes]):
@@ -59,8 +86,7 @@ class HeartbeatResponse(Response):
     )
 
 
-class HeartbeatStruct(RequestStruct):
-    FLEXIBLE_VERSION = True
+class HeartbeatStruct(Flexible, RequestStruct):
     API_KEY = 68
     API_VERSION = 1
     RESPONSE_TYPE = HeartbeatResponse
@@ -115,8 +141,7 @@ class CommitResponse(Response):
     )
 
 
-class CommitStruct(RequestStruct):
-    FLEXIBLE_VERSION = True
+class CommitStruct(Flexible, RequestStruct):
     API_KEY = 8
     API_VERSION = 9
     RESPONSE_TYPE = CommitResponse

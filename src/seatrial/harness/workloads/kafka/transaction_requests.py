@@ -20,10 +20,9 @@ from aiokafka.protocol.types import (
     Int32,
     Int64,
     Schema,
-    TaggedFields,
 )
 
-from seatrial.harness.workloads.kafka.kip848_requests import NO_TAGS
+from seatrial.harness.workloads.kafka.kip848_requests import NO_TAGS, Flexible, TaggedFields
 
 _TEXT: Final = CompactString("utf-8")
 _TAGS: Final = ("tags", TaggedFields)
@@ -63,8 +62,7 @@ class _InitResponse(Response):
     SCHEMA = Schema(_THROTTLE, _ERROR, *_PAIR, _TAGS)
 
 
-class _Init(RequestStruct):
-    FLEXIBLE_VERSION = True
+class _Init(Flexible, RequestStruct):
     API_KEY = 22
     API_VERSION = 4
     RESPONSE_TYPE = _InitResponse
@@ -89,8 +87,7 @@ class _ProduceResponse(Response):
     SCHEMA = Schema(("topics", _RESULTS), _THROTTLE, _TAGS)
 
 
-class _Produce(RequestStruct):
-    FLEXIBLE_VERSION = True
+class _Produce(Flexible, RequestStruct):
     API_KEY = 0
     API_VERSION = 12
     RESPONSE_TYPE = _ProduceResponse
@@ -108,8 +105,7 @@ class _OffsetCommitResponse(Response):
     SCHEMA = Schema(_THROTTLE, ("topics", _topics(_ERROR)), _TAGS)
 
 
-class _OffsetCommit(RequestStruct):
-    FLEXIBLE_VERSION = True
+class _OffsetCommit(Flexible, RequestStruct):
     API_KEY = 28
     API_VERSION = 5
     RESPONSE_TYPE = _OffsetCommitResponse
@@ -129,8 +125,7 @@ class _EndResponse(Response):
     SCHEMA = Schema(_THROTTLE, _ERROR, *_PAIR, _TAGS)
 
 
-class _End(RequestStruct):
-    FLEXIBLE_VERSION = True
+class _End(Flexible, RequestStruct):
     API_KEY = 26
     API_VERSION = 5
     RESPONSE_TYPE = _EndResponse
@@ -147,8 +142,7 @@ class _OffsetFetchResponse(Response):
     SCHEMA = Schema(_THROTTLE, ("topics", _topics(*_OFFSET, _ERROR)), _ERROR, _TAGS)
 
 
-class _OffsetFetch(RequestStruct):
-    FLEXIBLE_VERSION = True
+class _OffsetFetch(Flexible, RequestStruct):
     API_KEY = 9
     API_VERSION = 7
     RESPONSE_TYPE = _OffsetFetchResponse
