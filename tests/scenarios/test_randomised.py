@@ -72,8 +72,14 @@ def bitten(events: list[FaultEvent]) -> set[str]:
     return {event.fault for event in events if event.type == "heal" and event.bit}
 
 
+# The faults that `all` omits need particular traffic or files, and have their own tests.
 @pytest.mark.parametrize(
-    "kind", sorted(kind for kind, fault in FAULTS.items() if fault.needs not in {*NEEDS, "clients", "packets"})
+    "kind",
+    sorted(
+        kind
+        for kind, fault in FAULTS.items()
+        if fault.needs not in {*NEEDS, "clients", "packets"} and not fault.by_name
+    ),
 )
 @pytest.mark.cluster(nodes=4, system="own")
 async def test_each_kind_of_fault_under_load(cluster: ScenarioCluster, kind: str) -> None:
