@@ -447,3 +447,9 @@ def test_followed_proxies_tell_when_bytes_came_and_went(ours: Any, make_link: An
     )
     assert first[4] - first[3] >= 0 and second[4] - second[3] >= 49_000 and third[4] is None
     assert ours.ask("PUT", "/segments", {"no": "list"}).status == 400
+
+
+@pytest.mark.parametrize("header", [{"Origin": "http://other.example"}, {"Host": "other.example"}])
+def test_requests_from_other_sites_are_rejected(ours, header):
+    assert ours.ask("POST", "/reset", **header).status == 403
+    assert ours.ask("POST", "/reset").status == 204

@@ -7,7 +7,7 @@ REPORT = Report(level="full", first_seed=0, seeds=1_000_000, done=4)
 
 
 def test_an_interrupted_search_is_unknown():
-    assert describe_report(REPORT, interrupted=True).startswith("? UNKNOWN  interrupted after 4 of 1,000,000 seeds")
+    assert describe_report(REPORT, interrupted=True).startswith("? UNKNOWN  stopped after 4 of 1,000,000 seeds")
 
 
 def test_a_search_that_used_up_its_budget_is_valid():

@@ -125,7 +125,7 @@ def describe_report(report: Report, *, interrupted: bool = False, marks_missed: 
     count = len({failing.seed for failing in report.failing})
     if interrupted:
         found = f"{count:,} failed" if count else "no violation so far"
-        head = f"? UNKNOWN  interrupted after {report.done:,} of {report.seeds:,} seeds, {found} ({where})"
+        head = f"? UNKNOWN  stopped after {report.done:,} of {report.seeds:,} seeds, {found} ({where})"
     elif marks_missed and validity != "INVALID":
         head = f"✗ INVALID  {report.done:,} seeds did not reach {marks_missed:,} of the coverage marks ({where})"
     elif validity == "UNKNOWN":

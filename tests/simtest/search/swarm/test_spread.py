@@ -93,7 +93,8 @@ def test_a_trial_takes_its_files_to_the_workers_and_what_failed_comes_back(clust
     (run,) = json.loads(capsys.readouterr().out)["runs"]
     assert run["anomalies"] == [{"name": "mine", "message": "no"}]
     assert "--checker mine.py:never --duration 1s --seed 4" in Path(run["report"]).read_text()
-    assert run_arguments(["check", "runs/seed-4"]) == 0
+    assert run_arguments(["check", "runs/seed-4", "--allow-code"]) == 1
+    assert run_arguments(["check", "runs/seed-4", "--model", "kv"]) == 0
 
 
 def _until_there(cluster: Cluster, workers: int) -> None:
