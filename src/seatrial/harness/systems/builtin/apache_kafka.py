@@ -105,7 +105,7 @@ class MoveLeaders(Fault):
             admin.close()
 
     def prefer(self, admin: Any, order: list[int]) -> None:
-        """The first of a partition's replicas is the one that is to lead."""
+        """Reorder the replicas of each partition, and elect the first one as its leader."""
         topics = [topic for topic in admin.describe_topics() if not topic["is_internal"]]
         partitions = [
             TopicPartition(topic["name"], one["partition_index"]) for topic in topics for one in topic["partitions"]

@@ -17,7 +17,7 @@ ERLANG = (
     *("ssl", "syntax-tools", "tools", "xmerl"),
 )
 QUEUE = "main"
-HEARTBEAT_S = 2  # a client is lost after two of them, and what it had taken and not acknowledged is in the queue again
+HEARTBEAT_S = 2  # After two missed heartbeats, the broker requeues a client's unacknowledged messages.
 START = """
 erlang=$(dirname "$(dirname "$(readlink -f "$(command -v erl)")")")
 server=$(dirname "$(dirname "$(readlink -f "$(command -v rabbitmq-server)")")")
@@ -40,10 +40,10 @@ end)."""
 
 
 class Queue(Client):
-    """For the workload queue: a quorum queue, and publishers that wait for their messages' confirmation."""
+    """The client for the workload `queue`. It uses a quorum queue and publisher confirms."""
 
     timeout = 30
-    any_node = True  # each of them passes on to the leader
+    any_node = True  # Every node forwards to the leader.
 
     async def open(self) -> None:
         self.connection = await aio_pika.connect(url_of(self.node), timeout=2)
@@ -54,7 +54,7 @@ class Queue(Client):
         message = aio_pika.Message(str(value).encode(), delivery_mode=aio_pika.DeliveryMode.PERSISTENT)
         try:
             await self.channel.default_exchange.publish(message, QUEUE, timeout=2)
-        except PublishError as error:  # it came back: there is no such queue
+        except PublishError as error:  # The message was returned as unroutable.
             raise Failed(repr(error)) from error
 
     async def dequeue(self, key: str) -> Any:
@@ -96,7 +96,7 @@ class RabbitMq(Driver):
     ports = {"peer": 25672, "client": 5672, "leader": 25673}
     failover_time = 6
     client_ports = ("client", "leader")
-    links = "per_destination"  # of a node's address Erlang knows its host alone: its port is the same for all
+    links = "per_destination"  # Erlang addresses a node by host, so all nodes share one port number.
     clients = {"queue": Queue}
     start_timeout = 120
 
@@ -115,7 +115,7 @@ class RabbitMq(Driver):
             "log.file": "false",
             "cluster_formation.peer_discovery_backend": "classic_config",
             **{f"cluster_formation.classic_config.nodes.{id}": f"rabbit@n{id}" for id in node.peers},
-            # The first to look for others holds a lock that those wait for: it is to begin alone soon.
+            # The first node holds the discovery lock that the others wait for, so it must stop retrying soon.
             "cluster_formation.discovery_retry_limit": 3,
             "cluster_formation.discovery_retry_interval": 200,
             **{name: value for name, value in self.options.items() if name != "wal_sync_method"},
@@ -154,7 +154,7 @@ class RabbitMq(Driver):
         ]
 
     async def ready(self, node: Node) -> None:
-        """It listens to the others first, and to clients once it has what they know."""
+        """A node opens its peer port first, and its client port after it has caught up."""
         await connected(node.address("peer"))
         try:
             await connected(node.address("client"))
@@ -168,7 +168,7 @@ class RabbitMq(Driver):
             await (await connection.channel()).declare_queue(QUEUE, durable=True, arguments=kind, timeout=10)
 
     async def leader(self, node: Node) -> int | None:
-        """Of the queue, as this node's replica of it knows."""
+        """Return the leader of the queue, according to this node's replica."""
         reader, writer = await asyncio.open_connection(*node.address("leader"))
         answer = (await reader.read()).decode()  # {'%2F_main',rabbit@n2}
         writer.close()

@@ -14,7 +14,7 @@ from seatrial.api import Address, Client, Driver, Node
 
 OPTIONS = {
     "appendfsync": "everysec",  # Redis's own default
-    "down_after_ms": "500",  # for so long a primary is not heard before another one is made
+    "down_after_ms": "500",  # how long a primary may be unreachable before a failover
 }
 
 
@@ -45,7 +45,7 @@ class Registers(Client):
 
 
 class Lists(Registers):
-    """For the workload txn: Redis runs what stands between MULTI and EXEC with nothing in between."""
+    """The client for `txn`. Redis runs the commands between MULTI and EXEC atomically."""
 
     async def txn(self, operations: list[list[Any]]) -> list[list[Any]]:
         transaction = self.redis.pipeline(transaction=True)
@@ -124,7 +124,7 @@ class Redis(Driver):
         return ["sh", "-c", f"redis-server {of}/redis.conf & exec redis-server {of}/sentinel.conf --sentinel"]
 
     async def form(self, nodes: Sequence[Node]) -> None:
-        """Have the sentinels watch the primary once it has its replicas: they look for more every 10 s only."""
+        """Start monitoring only after all replicas have connected, because sentinels discover them every 10 s."""
         first, *others = nodes
         async with connected(first.address("peer")) as redis:
             while (await redis.info("replication"))["connected_slaves"] < len(others):

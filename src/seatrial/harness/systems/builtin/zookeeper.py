@@ -15,7 +15,7 @@ from kazoo.client import KazooClient
 from seatrial.api import Client, Driver, Failed, Node
 
 JAVA = ("java", "-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Dorg.slf4j.simpleLogger.showDateTime=true")
-REFUSED = (  # what a server says before it proposes a change to the others
+REFUSED = (  # A server returns these errors before it proposes a change.
     exceptions.BadArgumentsError,
     exceptions.BadVersionError,
     exceptions.InvalidACLError,
@@ -38,7 +38,7 @@ class Registers(Client):
     """The data of a znode is a register."""
 
     def open(self) -> None:  # type: ignore[override]  # blocking methods run in a thread
-        once = {"max_tries": 0}  # what was sent and not answered is not sent again
+        once = {"max_tries": 0}  # A request without a response must not be sent again.
         self.zookeeper = KazooClient(str(self.node.address("client")), connection_retry=once, command_retry=once)
         self.zookeeper.start(timeout=self.timeout)
 
@@ -62,10 +62,10 @@ class Registers(Client):
         return True
 
     def found(self, key: str) -> tuple[int | None, int | None]:
-        """The value and its version, behind a write.
+        """Return the value and its version, after a write that brings this session's server up to date.
 
-        A server answers reads from its own copy, which may be old, and `sync` asks a leader that may have lost the
-        others.  What a session wrote, its server has applied, with all that was written before.
+        A server serves reads from its own copy, which may be stale, and `sync` relies on a leader that may have lost
+        its quorum. Once a write returns, the server has applied every earlier write.
         """
         self.zookeeper.set("/", b"")
         try:
@@ -80,7 +80,7 @@ class Registers(Client):
 
 
 class PlainReads(Registers):
-    """The same without that write, as most applications read."""
+    """A client that reads without a preceding write, as most applications do."""
 
     def read(self, key: str) -> Any:
         try:
@@ -142,7 +142,7 @@ class ZooKeeper(Driver):
         writer.close()
 
     async def leader(self, node: Node) -> int | None:
-        """Who leads in this node's epoch: the one that leads says so, and the others know the epoch."""
+        """Return the leader of this node's epoch. A follower reports only the epoch, not its leader."""
         reader, writer = await asyncio.open_connection(*node.address("client"))
         writer.write(b"srvr")
         answer = (await reader.read()).decode()
