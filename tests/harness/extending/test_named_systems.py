@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -36,6 +37,14 @@ def exit_status(system: str, directory: Path, *words: str) -> tuple[int, str]:
 )
 def test_it_keeps_what_it_acknowledged(system: str, faults: str, tmp_path: Path) -> None:
     status, said = exit_status(system, tmp_path, "--faults", faults, "--duration", "8s")
+    assert status == 0, said
+
+
+@pytest.mark.full
+def test_mongodb_is_linearizable_with_its_strongest_settings(tmp_path: Path) -> None:
+    if shutil.which("mongod") is None:
+        pytest.skip("mongod is not on the PATH, and it is too large to fetch within a test")
+    status, said = exit_status("mongodb", tmp_path, "--faults", "none", "--duration", "3s")
     assert status == 0, said
 
 

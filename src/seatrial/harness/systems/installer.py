@@ -36,6 +36,7 @@ class Packages(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
 
     pip: tuple[str, ...] = ()
     debian: dict[str, str] = {}  # package -> its program; the package is skipped if the program is on the PATH
+    conda: dict[str, str] = {}  # the same for conda-forge; a package with a version (name=1.2) is never skipped
     maven: tuple[str, ...] = ()  # group:artifact:version
     go: dict[str, str] = {}  # package@version or a module's directory -> the name of its program
 
@@ -54,6 +55,7 @@ def unavailable(packages: Packages) -> str | None:
     wanted = (
         ("pip", "pip or uv", packages.pip, managers.pip_command()),
         ("debian", "apt-get", list(_missing(packages.debian)), shutil.which("apt-get")),
+        ("conda", "micromamba or conda", list(_missing(packages.conda)), managers.conda_program()),
         ("maven", "mvn", packages.maven, shutil.which("mvn")),
         ("go", "go", list(packages.go), shutil.which("go")),
     )
@@ -76,6 +78,9 @@ def environment(packages: Packages, say: Log) -> dict[str, str]:
         place = _install("debian", list(missing), fetch, say, check)
         last["PATH"] = _directories(place, PROGRAM_DIRECTORIES)  # A dependency must not shadow the host's programs.
         first["LD_LIBRARY_PATH"] += _directories(place, LIBRARY_DIRECTORIES)
+    if missing := _missing(packages.conda):
+        fetch, check = partial(managers.fetch_conda, list(missing)), partial(_check_programs, set(missing.values()))
+        first["PATH"].append(_install("conda", list(missing), fetch, say, check) / "usr" / "bin")
     if packages.maven:
         place = _install("maven", packages.maven, partial(managers.fetch_maven, packages.maven), say)
         first["CLASSPATH"].append(place / "*")
@@ -100,10 +105,10 @@ def cached_pip(requirements: Sequence[str]) -> Path | None:
 
 
 def _missing(programs: Mapping[str, str]) -> dict[str, str]:
-    """Select the packages whose program is not on the PATH. A script that pip installed is a different package's."""
+    """Select the packages that name a version or whose program is not on the PATH, ignoring scripts of pip's."""
     scripts = Path(sys.prefix, "bin") if sys.prefix != sys.base_prefix else None
     path = os.pathsep.join(directory for directory in os.get_exec_path() if Path(directory) != scripts)
-    return {package: program for package, program in programs.items() if shutil.which(program, path=path) is None}
+    return {name: program for name, program in programs.items() if "=" in name or not shutil.which(program, path=path)}
 
 
 def _directories(place: Path, patterns: Sequence[str]) -> list[Path]:

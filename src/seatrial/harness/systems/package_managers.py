@@ -1,4 +1,4 @@
-"""Runs pip, apt, Maven and Go so that they fetch packages into one directory. None of them requires root."""
+"""Runs pip, apt, conda, Maven and Go so that they fetch packages into one directory, without root."""
 
 from __future__ import annotations
 
@@ -108,6 +108,17 @@ def _relocate_links(root: Path) -> None:
         if target.is_absolute() and os.path.lexists(inside := root / target.relative_to("/")):
             link.unlink()
             link.symlink_to(os.path.relpath(inside, link.parent))
+
+
+def conda_program() -> str | None:
+    return next(filter(None, map(shutil.which, ("micromamba", "mamba", "conda"))), None)
+
+
+def fetch_conda(names: Sequence[str], place: Path) -> None:
+    """Create an environment from conda-forge in `place / "usr"`, which is where Debian's programs would be."""
+    program = conda_program() or "micromamba"
+    create = ["create", "--yes", "--quiet", "--prefix", str(place / "usr"), "--override-channels", "-c", "conda-forge"]
+    _run([program, *create, *names], f"{Path(program).name} create {shlex.join(names)}")
 
 
 def fetch_maven(coordinates: Sequence[str], place: Path) -> None:
