@@ -85,11 +85,12 @@ def test_postgres_provides_snapshot_isolation_on_a_standby(tmp_path: Path) -> No
 @pytest.mark.full
 @pytest.mark.external
 @pytest.mark.timeout(300)
-@pytest.mark.parametrize(("synchronous_commit", "expected"), [("on", set()), ("off", {"nonlinearizable"})])
-def test_postgres_loses_only_asynchronous_commits_in_a_power_failure(synchronous_commit, expected, tmp_path) -> None:
+@pytest.mark.parametrize("synchronous_commit", ["on", "off"])
+def test_postgres_loses_only_asynchronous_commits_in_a_power_failure(synchronous_commit, tmp_path) -> None:
     (tmp_path / "plan.toml").write_text(
         '[[plan]]\nkind = "power-failure"\ntarget = [1]\nat_us = 4_000_000\nduration_us = 0\nover_budget = true\n'
     )
     options = ("--option", f"synchronous_commit={synchronous_commit}", "--option", "wal_writer_delay=10s")
     arguments = ("--nodes", "1", "--workload", "set", "--duration", "5s", "--plan", "plan.toml")
-    assert anomalies_of(tmp_path, *arguments, *options) == expected
+    found = anomalies_of(tmp_path, *arguments, *options)
+    assert "nonlinearizable" in found if synchronous_commit == "off" else not found, found

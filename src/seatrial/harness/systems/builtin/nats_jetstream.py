@@ -61,14 +61,13 @@ class Nats(Driver):
 
     def configure(self, node: Node) -> None:
         sync_interval = self.options.get("sync_interval", "2m")  # NATS's own default; or always
-        (node.directory / "nats.conf").write_text(
-            f'http: "{node.address("monitor")}"\njetstream {{ sync_interval: {sync_interval} }}\n'
-        )
+        (node.directory / "nats.conf").write_text(f"jetstream {{ sync_interval: {sync_interval} }}\n")
 
     def start(self, node: Node) -> list[object]:
         peer, client = node.address("peer"), node.address("client")
         server: list[object] = [
             *("nats-server", "--name", f"n{node.id}", "--addr", client.host, "--port", client.port),
+            *("--http_port", node.address("monitor").port),  # on the same host
             *("--config", node.directory / "nats.conf", "--jetstream", "--store_dir", node.directory),
         ]
         if len(node.peers) == 1:  # JetStream rejects a cluster without routes.
