@@ -241,11 +241,11 @@ def test_a_browser_loads_the_page_without_an_error_and_its_script_draws_the_axis
 @pytest.mark.external
 def test_showing_an_anomaly_in_the_timeline_zooms_every_chart_to_it(synthetic: Synthetic, tmp_path: Path) -> None:
     page = render(synthetic(seconds=10.0, rate=100.0).write("INVALID"))
-    click = "<script>document.querySelectorAll('[data-zoom]')[1].click()</script></body>"
+    click = "<script>document.querySelectorAll('[data-zoom]')[0].click()</script></body>"
     page.write_text(page.read_text().replace("</body>", click))
     document, log = in_browser(page, tmp_path / "profile")
     assert "CONSOLE" not in log, log
-    # The second anomaly is one append of a few milliseconds at the very beginning.
+    # The earliest anomaly is one append of a few milliseconds at the very beginning.
     spans = {float(width) for width in re.findall(r'class="zoomable[^>]*viewBox="[\d.]+ 0 ([\d.]+) ', document)}
     assert len(spans) == 1
     assert max(spans) < 100
