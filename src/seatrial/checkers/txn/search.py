@@ -128,6 +128,8 @@ class Polygraph:
                     choices.append((option(key, one, other), option(key, other, one)))
                 else:
                     known += option(key, one, other) if rank < other_rank else option(key, other, one)
+        if self.rules.isolation is not Isolation.SNAPSHOT:  # any topological order settles a choice without readers
+            choices = [(one, other) for one, other in choices if len(one) + len(other) > 2]
         return known, choices
 
     def _constrains(self, reader: int, place: int, writer: int) -> bool:
