@@ -1,7 +1,7 @@
 """A store with a write-ahead log and snapshots. It is correct unless the option `bug` selects a planted defect."""
 
 # Importing pathlib would lengthen every start.
-# ruff: noqa: PTH104, PTH108, PTH118, PTH123
+# ruff: noqa: PTH104, PTH108, PTH118, PTH123, PTH208
 
 import json
 import os
@@ -106,7 +106,7 @@ class Store:
         descriptor = os.open(self.path(name), os.O_WRONLY | os.O_CREAT | os.O_TRUNC)
         try:
             self.write_all(descriptor, json.dumps(self.data).encode())
-            if "rename-before-sync" not in self.bugs:
+            if "rename-before-sync" not in self.bugs or "snapshot" not in os.listdir(self.directory):
                 os.fsync(descriptor)
         finally:
             os.close(descriptor)

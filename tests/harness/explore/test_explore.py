@@ -33,7 +33,7 @@ BUGS = {
     "rename-before-sync": ("power", "does-not-start", "snapshot"),
     "torn-tail-is-fatal": ("torn", "does-not-start", "write log"),
     "torn-tail-is-kept": ("torn", "lost-write", "write log"),
-    "directory-not-synced": ("rollback", "lost-write", "rename new"),
+    "directory-not-synced": ("rollback", "lost-write", "new"),
 }
 
 
@@ -154,6 +154,7 @@ def test_dask_workers_run_the_experiments(explore):
     with distributed.LocalCluster(**settings) as cluster:
         options = ("--option", "bug=recovery-rewrites-log", "--faults", "kill", "--on", cluster.scheduler_address)
         verdict = explore("--system", f"{PLANTED}:Store", *options)
+    assert verdict["validity"] == "INVALID", verdict["reason"]
     assert [finding["site"]["phase"] for finding in verdict["findings"]] == ["recovery"]
     assert not verdict["coverage"]["left"]
 

@@ -206,7 +206,8 @@ class _Run:
             await cancellation.dismiss([task])
 
     def _fail(self, reason: str) -> None:
-        self._record.symptoms.append(Symptom(self._stage, (reason.removesuffix(", unexpectedly"),)))
+        summary = " ".join(reason.partition("\n  | ")[0].split())  # The rest is the log, which is kept separately.
+        self._record.symptoms.append(Symptom(self._stage, (summary.removesuffix(", unexpectedly"),)))
 
     async def start(self, *, recovering: bool = False) -> None:
         """Start the node. The set-up runs only until it has been acknowledged once, because it could hide a loss."""
