@@ -104,7 +104,7 @@ class Plan:
         self._crashed.update(new)
         self.sites.update(dict.fromkeys(site_of.values()))
         for mode in (mode for mode in self._modes if not MODES[mode].fails):
-            for indexes in new.values():
+            for indexes in sorted(new.values(), key=max):  # The earliest site names a state that several share.
                 # The last occurrence at which the mode applies has the most data to lose.
                 states = ((index, run.crash(index + 1, mode)) for index in reversed(indexes))
                 for index, state in states:
