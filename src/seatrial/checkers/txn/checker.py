@@ -217,10 +217,16 @@ class _Found:
         message = lead + "; ".join(because).replace(":; ", ": ")
         self.add(refutation.name, message, [orders.transactions[number] for number in names], argument=argument)
 
+    def _is_unproven(self, level: str) -> bool:
+        gaps = levels.implied(level) & self._unproven
+        if level.endswith("serializable"):  # a serial order proves the weaker levels without their own search
+            return any(gap.endswith(("serializable", "repeatable-read")) for gap in gaps)
+        return bool(gaps)
+
     def stats(self) -> dict[str, Json]:
         broken = levels.weakest_broken(tuple(self._counts))
         holding = () if self.undecided else levels.strongest_holding(tuple(self._counts))
-        unproven = [one for one in (self._consistency, *holding) if levels.implied(one) & self._unproven]
+        unproven = [one for one in (self._consistency, *holding) if self._is_unproven(one)]
         return {
             "consistency": self._consistency,
             "transactions": self._transactions,

@@ -1,0 +1,48 @@
+"""A run reports acknowledged transactions that never took effect, even at the weakest isolation level."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+CLIENTS = """
+from seatrial.api import Client
+
+LISTS = {}
+
+
+class Sound(Client):
+    consistency = "read-uncommitted"
+
+    async def txn(self, operations):
+        for f, key, value in operations:
+            if f == "append":
+                LISTS[key] = [*LISTS.get(key, ()), value]
+        return [[f, key, value if f == "append" else LISTS.get(key, [])] for f, key, value in operations]
+
+
+class Forgetful(Sound):
+    async def txn(self, operations):
+        if len(operations) == 1 and operations[0][0] == "append":
+            return operations
+        return await super().txn(operations)
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.full
+@pytest.mark.parametrize(("client", "status"), [("Sound", 0), ("Forgetful", 1)])
+def test_lost_appends_are_counted(client: str, status: int, tmp_path: Path) -> None:
+    (tmp_path / "clients.py").write_text(CLIENTS)
+    options = f"--env sim --workload txn --client clients.py:{client} --faults none --duration 3s --seed 1 --out run"
+    command = [sys.executable, "-m", "seatrial", "run", *options.split(), "--json"]
+    result = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=200, check=False)
+    assert result.returncode == status, result.stderr
+    events = [json.loads(line) for line in (tmp_path / "run" / "history.jsonl").read_text().splitlines()]
+    dropped = sum(op["type"] == "ok" and [part[0] for part in op["value"]] == ["append"] for op in events)
+    anomalies = [one for checker in json.loads(result.stdout)["checkers"] for one in checker["anomalies"]]
+    assert [(one["name"], one["detail"]["lost"]) for one in anomalies] == ([("lost-write", dropped)] if status else [])
