@@ -2,8 +2,12 @@
 
 import asyncio
 import json
+import os
+import signal
 import subprocess
 import sys
+from collections import Counter
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -16,6 +20,7 @@ from seatrial.harness.faults.machine import PowerFailure
 from seatrial.harness.local.linux.disk_faults import cannot_attach, unavailable
 from seatrial.harness.local.machine_faults import needed_at_start
 from seatrial.harness.local.spawn import spawn_cluster
+from seatrial.scenario.waiting import eventually
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(unavailable() is not None, reason=str(unavailable()))]
 LIKE_DOCKER = Path(__file__).parent / "testdata" / "like_docker.py"
@@ -94,6 +99,30 @@ def test_nodes_start_under_the_filter_with_the_default_profile_of_docker(tmp_pat
     reason, evidence = json.loads(done.stdout)
     assert reason is not None
     assert evidence["writes_lost"] == 1
+
+
+@pytest.mark.parametrize(
+    ("name", "status", "cause"), [("SIGALRM", 1, "timer signals"), ("SIGUSR1", 4, "status 4"), ("SIGUSR1", 1, None)]
+)
+def test_a_silent_exit_is_blamed_on_the_filter_only_with_a_sign_of_eintr(tmp_path, name, status, cause):
+    action = f"import signal; signal.signal(signal.{name}, lambda *_: os._exit({status}))"
+
+    async def run():
+        async with spawn_cluster(spec_of(tmp_path, action, needed_at_start(["disks"]))) as cluster:
+            async with cluster.machines.slow_disk(1, 1, Counter()):
+                pass
+
+            def has_exited():  # Python can miss a signal that arrives just before it blocks, so send it repeatedly.
+                if not cluster.unexpected_exits:
+                    with suppress(ProcessLookupError):
+                        os.kill(cluster.node_state(1).pid, signal.Signals[name])
+                return bool(cluster.unexpected_exits)
+
+            await eventually(has_exited, 30)
+            return cluster.unexpected_exits[0].cause
+
+    found = asyncio.run(run())
+    assert found is None if cause is None else cause in found
 
 
 def test_a_cluster_without_disk_faults_has_no_filter_and_no_supervisor(tmp_path):

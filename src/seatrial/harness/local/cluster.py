@@ -197,14 +197,14 @@ class ProcessCluster(Nodes, Cluster):
             await self._proxies.set_caller(node, pids)
 
     def _harness_cause(self, exited: NodeExited) -> str | None:
-        if any(exited.who == f"node {node}" and self._local.was_just_interrupted(node) for node in self.nodes):
-            return (
-                f"{exited.who} exited after a signal interrupted a system call (EINTR), which the seccomp filter for "
-                "disk faults can cause and a local disk does not"
-            )
         found = FILTER_ERRORS.search("\n".join(exited.log_tail.splitlines()[-FILTER_ERROR_LINES:]))
-        if found is None or not self._local.intercepts_calls:
+        if not self._local.intercepts_calls:
             return None
+        if found is None:
+            node = next(node for node in self.nodes if exited.who == f"node {node}")
+            how = self._local.explain_interruption(node, exited)
+            cause = "the seccomp filter for disk faults can cause EINTR, and a local disk does not"
+            return None if how is None else f"{exited.who} exited {how}; {cause}"
         return (
             f"{exited.who} exited after the error {found[0]!r}, which the seccomp filter for disk faults can cause "
             "and a local disk does not"

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Final, Literal
 
 from seatrial.env import Rng
-from seatrial.harness.cluster.errors import ClusterError, Unavailable
+from seatrial.harness.cluster.errors import ClusterError, NodeExited, Unavailable
 from seatrial.harness.cluster.file_corruption import Damage, damaged
 from seatrial.harness.cluster.machine_faults import (
     NEEDS,
@@ -99,6 +99,7 @@ class LocalMachines(Machines):
         self._needs = WATCHED & set(needs) if WATCHED & set(needs) and machine_lacks("disks") is None else set()
         self._open_disks = partial(DiskCalls, processes, logs)
         self._disks: DiskCalls | None = None
+        self._with_timers: set[int] = set()  # The filtered nodes that handle timer signals.
         self._directory = logs.parent
         self.images = ext4_images.DiskImages() if "images" in needs and machine_lacks("images") is None else None
 
@@ -107,10 +108,19 @@ class LocalMachines(Machines):
         """Whether any node has been put under the seccomp filter."""
         return self._disks is not None
 
-    def was_just_interrupted(self, node: int) -> bool:
-        """Return whether the node has just stopped using its files after a signal interrupted a filtered call."""
-        at = self._disks.interrupted_at(node) if self._disks else None
-        return at is not None and time.monotonic() - at < INTERRUPTED_S
+    def explain_interruption(self, node: int, exited: NodeExited) -> str | None:
+        """Return the evidence that a node exited because a signal interrupted a filtered call, if there is any."""
+        if self._disks is None:
+            return None
+        at = self._disks.interrupted_at(node)
+        if at is not None and time.monotonic() - at < INTERRUPTED_S:
+            return "after a signal interrupted a system call"
+        # The supervisor notices an interruption only at the next call, and the error message can be interrupted too.
+        if exited.exit_status == errno.EINTR:
+            return f"with status {errno.EINTR}, the number of an interrupted system call"
+        if node in self._with_timers and exited.exit_status > 0 and not exited.log_tail:
+            return "without a message, and its timer signals can interrupt system calls"
+        return None
 
     def close(self) -> None:
         """When the nodes have ended."""
@@ -134,6 +144,8 @@ class LocalMachines(Machines):
 
     async def _watch(self, node: int, *, lasting: bool = False) -> None:
         """Put every process of the node under the filter, unless nodes are started under it."""
+        if disk_faults.handles_timer_signals(family(self._pid(node))):
+            self._with_timers.add(node)
         attached: set[int] = set()
         for _ in range(0 if needed_at_start(WATCHED) else ATTACH_ROUNDS):
             if not (new := [pid for pid in family(self._pid(node)) if pid not in attached]):

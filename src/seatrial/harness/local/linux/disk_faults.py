@@ -12,6 +12,7 @@ import json
 import marshal
 import os
 import platform
+import signal
 import socket
 import subprocess
 import sys
@@ -139,6 +140,16 @@ def asynchronous_io(processes: Sequence[int]) -> str | None:
                     if descriptor.readlink().name == "anon_inode:[io_uring]":
                         return "io_uring"
     return None
+
+
+def handles_timer_signals(processes: Sequence[int]) -> bool:
+    """Return whether one of these processes catches the signal of an interval timer."""
+    timers = sum(1 << (number - 1) for number in (signal.SIGALRM, signal.SIGVTALRM, signal.SIGPROF))
+    for pid in processes:
+        with suppress(FileNotFoundError, ProcessLookupError):
+            if int(Path(f"/proc/{pid}/status").read_bytes().partition(b"SigCgt:")[2].split()[0], 16) & timers:
+                return True
+    return False
 
 
 def mapped_files(processes: Sequence[int], directory: Path) -> list[str]:
