@@ -84,7 +84,9 @@ def whole_file(count: int, against: Path | None) -> None:
             path.write_text("".join(to_json(op) + "\n" for op in long_history(count, "append")))
             os._exit(0)
         os.waitpid(writer, 0)
-        sources = {"this version": {}} | ({} if against is None else {str(against): {"PYTHONPATH": str(against)}})
+        sources: dict[str, dict[str, str]] = {"this version": {}}
+        if against is not None:
+            sources[str(against)] = {"PYTHONPATH": str(against)}
         rounds = [[_measure(path, environment) for environment in sources.values()] for _ in range(3)]
     best = [min(results) for results in zip(*rounds, strict=True)]
     for name, (seconds, megabytes) in zip(sources, best, strict=True):

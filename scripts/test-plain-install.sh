@@ -12,7 +12,7 @@ trap 'rm -rf "$place"' EXIT
 python=$place/venv/bin/python
 "$python" -m pip install --quiet --disable-pip-version-check -c requirements.lock "$place"/dist/*.whl
 "$python" -m pip install --quiet --disable-pip-version-check -c requirements.lock hypothesis pytest pytest-timeout pytest-xdist
-cp -r README.md docs examples pyproject.toml tests "$place"
+cp -rL README.md docs examples pyproject.toml tests "$place"
 cd "$place"
 "$python" - "$checkout" <<'EOF'
 import sys
