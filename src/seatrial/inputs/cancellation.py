@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Collection, Coroutine
+from collections.abc import Awaitable, Collection, Coroutine, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from contextvars import Context
@@ -21,6 +21,7 @@ T = TypeVar("T")
 TIMES_ASKED: Final = 3
 PATIENCE_S: Final = 1.0  # the wait after each cancellation
 UNDO_S: Final = 120.0  # the wait for an interrupted run, which must undo faults and stop nodes
+AGAIN_S: Final = 10.0  # between cancellations in `ended`; enough for a task to close its connections
 
 log = logging.getLogger(__name__)
 _left_behind: set[asyncio.Task[Any]] = set()  # if freed, their cleanup code would run without a loop
@@ -63,6 +64,40 @@ def _forget(task: asyncio.Task[Any]) -> None:
     _left_behind.discard(task)
     if not task.cancelled():
         task.exception()  # otherwise asyncio logs that it was never retrieved
+
+
+async def ended(tasks: Iterable[asyncio.Future[Any]]) -> None:
+    """Cancel the tasks repeatedly until all have ended. Their exceptions are not raised."""
+    tasks = set(tasks)
+    left = {task for task in tasks if not task.done()}
+    while left:
+        for task in left:
+            task.cancel()
+        _, left = await asyncio.wait(left, timeout=AGAIN_S)
+    for task in tasks:
+        if not task.cancelled():
+            task.exception()  # otherwise asyncio logs it as never retrieved
+
+
+async def to_the_end(work: Coroutine[Any, Any, T]) -> T:
+    """Await `work` to its end even if we are cancelled meanwhile; the cancellation is raised afterwards.
+
+    `work` must have a deadline of its own.  If it fails after we were cancelled, its error is the cancellation's cause.
+    """
+    task = asyncio.ensure_future(work)
+    cancelled: asyncio.CancelledError | None = None
+    while not task.done():
+        try:
+            await asyncio.shield(task)
+        except asyncio.CancelledError as error:
+            # Ours, unless the work itself was cancelled; also when it was done already and we were about to return.
+            if not task.cancelled():
+                cancelled = error
+        except BaseException:  # the task's own: raised by result() below
+            break
+    if cancelled is not None:
+        raise cancelled from (None if task.cancelled() else task.exception())
+    return task.result()
 
 
 class Runner:

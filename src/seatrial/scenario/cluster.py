@@ -23,7 +23,6 @@ from seatrial.harness.faults.base import Fault, Injection
 from seatrial.harness.faults.targets import Target
 from seatrial.harness.trial.phases import endpoints_of
 from seatrial.harness.workloads.base import Endpoint, Workload
-from seatrial.harness.workloads.cancel import ended
 from seatrial.harness.workloads.detect_protocol import Dialect
 from seatrial.harness.workloads.kafka.librdkafka_settings import bootstrap
 from seatrial.harness.workloads.kafka.log import LogWorkload
@@ -33,6 +32,7 @@ from seatrial.harness.workloads.registry import found
 from seatrial.harness.workloads.user_workload import UserWorkload as UserWorkloadRun
 from seatrial.harness.workloads.user_workload import Workload as UserWorkload
 from seatrial.history import MessageSeen
+from seatrial.inputs.cancellation import ended
 from seatrial.scenario.application import Applications, wait_for_commits
 from seatrial.scenario.application_shape import Expect, Identify, Results, Shape, as_topics
 from seatrial.scenario.checking import demand_valid, judge

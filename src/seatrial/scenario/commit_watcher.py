@@ -16,7 +16,7 @@ from aiokafka.admin import AIOKafkaAdminClient
 from aiokafka.client import AIOKafkaClient
 
 from seatrial.checkers.kafka.application import Commit, Place
-from seatrial.harness.workloads.cancel import ended
+from seatrial.inputs.cancellation import ended
 from seatrial.scenario.topic_reader import TRANSIENT, administered, connected, leaders_of, list_offsets
 
 PAUSE_S = 0.25

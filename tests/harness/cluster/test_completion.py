@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from seatrial.harness.cluster.shield import to_the_end
+from seatrial.inputs.cancellation import to_the_end
 
 
 def test_work_is_finished_before_a_cancellation_goes_on() -> None:

@@ -5,12 +5,12 @@ import contextlib
 
 import pytest
 
-from seatrial.harness.workloads import cancel
-from seatrial.harness.workloads.cancel import ended
+from seatrial.inputs import cancellation
+from seatrial.inputs.cancellation import ended
 
 
 def test_a_task_that_loses_a_cancellation_ends_all_the_same(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(cancel, "AGAIN_S", 0.01)
+    monkeypatch.setattr(cancellation, "AGAIN_S", 0.01)
     closed = []
 
     async def deaf() -> None:

@@ -22,8 +22,8 @@ from typing import Any, NamedTuple
 from seatrial.harness.cluster.connectivity import Cuts, Link
 from seatrial.harness.cluster.driver import LinkStyle
 from seatrial.harness.cluster.errors import ClusterError, Unavailable
-from seatrial.harness.cluster.shield import to_the_end
 from seatrial.harness.proxy.client import ProxyClient, ProxyError
+from seatrial.inputs.cancellation import to_the_end
 
 # Any of these above zero proves that a toxic acted; the others of its counters only say that it was there.
 PROOF = (

@@ -16,7 +16,7 @@ from typing import Any
 import httpx
 
 from seatrial.harness.cluster.errors import ClusterError
-from seatrial.harness.cluster.shield import to_the_end
+from seatrial.inputs.cancellation import to_the_end
 
 PATH = "/api/v1/test/filters"
 HARMLESS = frozenset({"seen", "passed"})

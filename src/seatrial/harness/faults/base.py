@@ -29,9 +29,9 @@ import msgspec
 from seatrial.env import Rng
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded
-from seatrial.harness.cluster.shield import to_the_end
 from seatrial.harness.faults.targets import NEED_LEADER, Target, View, choose
 from seatrial.inputs import cancellation, plugins
+from seatrial.inputs.cancellation import to_the_end
 
 LEADER_TIMEOUT_S = 2.0
 BEGIN_TIMEOUT_S = 300.0  # it may have nodes to start, one after the other

@@ -18,13 +18,13 @@ from seatrial.env import Rng
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.node_group import NodeState
-from seatrial.harness.cluster.shield import to_the_end
 from seatrial.harness.faults.base import Fault, FaultFailed, Injection, NothingToHit, choose_nodes, injected
 from seatrial.harness.faults.plan import FaultPlan, PlannedFault
 from seatrial.harness.faults.process import Pause
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.targets import budget_of
 from seatrial.history import FaultEvent
+from seatrial.inputs.cancellation import to_the_end
 
 HEAL_TIMEOUT_S = 30.0
 # How long a fault waits for those before it to be healed: on a slow machine a plan is late rather than thinned out.

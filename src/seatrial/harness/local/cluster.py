@@ -20,7 +20,6 @@ from seatrial.harness.cluster.errors import ClusterError, NodeExited
 from seatrial.harness.cluster.links import Links, Message
 from seatrial.harness.cluster.message_filters import FilterFault, NodeFilters, filtered
 from seatrial.harness.cluster.node_group import ExitReport
-from seatrial.harness.cluster.shield import to_the_end
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.cluster.status import NodeStatus
 from seatrial.harness.local.linux import disk_faults
@@ -31,6 +30,7 @@ from seatrial.harness.local.nodes import Nodes, http_client
 from seatrial.harness.local.process_tree import family
 from seatrial.harness.rundir import RunDirectory
 from seatrial.inputs import cancellation
+from seatrial.inputs.cancellation import to_the_end
 
 FILTER_ERRORS = re.compile(r"interrupted system call|function not implemented|\bEINTR\b|\bENOSYS\b", re.IGNORECASE)
 FILTER_ERROR_LINES = 20

@@ -26,12 +26,12 @@ from seatrial.harness.cluster.machine_faults import (
     PowerCut,
     simulation_lacks,
 )
-from seatrial.harness.cluster.shield import to_the_end
 from seatrial.harness.local.linux import clock_patch, disk_faults, ext4_images, output_stall, ptrace, rlimits
 from seatrial.harness.local.linux.disk_faults import DiskCalls, Recording
 from seatrial.harness.local.persistence import Operation
 from seatrial.harness.local.process import Processes
 from seatrial.harness.local.process_tree import family
+from seatrial.inputs.cancellation import to_the_end
 
 WATCHED: Final = {"disks", "calls", "power"}  # These need the seccomp supervisor.
 INTERRUPTED_S: Final = 1.0  # An exit this soon after an interrupted call is attributed to the filter.

@@ -12,8 +12,8 @@ from dataclasses import dataclass
 from pathlib import PurePath
 
 from seatrial.harness.cluster.errors import ClusterError
-from seatrial.harness.cluster.shield import to_the_end
 from seatrial.harness.local.subreaper import descendants, list_proc, read_proc
+from seatrial.inputs.cancellation import to_the_end
 
 AGAIN_S = 0.05
 STATES = {"R": "running", "S": "sleeping", "D": "disk-sleep", "T": "stopped", "t": "tracing-stop"}

@@ -19,7 +19,6 @@ from seatrial.harness.cluster.driver import Driver, LinkStyle, NoAnswer, NodePla
 from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded, Unavailable
 from seatrial.harness.cluster.links import Links, client_proxy, proxy_names, suffix_of
 from seatrial.harness.cluster.ports import AddressLease, claim_for_clients, lease_addresses
-from seatrial.harness.cluster.shield import to_the_end
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.local.cluster import ProcessCluster
 from seatrial.harness.local.netns.client import Network
@@ -31,6 +30,7 @@ from seatrial.harness.proxy.client import ProxyClient, ProxyError
 from seatrial.harness.rundir import RunDirectory
 from seatrial.harness.systems import registry
 from seatrial.harness.systems.user_driver import UserDriver
+from seatrial.inputs.cancellation import to_the_end
 
 # Slots of the leased network: node i has slot i, the proxies on its behalf 100 + i, those that clients reach it by
 # 150 + i, and the proxies' own API 250.

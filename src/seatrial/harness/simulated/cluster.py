@@ -23,7 +23,6 @@ from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded, Node
 from seatrial.harness.cluster.links import Message, message_of
 from seatrial.harness.cluster.message_filters import FilterFault
 from seatrial.harness.cluster.node_group import TERMINATE_TIMEOUT_S, ExitReport, NodeState
-from seatrial.harness.cluster.shield import to_the_end
 from seatrial.harness.cluster.status import NodeStatus
 from seatrial.harness.proxy.traffic_log import Segments
 from seatrial.harness.simulated.hosts import TrialHosts, TrialServer
@@ -32,6 +31,7 @@ from seatrial.harness.simulated.links import SimulatedLinks
 from seatrial.harness.simulated.machine_faults import SimulatedMachines
 from seatrial.harness.simulated.server_host import host_name
 from seatrial.harness.systems.own_server import status_of
+from seatrial.inputs.cancellation import to_the_end
 
 T = TypeVar("T")
 START_TIMEOUT_S = 20.0

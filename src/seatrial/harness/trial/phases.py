@@ -28,10 +28,10 @@ from seatrial.harness.rundir import CannotRecord, RecordWriter, RunDirectory
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.status_poller import StatusPoll
 from seatrial.harness.workloads.base import Endpoint, Workload
-from seatrial.harness.workloads.cancel import ended
 from seatrial.harness.workloads.recorder import Recorder
 from seatrial.harness.workloads.runner import run_final, run_workload
 from seatrial.history import FaultEvent, MessageSeen, Op, OpType, Standstill, StatusSample
+from seatrial.inputs.cancellation import ended
 from seatrial.inputs.plugins import BadExtension
 
 if TYPE_CHECKING:

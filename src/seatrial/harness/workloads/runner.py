@@ -17,9 +17,9 @@ from dataclasses import dataclass, replace
 
 from seatrial.env import Rng
 from seatrial.harness.workloads.base import Client, Completion, Endpoint, Generator, Request, Workload
-from seatrial.harness.workloads.cancel import ended
 from seatrial.harness.workloads.recorder import Recorder
 from seatrial.history import OpType
+from seatrial.inputs.cancellation import ended
 
 IDLE_S = 0.01
 ERROR_PAUSE_MIN_S = 0.005

@@ -23,10 +23,10 @@ from pathlib import Path
 from typing import Final
 
 from seatrial.harness.cluster.errors import ClusterError
-from seatrial.harness.cluster.shield import to_the_end
 from seatrial.harness.local.linux import deadlines
 from seatrial.harness.local.linux.vdso import image, mapped, unused
 from seatrial.harness.local.process_tree import briefly_stopped, family, kept_up
+from seatrial.inputs.cancellation import to_the_end
 
 # `clock_patch.S`, assembled; its last three numbers are the clock's settings.
 CODE: Final = bytes.fromhex(

@@ -28,10 +28,10 @@ from typing import Any, Final
 
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.machine_faults import CallKind, PowerCut
-from seatrial.harness.cluster.shield import to_the_end
 from seatrial.harness.local.linux import ptrace, seccomp_attach, seccomp_exec, seccomp_supervisor
 from seatrial.harness.local.persistence import Operation
 from seatrial.harness.local.process import Processes
+from seatrial.inputs.cancellation import to_the_end
 
 PYTHON = (sys.executable, "-I", "-S")
 ANSWER_S = 30.0  # The supervisor normally responds within a millisecond, but the host may be overloaded.

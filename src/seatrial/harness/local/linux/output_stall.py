@@ -19,9 +19,9 @@ from functools import partial
 from pathlib import Path
 
 from seatrial.harness.cluster.errors import ClusterError
-from seatrial.harness.cluster.shield import to_the_end
 from seatrial.harness.local.linux.ptrace import Held, holding
 from seatrial.harness.local.process_tree import family
+from seatrial.inputs.cancellation import to_the_end
 
 OPENAT, CLOSE, DUP2, FCNTL = 257, 3, 33, 72
 FROM_HERE = -100  # AT_FDCWD: unused, for the path is whole

@@ -19,10 +19,10 @@ from seatrial.harness.cluster.connectivity import Cuts, Link
 from seatrial.harness.cluster.errors import ClusterError, Unavailable
 from seatrial.harness.cluster.links import CLIENTS, SEVERING, LinkFault, Links, count
 from seatrial.harness.cluster.ports import split_address
-from seatrial.harness.cluster.shield import to_the_end
 from seatrial.harness.local.netns.daemon import DESCRIPTORS_MAX, MESSAGE_BYTES
 from seatrial.harness.local.nodes import clean_environment
 from seatrial.harness.local.process import Processes
+from seatrial.inputs.cancellation import to_the_end
 
 NAME: Final = "the network"
 COMMAND: Final = (sys.executable, "-m", "seatrial.harness.local.netns")

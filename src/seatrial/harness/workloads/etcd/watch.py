@@ -17,13 +17,13 @@ from seatrial.checkers.base import Checker
 from seatrial.checkers.watches import Watches
 from seatrial.env import Rng
 from seatrial.harness.workloads.base import Client, Completion, Endpoint, Generator, Request, Unsupported
-from seatrial.harness.workloads.cancel import ended
 from seatrial.harness.workloads.detect_protocol import Dialect, find_dialect, with_http
 from seatrial.harness.workloads.etcd.gateway import EtcdError, decode, encode, post, put_of
 from seatrial.harness.workloads.http_outcomes import after_exception, open_client
 from seatrial.harness.workloads.key_scope import ScopedChecker
 from seatrial.harness.workloads.node_choice import NodeChoice
 from seatrial.history import Json, OpType
+from seatrial.inputs.cancellation import ended
 
 PREFIX = "watch."
 RANGE_END = "watch/"  # the first string behind all that begin with the prefix
