@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import socket
 import subprocess
+import sys
 import time
 from contextlib import suppress
 from pathlib import Path
@@ -12,6 +14,8 @@ import psutil
 import pytest
 
 from seatrial.env import Rng
+from seatrial.harness.cluster.errors import DeadlineExceeded
+from seatrial.harness.cluster.ports import split_address
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.faults.base import injected
 from seatrial.harness.faults.machine import ClockSkew, OpenFiles
@@ -151,6 +155,84 @@ async def check_all(shape):
 @pytest.mark.parametrize("shape", ["single", "threads", "workers", "daemon", "shell"])
 def test_every_fault_reaches_every_process(shape):
     asyncio.run(check_all(shape))
+
+
+@pytest.mark.parametrize(("driver", "noticed"), [("Watched", True), ("Probe", False)])
+def test_the_exit_of_a_second_process_is_a_crash_if_it_is_critical(driver, noticed):
+    async def run():
+        async with spawn_cluster(spec_of(driver, shape="sidecar")) as cluster:
+            records = Records(cluster, "single")
+            await records.attach()
+            (records.directory / "crash").touch()
+            await eventually(lambda: not is_alive(records.pids[0]))
+            if noticed:
+                (crash,) = await eventually(cluster.crashes)
+                assert f"(pid {records.pids[0]}), which exited with status 3" in crash.summary
+            else:
+                await asyncio.sleep(0.2)
+            assert cluster.node_state(1).state == ("down" if noticed else "running")
+
+    asyncio.run(run())
+
+
+def test_a_critical_process_that_never_appears_is_reported():
+    async def run():
+        async with spawn_cluster(spec_of("Misspelt")):
+            pass
+
+    with pytest.raises(DeadlineExceeded, match=r"critical process 'probe-node' is not running; .* are: sleep"):
+        asyncio.run(run())
+
+
+def test_a_process_that_ignores_sigterm_is_killed_at_the_timeout():
+    async def run():
+        async with spawn_cluster(spec_of(shape="sidecar")) as cluster:
+            records = Records(cluster, "single")
+            await records.attach()
+            await eventually(lambda: psutil.Process(cluster.node_state(1).pid).name() == "sleep")
+            psutil.Process(records.pids[0]).suspend()
+            await eventually(lambda: psutil.Process(records.pids[0]).status() == psutil.STATUS_STOPPED)
+            report = await cluster.terminate(1, timeout=2)
+            assert (report.processes, report.forced) == (2, 1)
+            assert not is_alive(records.pids[0])
+
+    asyncio.run(run())
+
+
+def test_no_detached_process_survives_a_harness_that_is_killed(tmp_path):
+    command = [sys.executable, TESTDATA / "probe.py", tmp_path]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as harness:
+        try:
+            assert harness.stdout.readline() == "ready\n"
+            below = psutil.Process(harness.pid).children(recursive=True)
+        finally:
+            harness.kill()
+    assert len(below) >= 5, "three workers, their subreaper and the reaper"
+    asyncio.run(eventually(lambda: not any(is_alive(process.pid) for process in below)))
+
+
+def test_the_proxy_of_a_dead_node_refuses_connections():
+    async def run():
+        async with spawn_cluster(spec_of(nodes=2, shape="single")) as cluster:
+            to_one, to_two = split_address(cluster.places[1].peers[1]), split_address(cluster.places[0].peers[2])
+            await cluster.kill(1)
+            with pytest.raises(ConnectionRefusedError):
+                socket.create_connection(to_one, 30)
+            socket.create_connection(to_two, 30).close()
+            await cluster.start(1)
+            socket.create_connection(to_one, 30).close()
+
+    asyncio.run(run())
+
+
+def test_a_server_outside_the_node_is_noticed():
+    async def run():
+        async with spawn_cluster(spec_of(shape="single")) as cluster:
+            await cluster.kill(1)
+            with socket.create_server(split_address(cluster.places[0].listen["peer"])):
+                assert cluster.still_serving(1)
+
+    asyncio.run(run())
 
 
 @pytest.mark.parametrize("children_files", {False, subreaper.HAS_CHILDREN_FILES})
