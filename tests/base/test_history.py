@@ -78,6 +78,6 @@ def test_a_malformed_line_is_named(line: str, tmp_path: Path) -> None:
 def test_a_file_that_could_not_be_written_whole_stays_as_it_was(tmp_path: Path) -> None:
     path = tmp_path / "verdict.json"
     write_whole(path, "{}")
-    with pytest.raises(UnicodeEncodeError):
-        write_whole(path, "x" * 100_000 + "\ud800")
+    with pytest.raises(TypeError):  # raised by the write, after the temporary file has been created
+        write_whole(path, b"not text")
     assert path.read_text() == "{}" and list(tmp_path.iterdir()) == [path]
