@@ -288,7 +288,7 @@ def test_links_in_documents_lead_somewhere() -> None:
 
 def test_architecture_names_every_package() -> None:
     text = (ROOT / "ARCHITECTURE.md").read_text()
-    for package in MAY_IMPORT.keys():
+    for package in MAY_IMPORT:
         assert re.search(rf"\b{package.rpartition('.')[2]}\b", text), f"ARCHITECTURE.md does not mention `{package}`"
 
 
