@@ -32,7 +32,6 @@ ROOT = Path(__file__).resolve().parents[2]
 PAGES = sorted([ROOT / "README.md", *(ROOT / "docs").rglob("*.md")])
 Page = Path | zipfile.Path
 LAUNCH = [sys.executable, "-c", "from seatrial.launcher import main; main()"]
-SHORTER = {"--duration": "2s", "--seeds": "2"}
 STATED = {"VALID": (0,), "INVALID": (1,), "INVALID in most runs": (0, 1)}  # the exit statuses that each comment allows
 BUGGY = re.compile(r"unsafe=|registers-quick|3\.5\.1")  # earlier releases state no verdict for these systems
 
@@ -94,7 +93,9 @@ def commands_to_run(page: Page) -> list[list[str]]:
 
 
 def shortened(words: list[str]) -> list[str]:
-    return [SHORTER.get(before, word) for before, word in zip(["", *words], words, strict=False)]
+    kinds = words[words.index("--faults") + 1].count(",") + 1 if "--faults" in words else 1
+    shorter = {"--duration": f"{2 + 2 * kinds}s", "--seeds": "2"}  # long enough for each kind of fault to be injected
+    return [shorter.get(before, word) for before, word in zip(["", *words], words, strict=False)]
 
 
 def of_releases() -> Iterator[zipfile.Path]:

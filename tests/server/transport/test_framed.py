@@ -71,7 +71,7 @@ def test_a_listening_socket_may_be_handed_over(framed_nodes: Any) -> None:
 
 @pytest.mark.parametrize("address", ["", "host", "host:", ":7001", "host:x", "host:70000", "::1:7001", "h:-1"])
 def test_what_is_no_address_is_refused(address: str) -> None:
-    with pytest.raises(ValueError, match="give host:port"):
+    with pytest.raises(ValueError, match="is not host:port"):
         parse_address(address)
 
 
