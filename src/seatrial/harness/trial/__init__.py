@@ -1,4 +1,4 @@
-"""One run: a trial in, a run directory and a verdict out."""
+"""Runs a trial and produces a run directory and a verdict."""
 
 from seatrial.harness.trial.model import BadTrial, Trial, parse_duration
 

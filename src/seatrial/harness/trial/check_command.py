@@ -219,11 +219,14 @@ def _listed(numbers: Sequence[int | str]) -> str:
 
 
 def report_command(root: Path, *, allow_code: bool = False) -> int:
-    """Render a run directory's page and print its path; judge a run that has no verdict.  Returns the exit status."""
+    """Render a run directory's report, print its path, and return the exit status.
+
+    A run without a verdict is checked first.
+    """
     if not root.is_dir():
         print(f"seatrial: {root} is not a run directory", file=sys.stderr)
         return UNKNOWN
-    # Not for `check`: they bring every client and fault with them, and most of its time would be theirs.
+    # Imported here because they pull in every client and fault, which would dominate the running time of `check`.
     from seatrial.harness.report.console import Console
     from seatrial.harness.report.html import render
     from seatrial.harness.trial.stored_run import check_run

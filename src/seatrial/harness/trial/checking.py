@@ -1,6 +1,6 @@
-"""Judges what a run recorded: at its end, or from the files of one that was cut short.
+"""Checks what a run recorded, either when it ends or from the files of a run that was cut short.
 
-Rule: what the machine did to the nodes (a full disk, a signal from outside) is no finding about them.
+Invariant: what the host did to the nodes (a full disk, an external signal) is never reported as their violation.
 """
 
 from __future__ import annotations
@@ -30,8 +30,8 @@ from seatrial.harness.workloads.user_workload import check_at_level
 from seatrial.history import Json
 
 FULL = tuple(os.strerror(number).lower() for number in (errno.ENOSPC, errno.EDQUOT, errno.EFBIG))
-ROOM_MIN = 64 << 20  # with less, our own server takes no records
-FROM_OUTSIDE = (signal.SIGKILL, signal.SIGTERM, signal.SIGINT, signal.SIGHUP)  # a process does not end itself by these
+ROOM_MIN = 64 << 20  # with less, the built-in server rejects records
+FROM_OUTSIDE = (signal.SIGKILL, signal.SIGTERM, signal.SIGINT, signal.SIGHUP)  # a process does not send these to itself
 
 
 def judge(
@@ -44,7 +44,10 @@ def judge(
     more: Sequence[Verdict],
     unfinished: Sequence[str],
 ) -> dict[str, Json]:
-    """The JSON object of verdict.json.  more: verdicts that are known; unfinished: why the run proves less."""
+    """Return the JSON object of verdict.json.
+
+    `more` holds verdicts that are already known, and `unfinished` the reasons why the run is incomplete.
+    """
     checkers: list[Checker] = [checker for workload in workloads for checker in workload.checkers()]
     checkers += [by_model(name) for name in trial.checkers]
     checkers += cluster_checkers(trial, driver)
@@ -74,7 +77,7 @@ def cluster_checkers(trial: Trial, driver: Driver | None) -> list[Checker]:
 
 
 def nearly_full(run: RunDirectory) -> str | None:
-    """That the disk of the run's files is, or None."""
+    """Return a warning if the disk that holds the run's files is nearly full, otherwise None."""
     free = shutil.disk_usage(run.root).free
     return (
         f"the disk of {run.root} has {free >> 20} MB left: nodes may refuse writes for that"
@@ -84,7 +87,7 @@ def nearly_full(run: RunDirectory) -> str | None:
 
 
 def workloads_of(trial: Trial, driver: Driver) -> tuple[Workload, ...]:
-    """Fresh ones, on real processes.  Raises ValueError."""
+    """Create the trial's workloads for a run on real processes. Raises ValueError."""
     names = ",".join(trial.workloads)
     workloads = by_names(names, read_from=trial.read_from, client=trial.client, clients=driver.clients)
     check_at_level(workloads, trial.consistency)
@@ -92,7 +95,7 @@ def workloads_of(trial: Trial, driver: Driver) -> tuple[Workload, ...]:
 
 
 def verdict_of_exits(exits: Sequence[NodeExited]) -> Verdict:
-    """A process that ended without being told to is a finding by itself, unless the machine ended it."""
+    """Report each unexpected process exit as a violation, unless the host caused it."""
     causes = [_cause_outside(exit) for exit in exits]
     anomalies = tuple(
         Anomaly(name="process-crashed", message=exit.summary, detail={"log_tail": exit.log_tail})

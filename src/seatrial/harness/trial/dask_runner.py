@@ -1,8 +1,8 @@
-"""A search on other machines, by a Dask cluster: `--on tcp://scheduler:8786` of `seatrial sim` and `seatrial run`.
+"""Runs a search on a Dask cluster, for `--on tcp://scheduler:8786` of `seatrial sim` and `seatrial run`.
 
-A worker draws and runs each batch of cases in a process of its own, as one machine does, so the outcomes are the same.
-
-Rule: a batch whose worker is lost is done again by another; workers whose sources differ from ours are refused.
+A worker generates and runs each batch of cases in a separate process, as a local search does, so the outcomes are the
+same. If a worker is lost, another one repeats its batch. Workers whose source code differs from the client's are
+rejected.
 """
 
 from __future__ import annotations
@@ -22,20 +22,23 @@ from typing import Any, Final
 from seatrial.harness.trial.process_pool import Item, Result
 from seatrial.inputs.files import PACKAGE
 
-AHEAD: Final = 2  # batches on their way for each thread of a worker
+AHEAD: Final = 2  # batches in flight per worker thread
 CONNECT_S: Final = 10
 COUNT_EVERY_S: Final = 2
 WITHOUT_WORKERS_S: Final = 300
 
 
 class NoWorkers(OSError):
-    """The scheduler cannot be reached, has no workers, or such as cannot be used."""
+    """The scheduler is unreachable or has no usable workers."""
 
 
 def on_workers(
     scheduler: str, function: Callable[[Item], Result], items: Iterable[Item], *, ahead: int = AHEAD
 ) -> Iterator[tuple[Item, Result]]:
-    """Each item with its result, as they end.  Workers that come later get their share.  Raises NoWorkers."""
+    """Yield each item with its result, in order of completion.
+
+    Workers that join later get a share. Raises NoWorkers.
+    """
     try:
         dask: Any = import_module("distributed")
     except ImportError as error:
@@ -68,7 +71,7 @@ def on_workers(
 
 
 def _threads(client: Any, scheduler: str) -> Iterator[int]:
-    """Again and again, how many threads its workers have, or had last.  Raises NoWorkers."""
+    """Repeatedly yield the number of worker threads, or the last nonzero count. Raises NoWorkers."""
     threads, counted, seen = 0, -math.inf, -math.inf
     while True:
         if (now := time.monotonic()) - counted >= COUNT_EVERY_S:
@@ -84,7 +87,7 @@ def _threads(client: Any, scheduler: str) -> Iterator[int]:
 
 
 def _call(asked: bytes, theirs: str) -> Any:
-    """On a worker.  Raises NoWorkers where it has other sources."""
+    """Run a pickled call on a worker. Raises NoWorkers if the worker's source code differs."""
     if sources() != theirs:
         raise NoWorkers("a worker has another version of seatrial: install the same on all machines")
     function, item = pickle.loads(asked)
@@ -92,7 +95,7 @@ def _call(asked: bytes, theirs: str) -> Any:
 
 
 def sources() -> str:
-    """Of what this package consists."""
+    """Return a hash of this package's source files."""
     seen = hashlib.blake2b(digest_size=16)
     for path in sorted(PACKAGE.rglob("*.py")):
         seen.update(f"{path.relative_to(PACKAGE)}\n".encode() + path.read_bytes())

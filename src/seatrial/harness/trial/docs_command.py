@@ -1,4 +1,4 @@
-"""`seatrial docs` and `seatrial examples`: what a checkout has beside the source, for who has the package alone."""
+"""`seatrial docs` and `seatrial examples`, which provide the documentation and examples without a checkout."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from seatrial.inputs.suggestions import unknown
 
 
 def docs_command(page: str | None) -> int:
-    """Print one page, or which there are.  Returns the exit status."""
+    """Print one page, or the list of pages, and return the exit status."""
     root = shipped("docs")
     pages = {path.relative_to(root).with_suffix("").as_posix(): path for path in sorted(root.rglob("*.md"))}
     if page is None:

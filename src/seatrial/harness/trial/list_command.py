@@ -1,4 +1,4 @@
-"""`seatrial list`: what there is, in one line each, and what this machine lacks for it."""
+"""`seatrial list`: one line per available entry, including what this host lacks to use it."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ _LISTS: Mapping[str, Callable[[], Mapping[str, str]]] = {
 
 
 def catalogue_command(what: str, *, json: bool) -> int:
-    """Print one list.  Raises BadTrial for an unknown one."""
+    """Print one list. Raises BadTrial if there is no such list."""
     if what not in _LISTS:
         raise BadTrial(unknown("list of", what, _LISTS))
     entries = _LISTS[what]()

@@ -1,7 +1,7 @@
-"""A call that blocks the harness's event loop: no deadline passes meanwhile, and no fault is healed that it waits for.
+"""Detects a call that blocks the harness's event loop, which stops all timeouts and the healing of faults.
 
-Rule: a thread watches, says where the call stands, and in the end interrupts it.  It counts its own looks and reads no
-clock, so that a process that was suspended is not taken for blocked.
+A watchdog thread reports where the call is blocked, and eventually interrupts it. The thread counts its own checks
+instead of reading a clock, so that a suspended process is not mistaken for a blocked one.
 """
 
 from __future__ import annotations
@@ -21,25 +21,28 @@ from seatrial.inputs import plugins
 T = TypeVar("T")
 LOOK_S: Final = 1.0
 LOOKS_UNTIL_TOLD: Final = 10
-LOOKS_UNTIL_GIVEN_UP: Final = 300  # as long as a fault may take to begin
+LOOKS_UNTIL_GIVEN_UP: Final = 300  # the longest that the injection of a fault may take
 LOOKS_WHEN_INTERRUPTED: Final = 3
 ADVICE: Final = "give what blocks to asyncio.to_thread, or write a client's method as a plain `def`"
-_SIGNAL: Final = signal.SIGURG  # without a handler it does nothing
+_SIGNAL: Final = signal.SIGURG  # ignored if there is no handler
 
 
 class Blocked(KeyboardInterrupt):
-    """Raised in the call; as an interrupt, it is caught by no library and leaves the event loop."""
+    """Raised in the blocking call. As a KeyboardInterrupt, it bypasses libraries' handlers and exits the event loop."""
 
 
 async def watched(work: Coroutine[Any, Any, T]) -> T:
-    """For the loop's main task, whose `run` then may raise Blocked.  Watches in the main thread only."""
+    """Run `work` under the watchdog, if this is the main thread.
+
+    Await this from the loop's main task. The loop's `run` may then raise Blocked.
+    """
     if threading.current_thread() is not threading.main_thread():
         return await work
     watch = _Watch()
     before = signal.signal(_SIGNAL, watch.interrupt)
     watch.start()
     try:
-        return await asyncio.create_task(work)  # so that no timeout in it looks like an interrupt of this task
+        return await asyncio.create_task(work)  # so that a timeout in it does not look like an interrupt of this task
     finally:
         watch.over.set()
         watch.join(LOOK_S)
@@ -54,22 +57,22 @@ class _Watch(threading.Thread):
         self.over = threading.Event()
         self._task = task
         self._main = threading.get_ident()
-        self._looks = 0  # since the loop last had a turn
-        self._reason = ""  # the first one stays: what is closed afterwards may block too
+        self._looks = 0  # since the loop last ran
+        self._reason = ""  # the first reason is kept, because the cleanup may block too
 
     def run(self) -> None:
         while not self.over.wait(LOOK_S):
             looks, self._looks = self._looks, self._looks + 1
             try:
                 self._task.get_loop().call_soon_threadsafe(setattr, self, "_looks", 0)
-            except RuntimeError:  # it is closed
+            except RuntimeError:  # the loop is closed
                 return
             if looks:
                 self._look(looks)
 
     def _look(self, looks: int) -> None:
         stack = traceback.extract_stack(sys._current_frames()[self._main])
-        if any(Path(frame.filename).name == "bdb.py" for frame in stack):  # somebody is at a breakpoint
+        if any(Path(frame.filename).name == "bdb.py" for frame in stack):  # stopped at a breakpoint
             return
         place = plugins.users_line(stack) or f"{stack[-1].filename}:{stack[-1].lineno}"
         found = f"{place} has blocked the harness for {looks * LOOK_S:g} s: {ADVICE}"

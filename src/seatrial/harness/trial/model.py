@@ -1,7 +1,6 @@
-"""A trial as data: what to start, how to load it, how to break it, for how long, from which seed.
+"""The description of a trial: the system, workloads, faults, duration and seed.
 
-Rule: a trial file is complete: the same file, environment and versions give the same plan.
-Knows nothing of how any of it is carried out.
+Invariant: a trial file is complete. The same file, environment and versions produce the same plan.
 """
 
 from __future__ import annotations
@@ -28,11 +27,11 @@ ENVIRONMENTS = {
 
 
 class BadTrial(ValueError):
-    """What was asked for makes no sense; the message says what to write instead."""
+    """The trial is invalid. The message explains how to correct it."""
 
 
 def parse_duration(text: str) -> float:
-    """Seconds from "30s", "500ms", "1m30s" or a bare number of seconds.  Raises BadTrial."""
+    """Parse "30s", "500ms", "1m30s" or a bare number into seconds. Raises BadTrial."""
     try:
         return seconds(text)
     except ValueError as error:
@@ -46,12 +45,12 @@ def parse_duration_range(text: str) -> tuple[float, float]:
 
 
 def words(text: str) -> tuple[str, ...]:
-    """ "log, kv" as its words."""
+    """Split a comma-separated list such as "log, kv"."""
     return tuple(word.strip() for word in text.split(",") if word.strip())
 
 
 def _as_typed(table: dict[str, Any]) -> dict[str, Any]:
-    """A trial file's content, in which values may also be written as on the command line."""
+    """Convert the values of a trial file that use the command-line syntax."""
     for key in ("duration_s", "unavailability_max_s"):
         if isinstance(table.get(key), str):
             table[key] = seconds(table[key])
@@ -72,12 +71,12 @@ def _option(value: object) -> object:
 
 
 class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Everything that decides a run.
+    """All the parameters of a run.
 
-    `faults` and `workloads` are names from `seatrial list`; `options` are the driver's own (for the system "own":
-    `unsafe`, `durability` and other settings of `seatrial serve`).  `read_from` is about the workload `log`, `client`
-    (a user's, as `file.py:Name`) about `kv` and users' workloads.  `checkers` judge the run beside the workloads' own.
-    `plan`: faults at times of one's own choice, beside those that are drawn for `faults`.
+    `faults` and `workloads` are names from `seatrial list`. `options` go to the driver (for the system "own": `unsafe`,
+    `durability` and other settings of `seatrial serve`). `read_from` applies to the workload `log`. `client`
+    (user-defined, as `file.py:Name`) applies to `kv` and to user-defined workloads. `checkers` run in addition to those
+    of the workloads. `plan` schedules faults at fixed times, in addition to those generated for `faults`.
     """
 
     system: str = "own"
@@ -91,7 +90,7 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     unavailability_max_s: float | None = None
     read_from: Literal["leader", "followers"] = "leader"
     client: str | None = None
-    consistency: str | None = None  # the level that transactions are checked at; None: the client's own
+    consistency: str | None = None  # the level at which transactions are checked; None uses the client's
     checkers: tuple[str, ...] = ()
     options: dict[str, str] = {}
     plan: tuple[dict[str, Any], ...] = ()
@@ -116,7 +115,7 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
     @classmethod
     def load(cls, path: Path) -> Self:
-        """Read a trial file.  Raises BadTrial that names the file and the field."""
+        """Read a trial file. Raises BadTrial, whose message names the file and the field."""
         try:
             return cls.of_table(toml_of(path.read_bytes()), path.resolve().parent)
         except OSError as error:
@@ -126,9 +125,9 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
     @classmethod
     def of_table(cls, table: dict[str, Any], directory: Path) -> Self:
-        """A trial file's content.  Users' files that it names are looked for in this directory first.
+        """Build a trial from a parsed trial file. The user's files that it names are looked up in `directory` first.
 
-        Raises ValueError that names the field.
+        Raises ValueError, whose message names the field.
         """
         trial = struct_of(_as_typed(dict(table)), cls)
 
@@ -139,7 +138,7 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         return trial.renamed(found)
 
     def renamed(self, name: Callable[[str], str]) -> Self:
-        """With every name that may be a user's file put through `name`."""
+        """Return a copy with `name` applied to every name that may refer to a user's file."""
         return msgspec.structs.replace(
             self,
             system=name(self.system),
@@ -178,7 +177,7 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         path.write_bytes(msgspec.toml.encode(fields))
 
     def command(self, stored: Path) -> str:
-        """The shell command that runs this trial again.  stored: its file, for a plan that no option can hold."""
+        """Return the shell command that repeats this trial. A trial with a `plan` is run from its file, `stored`."""
         if self.plan:
             return shlex.join(["seatrial", "run", str(stored)])
         command = ["seatrial", "run", "--system", self.system]

@@ -1,9 +1,9 @@
-"""Looks for a violation while a run goes on, so that the run ends with it.
+"""Checks for violations during a run, so that the run can end at the first one.
 
-A process of its own reads the run's records as they come, and judges the latest of them (`checkers.recent`), so that a
-violation is told within a second however long the run is.
-Rule: only what stays a violation whatever comes later has a say here, and the verdict is made of the whole run all the
-same.  Clients and nodes hardly feel it: it rests between its looks, and gives way to them.
+A separate process reads the records as they are written and checks the most recent ones (`checkers.recent`), so a
+violation is reported within a second regardless of the length of the run. The process runs at low priority and sleeps
+between checks, so it barely affects clients and nodes.
+Invariant: only violations that no later event can undo are reported. The verdict is still computed from the whole run.
 """
 
 from __future__ import annotations
@@ -40,14 +40,14 @@ NICENESS: Final = 10
 
 @contextlib.asynccontextmanager
 async def looked_for(run: RunDirectory) -> AsyncIterator[asyncio.Future[str]]:
-    """Gives what will tell the first violation of the run, or nothing if the search for one breaks off."""
+    """Yield a future for the run's first violation. Its result is empty if the checking process fails."""
     with run.client_log.open("ab") as log:
         process = await asyncio.create_subprocess_exec(
             *(sys.executable, "-m", __name__, str(run.root.absolute()), str(os.getpid())),
             stdin=asyncio.subprocess.DEVNULL,
             stdout=asyncio.subprocess.PIPE,
             stderr=log,
-            start_new_session=True,  # Ctrl-C is ours to handle
+            start_new_session=True,  # this process handles Ctrl-C
         )
     assert process.stdout is not None
     told = asyncio.ensure_future(_told(process.stdout))
@@ -65,10 +65,10 @@ async def _told(output: asyncio.StreamReader) -> str:
 
 
 class Watch:
-    """Judges the latest records of a run that goes on."""
+    """Checks the most recent records of a run in progress."""
 
     def __init__(self, trial: Trial, kept: int = KEPT) -> None:
-        """kept: events, for each checker.  Raises ValueError for what the trial names and nobody knows."""
+        """Keep `kept` events per checker. Raises ValueError if the trial contains an unknown name."""
         driver = systems.by_name(trial.system, trial.version, trial.options)
         self.watched = [
             (one, recent)
@@ -81,7 +81,7 @@ class Watch:
         self._said: list[StatusSample] = []
 
     def look(self, ops: Sequence[Op], statuses: Sequence[StatusSample]) -> str:
-        """The first violation that these next records show; empty where there is none."""
+        """Add these records, and return the first violation that they reveal, or "" if there is none."""
         for checker, recent in self.watched:
             for op in ops:
                 if (op.key or "").startswith(checker.prefix):
@@ -96,7 +96,7 @@ class Watch:
 
 
 def first_violation(run: RunDirectory, sleep: Callable[[float], None] = time.sleep) -> str:
-    """Waits for one, in the records of a run that goes on."""
+    """Wait for a violation in the records of a run in progress, and return it."""
     watch = Watch(Trial.load(run.trial))
     ops, statuses = RecordReader(run.history, Op), RecordReader(run.status, StatusSample)
     while True:

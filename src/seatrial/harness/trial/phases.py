@@ -1,8 +1,7 @@
-"""What happens to a running cluster in a trial: load, faults, healing, final reads; the same in every environment.
+"""The phases of a trial in every environment: load, faults, healing and final reads.
 
-Rule: it waits on the running event loop alone and reads no clock but the one it is given, so that it runs in virtual
-time as it does in real time; what could not be finished is told, never left out.
-Knows nothing of any particular system, environment, fault or workload.
+Invariant: this module waits only on the running event loop and reads only the clock that it is given, so it behaves the
+same in virtual and real time. Anything that could not be finished is reported.
 """
 
 from __future__ import annotations
@@ -40,11 +39,11 @@ if TYPE_CHECKING:
 
 LEADER_TIMEOUT_S = 20.0
 SETUP_TIMEOUT_S = 30.0
-SETTLE_S = 1.0  # load goes on for so long after the last heal, so that recovery can be seen
+SETTLE_S = 1.0  # the load continues this long after the last heal, so that recovery is visible
 CONSENSUS_TIMEOUT_S = 30.0
 LAST_LOOKS_MAX = 10
 FINAL_TIMEOUT_S = 60.0
-# For final reads and the last look, where the verdict is known: a cluster that broke a promise may never answer them.
+# The timeout for final reads and status after a violation. The verdict is known, and the cluster may never respond.
 AFTER_VIOLATION_S = 10.0
 OVERDUE_NODE_S = 8.0  # The last chance of a node that has already exceeded its start timeout.
 WITHOUT_NODE_S = 4.0  # The time for all final reads if a node has crashed and cannot be restarted.
@@ -52,27 +51,28 @@ PROGRESS_INTERVAL_S = 0.5
 MESSAGES_INTERVAL_S = 0.5
 PULSE_S = 0.05
 STANDSTILL_NS_MIN = 250_000_000
-# On a slow machine a plan is late: a trial lasts up to so much longer, until every kind of fault has bitten.
+# A plan can run late on a slow host. A trial is extended by up to this much, until every kind of fault has taken
+# effect.
 LATE_S_MAX = 60.0
 
 
 class CouldNotRun(Exception):
-    """The trial did not come as far as its first fault; the message says why and what to do."""
+    """The trial failed before its first fault. The message gives the cause and the remedy."""
 
 
 class Audience(Protocol):
-    """Who is told how far a run has come; `report.console.Console` is one."""
+    """Receives the progress of a run. `report.console.Console` is an implementation."""
 
     def phase(self, name: str) -> None:
-        """What is being done from now on."""
+        """Announce the start of a phase."""
 
     def progress(self, progress: Progress) -> None:
-        """A moment of the run."""
+        """Report the current progress."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Sinks:
-    """Where records go as they come."""
+    """The callbacks that receive records as they are produced."""
 
     history: Callable[[Op], None]
     faults: Callable[[FaultEvent], None]
@@ -83,7 +83,7 @@ class Sinks:
 
 @contextmanager
 def files_of(run: RunDirectory) -> Iterator[Sinks]:
-    """The run directory's files; closed at the end."""
+    """Yield sinks that write to the run directory, and close the files afterwards."""
     with ExitStack() as stack:
         writers = [RecordWriter(path) for path in (run.history, run.faults, run.status, run.messages)]
         for writer in writers:
@@ -94,7 +94,7 @@ def files_of(run: RunDirectory) -> Iterator[Sinks]:
 
 @dataclass(slots=True, kw_only=True)
 class Collected:
-    """What is collected while the cluster lives."""
+    """The records collected while the cluster runs."""
 
     recorder: Recorder
     statuses: list[StatusSample] = field(default_factory=list)
@@ -103,13 +103,13 @@ class Collected:
     unfinished: list[str] = field(default_factory=list)
     crashes: list[NodeExited] = field(default_factory=list)
     watch: CrashWatch | None = None  # Only a run on real processes has one.
-    violated: bool = False  # which ended the run
-    faults_ns: int = 0  # when the phase with faults ended
-    active: dict[int, str] = field(default_factory=dict)  # faults that are on now
+    violated: bool = False  # whether a violation ended the run
+    faults_ns: int = 0  # when the fault phase ended
+    active: dict[int, str] = field(default_factory=dict)  # the currently active faults
 
 
 async def prepare(cluster: Cluster, workloads: Sequence[Workload], audience: Audience) -> list[Endpoint]:
-    """Wait for a leader, if any; prepare every workload; where clients reach each node.  Raises CouldNotRun."""
+    """Wait for a leader if the system has one, set up the workloads, and return the endpoints. Raises CouldNotRun."""
     try:
         if cluster.driver.tells_leader:
             await cluster.wait_for_leader(LEADER_TIMEOUT_S)
@@ -118,13 +118,13 @@ async def prepare(cluster: Cluster, workloads: Sequence[Workload], audience: Aud
         for workload in workloads:
             await workload.setup(endpoints, timeout=SETUP_TIMEOUT_S)
     except (ClusterError, ValueError, TimeoutError, OSError) as error:
-        crashes = cluster.crashes()  # then what we waited for in vain says less
+        crashes = cluster.crashes()  # a crash explains more than the timeout that it caused
         raise CouldNotRun(crashes[0].summary if crashes else str(error)) from error
     return endpoints
 
 
 def endpoints_of(cluster: Cluster) -> list[Endpoint]:
-    """Where clients reach each node."""
+    """Return the endpoint at which clients reach each node."""
     places = {node: _for_clients(cluster.addresses(node)) for node in cluster.nodes}
     return [
         Endpoint(
@@ -142,7 +142,7 @@ def endpoints_of(cluster: Cluster) -> list[Endpoint]:
 
 
 def _for_clients(found: NodeAddresses) -> NodeAddresses:
-    """Through the proxies for clients, where there are any."""
+    """Replace the addresses with those of the client proxies, if there are any."""
     if not found.clients or found.at is None:
         return found
     listen = {name: str(address) for name, address in found.at.ports.items()}
@@ -173,10 +173,10 @@ async def carry_out(
     violation: Awaitable[str] | None = None,
     watch: CrashWatch | None = None,
 ) -> Collected:
-    """Everything between the first operation and the last final read.
+    """Run everything from the first operation to the last final read. Raises CannotRecord.
 
-    begun: told at once of what is returned in the end, for the case that there is no end.  violation: ends the faults
-    and the load when it comes.  Raises CannotRecord.
+    `begun` receives the result object at the start, in case the run never finishes. When `violation` completes, the
+    faults and the load end.
     """
     async with AsyncExitStack() as stack:
         recorder = Recorder(clock, sinks.history)
@@ -254,9 +254,9 @@ async def _until(
     load: Sequence[asyncio.Future[None]],
     collected: Collected,
 ) -> None:
-    """Faults and load for as long as the trial says, then heal; on a slow machine the plan's last faults are left out.
+    """Run the faults and the load for the trial's duration, then heal. On a slow host, the last faults are omitted.
 
-    A client that raises is a defect of ours; it ends this phase early.
+    An exception from a client is a harness bug, and ends this phase early.
     """
     faults = asyncio.ensure_future(nemesis)
     calm = asyncio.ensure_future(enough.wait())
@@ -277,8 +277,10 @@ async def _until(
 
 
 async def _time_is_up(trial: Trial, faults: asyncio.Future[None], enough: asyncio.Event, collected: Collected) -> None:
-    """Set `enough` after the trial's duration, or somewhat later if by then a kind of fault has not bitten, or one of a
-    written plan has not begun."""
+    """Set `enough` after the trial's duration.
+
+    Waits up to LATE_S_MAX longer if a kind of fault has not taken effect, or a fault of a written plan has not started.
+    """
     await asyncio.sleep(trial.duration_s)
     kinds = {word.partition(":")[0] for word in trial.faults}
     written = {by_name(fault["kind"]).name for fault in trial.plan if fault["at_us"] < trial.duration_s * 1e6}
@@ -302,14 +304,14 @@ async def _end_early(violation: Awaitable[str], enough: asyncio.Event, collected
 
 
 def _broken(tasks: Sequence[asyncio.Future[None]]) -> list[str]:
-    """What went wrong in the harness itself, one text each: the run proves less.  Raises CannotRecord."""
+    """Describe each failed task of the harness, since it leaves the run incomplete. Raises CannotRecord."""
     errors = [task.exception() for task in tasks if task.done() and not task.cancelled()]
     for error in errors:
         if isinstance(error, CannotRecord):
             raise error
     return [
         str(error)
-        if isinstance(error, BadExtension)  # a mistake in a file of the user's
+        if isinstance(error, BadExtension)  # an error in a user's file
         else "a part of the harness failed:\n" + "".join(traceback.format_exception(error))
         for error in errors
         if error
@@ -351,11 +353,11 @@ async def _finish(
     rng: Rng,
     audience: Audience,
 ) -> None:
-    """After the last heal: all nodes agree, everything is read, every replica tells its digest."""
+    """After the last heal, wait for consensus, run the final reads, and collect every replica's digest."""
     audience.phase("waiting for consensus")
     overdue = cluster.overdue_nodes()
     timeout = OVERDUE_NODE_S if overdue else max(CONSENSUS_TIMEOUT_S, cluster.driver.start_timeout or 0)
-    try:  # also after a violation: a replica that is read too early would be accused of more than it did
+    try:  # also after a violation, because reading a replica too early would produce false anomalies
         if not _lost_nodes(collected):
             await cluster.wait_for_consensus(timeout)
     except DeadlineExceeded as error:
@@ -386,13 +388,12 @@ async def _finish(
 
 
 async def _look_last(cluster: Cluster, poll: StatusPoll, timeout: float) -> None:
-    """Have every replica tell its digest at the same index; once more where a node writes by itself just then, as when
-    it compacts a partition."""
+    """Collect every replica's digest at the same index. Retries if a node writes meanwhile, as during compaction."""
     for _ in range(LAST_LOOKS_MAX):
         try:
             await cluster.wait_for_consensus(timeout)
             agreed = True
-        except DeadlineExceeded:  # seen by the checkers: the last samples differ
+        except DeadlineExceeded:  # the checkers will see that the last samples differ
             agreed = False
         told = await asyncio.gather(*(poll.ask(node, last=True) for node in cluster.nodes))
         if not agreed or disagreement(dict(zip(cluster.nodes, told, strict=True)), cluster.nodes) is None:
@@ -400,7 +401,7 @@ async def _look_last(cluster: Cluster, poll: StatusPoll, timeout: float) -> None
 
 
 async def _show_progress(trial: Trial, audience: Audience, collected: Collected, poll: StatusPoll) -> None:
-    from seatrial.harness.report.console import Progress  # which has been imported where there is an audience
+    from seatrial.harness.report.console import Progress  # already imported if there is a console
 
     recorder = collected.recorder
     while True:
@@ -429,7 +430,10 @@ async def _note_standstills(collected: Collected, sink: Callable[[Standstill], N
 
 
 async def _write_messages(cluster: Cluster, recorder: Recorder, sink: Callable[[MessageSeen], None]) -> None:
-    """For the diagram alone: no checker needs them, so a proxy that does not answer now is asked again."""
+    """Record the messages between nodes.
+
+    Only the diagram uses them, so an unresponsive proxy is simply retried later.
+    """
     while True:
         with suppress(ClusterError):
             for source, target, sent_us, arrived_us, size in await cluster.sent_messages():

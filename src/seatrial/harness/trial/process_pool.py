@@ -1,7 +1,7 @@
-"""A function over many items in a few forked processes, several items at a time; a dead process costs one item.
+"""Maps a function over many items, in batches, in a pool of forked processes. A dead process loses only one item.
 
-Rule: results come as they are ready, each with its item; nothing outlives the caller: not when it is interrupted, not
-when it is killed.  For work that leaves its process as it was; else `zygote`.  About the real process: it forks.
+The function must leave its process unchanged (otherwise use `zygote`). This module forks the real process.
+Invariant: no process outlives the caller, even if the caller is interrupted or killed.
 """
 
 from __future__ import annotations
@@ -20,15 +20,15 @@ from seatrial.inputs.process_lifetime import die_with_parent
 Item = TypeVar("Item")
 Result = TypeVar("Result")
 BATCH: Final = 4
-AHEAD: Final = 3  # batches on their way for each process
+AHEAD: Final = 3  # batches in flight per process
 
 
 def in_batches(
     items: Iterable[Item], function: Callable[[Item], Result], jobs: int, *, batch: int = BATCH, ahead: int = AHEAD
 ) -> Iterator[tuple[Item, Result | str]]:
-    """Each item with its result, or with how its process died (a sentence).
+    """Yield each item with its result, or with a description of how its process died, in order of completion.
 
-    The function and what it returns must survive pickling; what it raises is raised here.
+    The function and its results must be picklable. Its exceptions are raised here.
     """
     waiting = iter(items)
     suspects: list[Item] = []
@@ -56,7 +56,7 @@ def in_batches(
 
 
 def _one_by_one(items: Iterable[Item], function: Callable[[Item], Result]) -> Iterator[tuple[Item, Result | str]]:
-    """Each item in a process of its own, so that it is known which one kills it."""
+    """Run each item in a separate process, to identify the one that kills it."""
     for item in items:
         with _Pool(1) as pool:
             try:
@@ -68,7 +68,7 @@ def _one_by_one(items: Iterable[Item], function: Callable[[Item], Result]) -> It
 
 
 class _Pool(ProcessPoolExecutor):
-    """Forked processes that die with this one, and at once when it is interrupted."""
+    """A pool of forked processes that die with this process, and immediately when it is interrupted."""
 
     def __init__(self, jobs: int) -> None:
         super().__init__(

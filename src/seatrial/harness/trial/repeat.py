@@ -1,7 +1,7 @@
-"""`seatrial run --repeat 500`, or `--budget 30m`: one trial with seed after seed, here or on a Dask cluster.
+"""`seatrial run --repeat 500` or `--budget 30m`: runs a trial with consecutive seeds, locally or on a Dask cluster.
 
-Each run is a `seatrial run` in a process of its own.  Its directory is `seed-N`, and is kept unless it was VALID.
-Rule: the verdict is the worst of them; a run that ended without one is UNKNOWN.
+Each run is a `seatrial run` in a separate process. Its directory is `seed-N`, and is kept unless the run was VALID. The
+overall verdict is the worst of all runs. A run that ended without a verdict is UNKNOWN.
 """
 
 from __future__ import annotations
@@ -36,8 +36,8 @@ from seatrial.harness.trial.run_command import fresh_directory, require_place_fo
 from seatrial.harness.trial.verdict import write
 from seatrial.inputs.terminal import printable
 
-OVERTIME_S: Final = 3600.0  # beyond its duration, a run has so long to fetch its system, start, read and judge
-TRIES: Final = 3  # where so many runs have ended and none came as far as to be judged, the others would not either
+OVERTIME_S: Final = 3600.0  # the time beyond its duration that a run has to download its system, start, read and check
+TRIES: Final = 3  # if this many runs all fail before they can be checked, the others would too
 
 Verdict = dict[str, Any]
 Files = dict[str, bytes]
@@ -45,7 +45,7 @@ Files = dict[str, bytes]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Repeats:
-    """How many runs at most, after how long none is begun, and where: so many at a time here, or `on` a scheduler."""
+    """The limits on the number of runs and their start time, and where they run: `jobs` locally or `on` a scheduler."""
 
     runs: int | None = None
     budget_s: float | None = None
@@ -74,9 +74,9 @@ def repeat_command(
     junit_file: Path | None,
     then: Callable[[RunDirectory, Mapping[str, Any]], None] | None,
 ) -> int:
-    """Run them all, and print what failed.  then: called with the first INVALID run.  Returns the exit status.
+    """Run all seeds, print the failures, and return the exit status.
 
-    Raises BadTrial.
+    `then` is called with the first INVALID run. Raises BadTrial.
     """
     plan_of(trial)
     require_place_for_junit(junit_file)
@@ -114,7 +114,7 @@ def repeat_command(
 
 
 def _verdicts(trial: Trial, repeats: Repeats, root: Path) -> Iterator[Verdict]:
-    """As the runs end.  Raises NoWorkers."""
+    """Yield the verdicts as the runs end. Raises NoWorkers."""
     seeds = repeats.seeds(trial.seed)
     options = ["--keep-going"] if repeats.keep_going else []
     if repeats.on is None:
@@ -137,7 +137,7 @@ def _unknown(reason: str) -> Verdict:
 
 
 def _run(root: Path, options: list[str], seed: int) -> Verdict:
-    """One run of the trial in `root`."""
+    """Run the trial stored in `root` with one seed."""
     stored, run = RunDirectory(root).trial, _directory(root, seed)
     seconds = Trial.load(stored).duration_s + OVERTIME_S
     argv = [sys.executable, "-m", "seatrial", "run", "--json", *options, f"--seed={seed}", f"--out={run.root}"]
@@ -149,7 +149,7 @@ def _run(root: Path, options: list[str], seed: int) -> Verdict:
             timeout=seconds,
             preexec_fn=partial(begin_below, os.getpid()),
         )
-        verdict: Verdict = json_library.loads(done.stdout.splitlines()[-1])  # a user's client may have printed before
+        verdict: Verdict = json_library.loads(done.stdout.splitlines()[-1])  # a user's client may have printed too
     except subprocess.TimeoutExpired:
         return _unknown(f"it did not end within {seconds:g} s")
     except (IndexError, ValueError):
@@ -160,7 +160,7 @@ def _run(root: Path, options: list[str], seed: int) -> Verdict:
 
 
 def _run_elsewhere(sent: Files, options: list[str], seed: int) -> tuple[Verdict, Files]:
-    """On a worker: the verdict, and the run's files but for the nodes' data."""
+    """Run one seed on a worker, and return the verdict and the run's files, except the nodes' data."""
     with tempfile.TemporaryDirectory(prefix="seatrial-repeat-") as directory:
         root = Path(directory)
         _unpack(sent, root)
@@ -181,7 +181,7 @@ def _unpack(files: Files, root: Path) -> None:
 
 
 def _at_home(trial: Trial, seed: int, root: Path, verdict: Verdict, files: Files) -> Verdict:
-    """The verdict, and the files that a worker sent, with the paths of this machine."""
+    """Store the files that a worker sent, and return the verdict with local paths."""
     run, stored = _directory(root, seed), RunDirectory(root).trial
     replay = replace(trial, seed=seed).command(stored) + (f" --seed {seed}" if trial.plan else "")
     verdict = verdict | {"seed": seed, "replay": replay, "run_directory": str(run.root), "report": str(run.report)}
@@ -193,7 +193,7 @@ def _at_home(trial: Trial, seed: int, root: Path, verdict: Verdict, files: Files
 
 
 def _in_short(verdict: Verdict) -> Verdict:
-    """What `--json` tells of one run."""
+    """Return the summary of one run for `--json`."""
     checkers = verdict.get("checkers", ())
     reasons = [checker["reason"] for checker in checkers if checker["validity"] == "UNKNOWN"]
     anomalies = [anomaly for checker in checkers for anomaly in checker["anomalies"][:1]]

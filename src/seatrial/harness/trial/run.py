@@ -1,8 +1,7 @@
-"""Carries out a trial on real processes, and concludes one in any environment: verdict and report.
+"""Runs a trial on real processes, and produces the verdict and report for a trial in any environment.
 
-Rule: whatever happens, what was recorded so far is in the run directory and nothing that was started is left; what
-could not be finished makes the verdict UNKNOWN, never VALID.
-Knows nothing of any particular system, fault or workload.
+Invariant: whatever happens, the records so far are in the run directory, and nothing is left running. An incomplete run
+is UNKNOWN, never VALID.
 """
 
 from __future__ import annotations
@@ -45,15 +44,15 @@ from seatrial.inputs import cancellation, plugins
 
 
 def run_trial(trial: Trial, run: RunDirectory, *, console: Console, keep_going: bool = False) -> dict[str, Json]:
-    """Carry the trial out on real processes.  keep_going: also after a violation was seen.
+    """Run the trial on real processes and return the JSON object of verdict.json.
 
-    Returns the JSON object of verdict.json; raises CouldNotRun, CannotRecord or BadTrial.
+    With `keep_going`, the run continues after a violation. Raises CouldNotRun, CannotRecord or BadTrial.
     """
     workloads, plan = plan_of(trial)
     started = begin(trial, run)
     with client_log_of(run):
         collected, cluster = cancellation.run(_on_processes(trial, run, workloads, plan, console, keep_going))
-    # On no event loop: an interrupt would wait there until the last checker is done.
+    # Check outside the event loop, where an interrupt would have to wait for the last checker.
     console.phase("checking")
     return conclude(trial, run, workloads, collected, cluster, started)
 
@@ -66,14 +65,14 @@ async def _on_processes(
     console: Console,
     keep_going: bool,
 ) -> tuple[Collected, Cluster]:
-    """From the start of the first process to the end of the last."""
+    """Start the processes, run the trial, and stop them."""
     async with AsyncExitStack() as stack:
         console.phase("starting the cluster")
         try:
             cluster = await stack.enter_async_context(spawn_cluster(_spec(trial, run, plan)))
         except (ClusterError, ValueError, TimeoutError, OSError) as error:
             raise CouldNotRun(str(error)) from error
-        # The start is not watched: a driver may take its time to build what it starts.
+        # The watchdog does not cover the start, because a driver may need a long time to build its system.
         endpoints = await loop_watchdog.watched(_prepared(cluster, workloads, console))
         standstills = stack.enter_context(closing(RecordWriter(run.standstills)))
         sinks = replace(stack.enter_context(files_of(run)), standstills=standstills.write)
@@ -105,7 +104,7 @@ async def _prepared(cluster: ProcessCluster, workloads: Sequence[Workload], cons
 
 
 def begin(trial: Trial, run: RunDirectory) -> str:
-    """Make the run directory, with the trial in it; the time, for the verdict.  Raises CannotRecord."""
+    """Create the run directory, store the trial in it, and return the start time. Raises CannotRecord."""
     with writing(run.trial):
         run.root.mkdir(parents=True, exist_ok=True)
         trial.keep(run.root)
@@ -115,7 +114,7 @@ def begin(trial: Trial, run: RunDirectory) -> str:
 def plan_of(
     trial: Trial, workloads_named: Callable[[str], tuple[Workload, ...]] | None = None
 ) -> tuple[tuple[Workload, ...], FaultPlan]:
-    """What the trial's names mean.  Raises BadTrial."""
+    """Resolve the trial's names into workloads and a fault plan. Raises BadTrial."""
     try:
         driver = systems.by_name(trial.system, trial.version, trial.options)
         for name in trial.checkers:
@@ -137,7 +136,7 @@ def plan_of(
 
 
 def lacks(trial: Trial, need: str) -> str | None:
-    """Why a fault that needs this cannot be had in the trial; None where it can."""
+    """Return why the trial cannot provide what a fault needs, or None if it can."""
     if need == "clients" and trial.environment == "sim":
         return "clients reach simulated nodes directly: run it on processes (--env local)"
     if need == "clients" and not client_ports(systems.by_name(trial.system, trial.version, trial.options)):
@@ -150,7 +149,7 @@ def lacks(trial: Trial, need: str) -> str | None:
 
 
 def options_of(trial: Trial, plan: FaultPlan) -> dict[str, str]:
-    """The system's options: as the trial says, and with test hooks where our own server needs them for the plan."""
+    """Return the system's options, with test hooks enabled if the built-in server needs them for the plan."""
     needed = trial.system == "own" and any(by_name(fault.kind).needs == "messages" for fault in plan.faults)
     return {"test_hooks": "true", **trial.options} if needed else dict(trial.options)
 
@@ -180,7 +179,7 @@ def conclude(
     *,
     more: Sequence[Verdict] = (),
 ) -> dict[str, Json]:
-    """Judge what was recorded, write verdict.json and the report.  more: verdicts of the environment itself."""
+    """Check the records, and write verdict.json and the report. `more` holds the environment's own verdicts."""
     evidence = Evidence(
         history=collected.recorder.history,
         faults=collected.faults,

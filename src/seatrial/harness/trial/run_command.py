@@ -1,7 +1,7 @@
-"""`seatrial run`: from options to an exit status.
+"""The `seatrial run` command.
 
-Rule: the seed and the replay command are printed before anything is started; stdout carries the JSON object alone
-when that was asked for.
+Invariant: the seed and the replay command are printed before anything starts. With `--json`, stdout contains only the
+JSON object.
 """
 
 from __future__ import annotations
@@ -45,10 +45,10 @@ def run_command(
     then: Callable[[RunDirectory, Mapping[str, Json]], None] | None = None,
     page: Callable[[RunDirectory], AbstractContextManager[str]] | None = None,
 ) -> int:
-    """Run the trial, and print the verdict.
+    """Run the trial, print the verdict, and return the exit status.
 
-    page: shows the run while it lasts, at the address that it gives.  then: called after INVALID.
-    Raises BadTrial for what makes no sense.  Returns the exit status.
+    `page` serves a live view of the run and yields its URL. `then` is called after an INVALID verdict. Raises BadTrial
+    for invalid input.
     """
     run = RunDirectory(out if out is not None else fresh_directory(trial))
     if run.history.exists():
@@ -66,9 +66,9 @@ def run_command(
         verdict, problem = {}, f"could not run: {error}" + (f"; {full}" if full else "")
     except BadTrial:
         raise
-    except KeyboardInterrupt as interrupt:  # `blocking.Blocked` says why
+    except KeyboardInterrupt as interrupt:  # `loop_watchdog.Blocked` carries the reason
         verdict, problem = {}, str(interrupt) or INTERRUPTED
-    except Exception as error:  # says nothing of the cluster: never INVALID
+    except Exception as error:  # not evidence about the cluster, so never INVALID
         verdict, problem = {}, explain(error)
     finally:
         console.close()
@@ -89,8 +89,8 @@ def run_command(
 
 
 def asked_trial(base: Trial | None, changes: dict[str, Json]) -> Trial:
-    """A file's fields and the options that override them; a seed is drawn where neither has one.  Raises BadTrial."""
-    if base is not None:  # a stored trial keeps the plan that it had
+    """Combine a trial file with the options that override it, generating a seed if neither has one. Raises BadTrial."""
+    if base is not None:  # a stored trial keeps its original plan
         return build_trial(base, changes)
     trial = build_trial(None, {"seed": fresh_seed()} | changes)
     try:
@@ -101,7 +101,7 @@ def asked_trial(base: Trial | None, changes: dict[str, Json]) -> Trial:
 
 
 def require_place_for_junit(file: Path | None) -> None:
-    """Before the run, and not after it.  Raises BadTrial."""
+    """Raise BadTrial if the JUnit file's directory is missing, so that this is noticed before the run."""
     if file is not None and not file.parent.is_dir():
         raise BadTrial(f"--junit {file}: there is no directory {file.parent}")
 
@@ -109,16 +109,16 @@ def require_place_for_junit(file: Path | None) -> None:
 def carried_out(
     trial: Trial, run: RunDirectory, console: Console, *, quiet: bool, keep_going: bool = False
 ) -> dict[str, Json]:
-    """The verdict.  Raises CouldNotRun, CannotRecord, BadTrial."""
+    """Run the trial in its environment and return the verdict. Raises CouldNotRun, CannotRecord or BadTrial."""
     if trial.environment == "sim":
-        from seatrial.harness.trial.simulated import run_simulated  # it is large, and real processes need none of it
+        from seatrial.harness.trial.simulated import run_simulated  # large, and not needed for real processes
 
         return run_simulated(trial, run, quiet=quiet)
     return run_trial(trial, run, console=console, keep_going=keep_going)
 
 
 def _without_verdict(trial: Trial, run: RunDirectory, reason: str, *, json: bool) -> int:
-    """Say why there is none, and where to find what was recorded."""
+    """Report why there is no verdict, and where the records are."""
     if json:
         told = {"validity": "UNKNOWN", "reason": reason, "seed": trial.seed, "run_directory": str(run.root)}
         print(json_library.dumps(told))
@@ -129,7 +129,7 @@ def _without_verdict(trial: Trial, run: RunDirectory, reason: str, *, json: bool
 
 
 def build_trial(base: Trial | None, changes: dict[str, Json]) -> Trial:
-    """A trial with some fields replaced; the system decides the default workload, and what faults "all" are.
+    """Return a trial with some fields replaced. The system determines the default workload and the faults in "all".
 
     Raises BadTrial.
     """
@@ -137,7 +137,7 @@ def build_trial(base: Trial | None, changes: dict[str, Json]) -> Trial:
         changes = changes | {"workloads": _natural_workloads(changes)}
     trial = msgspec.structs.replace(base or Trial(), **changes)
     if trial.system.endswith(".toml"):
-        # The stored trial and the command that repeats it then mean the same file in any directory.
+        # With an absolute path, the stored trial and its replay command work from any directory.
         trial = msgspec.structs.replace(trial, system=str(Path(trial.system).expanduser().absolute()))
     if trial.faults == (NO_KINDS,):
         return msgspec.structs.replace(trial, faults=())
@@ -145,15 +145,15 @@ def build_trial(base: Trial | None, changes: dict[str, Json]) -> Trial:
         for word in {ALL_KINDS, NO_KINDS}.intersection(trial.faults):
             raise BadTrial(f"--faults {','.join(trial.faults)}: {word} stands alone")
         return trial
-    # What takes packets is not among them: one seed has the same plan in every environment with processes.
-    # The names themselves, so that the stored trial says what was done whatever kinds there are later.
+    # Packet faults are excluded, so that a seed has the same plan in every environment with real processes. The names
+    # are expanded, so that the stored trial keeps its meaning when new kinds of faults are added.
     has = {"links", *({"messages"} if trial.system == "own" else ())}
     has |= {need for need in (*NEEDS, "clients") if lacks(trial, need) is None}
     return msgspec.structs.replace(trial, faults=every_kind(nodes=trial.nodes, has=has))
 
 
 def _natural_workloads(changes: Mapping[str, Any]) -> tuple[str, ...]:
-    """What a system is tried with where nobody says it.  Raises BadTrial."""
+    """Return the system's default workloads. Raises BadTrial."""
     system = changes.get("system", "own")
     if system == "own":
         return ("log", "kv")
@@ -167,12 +167,12 @@ def _natural_workloads(changes: Mapping[str, Any]) -> tuple[str, ...]:
     first = next(iter(driver.clients), "log" if speaks_kafka_alone else "kv")
     if system == "etcd":
         return ("kv", "set", "kv-txn")
-    # What is written over and over hides that some of it was lost; a key that is written once does not.
+    # Overwriting a key hides lost writes. A key that is written only once reveals them.
     return ("kv", "set") if first == "kv" and system in systems.BUILT_IN else (first,)
 
 
 def read_plan(path: Path) -> tuple[dict[str, Json], ...]:
-    """The faults of a file written by hand: TOML with `[[plan]]` tables, or a JSON list.  Raises BadTrial."""
+    """Read a handwritten plan: TOML with `[[plan]]` tables, or a JSON list. Raises BadTrial."""
     try:
         data = path.read_bytes()
         written = json_library.loads(text_of(data)) if path.suffix.lower() == ".json" else toml_of(data)
@@ -188,7 +188,7 @@ def read_plan(path: Path) -> tuple[dict[str, Json], ...]:
 
 
 def fresh_directory(trial: Trial) -> Path:
-    """Where a run goes without --out."""
+    """Return the run directory to use without --out."""
     stamp = datetime.now().strftime("%Y%m%d-%H%M%S")
-    system = re.sub(r"[^\w.-]+", "-", Path(trial.system).name)  # which may be a file's
+    system = re.sub(r"[^\w.-]+", "-", Path(trial.system).name)  # the system may be a file path
     return Path("runs") / f"{stamp}-{system}-{trial.seed}"

@@ -1,9 +1,9 @@
-"""`seatrial run --shrink`: after INVALID, the fewest faults, the shortest times and the least load that still show it.
+"""`seatrial run --shrink`: minimizes the faults, durations and load of an INVALID trial.
 
-Each candidate is a run of its own.  On real processes one plan may fail in this run and not in the next, so a candidate
-is given up only after three; at the end the smallest plan is run again and told as "4 of 5".  In the simulator one run
-says all.  Candidates are first run without the pauses where faults were left out, which takes a fraction of the time.
-Rule: a candidate counts only if the same checker finds the same anomaly.
+Each candidate is a separate run. On real processes, a plan may fail in one run and pass in the next, so a candidate is
+discarded only after three runs, and the smallest plan is rerun at the end to report a rate such as "4 of 5". In the
+simulator, one run is enough. Candidates are first run without the gaps left by removed faults, which is much faster.
+Invariant: a candidate counts only if the same checker finds the same anomaly.
 """
 
 from __future__ import annotations
@@ -25,33 +25,33 @@ from seatrial.harness.trial.phases import CouldNotRun
 from seatrial.harness.trial.run import plan_of
 from seatrial.harness.trial.run_command import carried_out
 
-# By environment: runs before a candidate is given up, and of the smallest at the end.
+# By environment: the runs before a candidate is discarded, and the final runs of the smallest trial.
 TRIES: Final = {"sim": 1, "local": 3, "netns": 3}
 MEASURED: Final = {"sim": 1, "local": 5, "netns": 5}
 STEPS_BACK: Final = 2
-AFTER_US: Final = 2_000_000  # what a shortened run goes on for behind its last fault
+AFTER_US: Final = 2_000_000  # how long a shortened run continues after its last fault
 PAUSE_US_MAX: Final = 2_000_000  # before the first fault, and between two
-HALVED_US_MIN: Final = 1_000_000  # faults that are shorter stay as they are
+HALVED_US_MIN: Final = 1_000_000  # shorter faults are not halved
 
 Plan = Sequence[dict[str, Any]]
-# Runs a trial once: None where it did not fail; else how many faults of its plan had begun before the run ended.
+# Runs a trial once. Returns None if it did not fail, otherwise the number of its faults that started.
 Attempt = Callable[[Trial], int | None]
 
 
 def found_in(verdict: Mapping[str, Any]) -> set[tuple[str, str]]:
-    """Which checker found what."""
+    """Return the (checker, anomaly name) pairs of a verdict."""
     return {(c["checker"], a["name"]) for c in verdict.get("checkers", ()) for a in c["anomalies"]}
 
 
 def smaller_trials(trial: Trial, attempt: Attempt) -> Iterator[Trial]:
-    """Ever smaller trials that failed, until no candidate does.  All faults of the trial are in its `plan`."""
+    """Yield successively smaller failing trials until no candidate fails. All faults must be in the trial's `plan`."""
     tried: list[Trial] = []
     tries = TRIES[trial.environment]
 
     def next_smaller(trial: Trial) -> Trial | None:
         candidates = list(_candidates(trial))
         packed = [_ending_soon(replace(one, plan=_without_pauses(one.plan))) for one in candidates]
-        # Each once before any has a second chance: another one that fails is as good.
+        # Try every candidate once before retrying any, since any failing candidate will do.
         for runs in (packed, candidates):
             for chance, run in product(range(tries), runs):
                 if run != trial and tried.count(run) <= chance:
@@ -65,9 +65,9 @@ def smaller_trials(trial: Trial, attempt: Attempt) -> Iterator[Trial]:
 
 
 def most_useful(steps: Sequence[Trial], attempt: Attempt, runs: int) -> tuple[Trial, int]:
-    """The last of these that fails in most of so many runs, and in how many: a step may have been taken by luck.
+    """Return the last step that fails in a majority of `runs`, and its failure count. A step may have failed by chance.
 
-    Of a bug that seldom shows in any of them: the best of the last few.
+    If the bug is rare in all of them, returns the best of the last few steps.
     """
     best = steps[-1], 0
     for back, trial in enumerate(reversed(steps)):
@@ -80,7 +80,10 @@ def most_useful(steps: Sequence[Trial], attempt: Attempt, runs: int) -> tuple[Tr
 
 
 def _candidates(trial: Trial) -> Iterator[Trial]:
-    """The likeliest and cheapest first.  A run ends with its violation, so its last faults are the first suspects."""
+    """Yield smaller trials, the most promising and cheapest first.
+
+    A run ends at its violation, so its last faults are the first suspects.
+    """
     plan = trial.plan
     for count in (count for count in (1, 2, 3) if count < len(plan)):
         yield _ending_soon(replace(trial, plan=plan[-count:]))
@@ -100,7 +103,7 @@ def _candidates(trial: Trial) -> Iterator[Trial]:
 
 
 def _without_pauses(plan: Plan) -> tuple[dict[str, Any], ...]:
-    """Faults that overlap or follow each other closely stay as they are to one another."""
+    """Shorten long gaps in the plan. Faults that overlap or follow each other closely keep their relative timing."""
     packed, end_us, saved_us = [], 0, 0
     for fault in plan:
         saved_us += max(0, fault["at_us"] - end_us - PAUSE_US_MAX)
@@ -115,8 +118,10 @@ def _ending_soon(trial: Trial) -> Trial:
 
 
 def _as_it_went(plan: Plan, run: RunDirectory) -> tuple[dict[str, Any], ...]:
-    """The plan up to the last fault that began, with the nodes that chance picked: a fault's number decides them, and
-    changes where others are left out."""
+    """Return the plan up to the last fault that started, with random targets fixed to the nodes that were hit.
+
+    A random target depends on the fault's number, which changes when other faults are removed.
+    """
     hit = {event.id: list(event.targets) for event in run.load_faults() if event.type == "inject"}
     return tuple(
         fault | {"target": hit[number]} if fault["target"] == "one" and len(hit.get(number, ())) == 1 else fault
@@ -125,7 +130,7 @@ def _as_it_went(plan: Plan, run: RunDirectory) -> tuple[dict[str, Any], ...]:
 
 
 class _Runs:
-    """An `Attempt` that runs trials in one place, and says how each went."""
+    """An `Attempt` that runs trials in one directory and prints each result."""
 
     def __init__(self, place: RunDirectory, verdict: Mapping[str, Any]) -> None:
         self._place = place
@@ -151,7 +156,7 @@ class _Runs:
 
 
 def shrink_run(run: RunDirectory, verdict: Mapping[str, Any], *, out: TextIO) -> None:
-    """Write smallest.toml into the run directory, at each step, and say in the end what it has."""
+    """Shrink the trial, writing smallest.toml to the run directory after each step, and print the result."""
     stored = Trial.load(run.trial)
     plan = plan_of(stored)[1].to_data()
     attempt = _Runs(RunDirectory(run.root / "shrinking"), verdict)

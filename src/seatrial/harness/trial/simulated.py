@@ -1,10 +1,8 @@
-"""`seatrial run --env sim`: the same trial in virtual time, in one process, repeated exactly by its seed.
+"""`seatrial run --env sim`: runs a trial in one process in virtual time, exactly reproducible from its seed.
 
-The simulation and the judging of it happen in a process that was started for replay (`sim.launch`): the same trial
-gives the same history.jsonl to the byte, whatever ran before and whoever watches.
-
-Rule: as in `run`.  Files are opened before simulated code runs: it may not open any.
-Knows nothing of any particular fault or workload.
+The simulation and its checks run in a process started for replay (`sim.launch`), so the same trial produces a
+byte-identical history.jsonl, regardless of what ran before and of whether progress is shown.
+The invariant of `run` applies here too. Files are opened before simulated code runs, because it may not open any.
 """
 
 from __future__ import annotations
@@ -39,13 +37,13 @@ from seatrial.sim.sandbox import SimEscape
 from seatrial.sim.world import EventStorm
 from seatrial.sim.zygote import Died, run_forked
 
-SLICE_US = 500_000  # of virtual time, between two looks at the progress
+SLICE_US = 500_000  # virtual time between two progress updates
 REAL_S_MAX = 24 * 3600.0
-VIRTUAL_S_BESIDE_FAULTS = 600.0  # set-up, healing, final reads: each has a shorter limit of its own
+VIRTUAL_S_BESIDE_FAULTS = 600.0  # for setup, healing and final reads, each of which has its own shorter limit
 
 
 class Order(msgspec.Struct, frozen=True, kw_only=True):
-    """What the other process is to do."""
+    """The request for the simulation process."""
 
     trial: Trial
     root: str
@@ -53,10 +51,7 @@ class Order(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def run_simulated(trial: Trial, run: RunDirectory, *, quiet: bool) -> dict[str, Json]:
-    """Carry the trial out in the simulator.
-
-    Returns the JSON object of verdict.json; raises CouldNotRun or BadTrial.
-    """
+    """Run the trial in the simulator and return the JSON object of verdict.json. Raises CouldNotRun or BadTrial."""
     named(trial)
     begin(trial, run)
     result = run_forked(
@@ -70,7 +65,7 @@ def run_simulated(trial: Trial, run: RunDirectory, *, quiet: bool) -> dict[str, 
 
 
 def named(trial: Trial) -> tuple[tuple[Workload, ...], FaultPlan]:
-    """What the trial's names mean in the simulator.  Raises BadTrial for what it cannot do."""
+    """Resolve the trial's names for the simulator. Raises BadTrial for anything that it does not support."""
     if trial.system != "own":
         raise BadTrial(
             f"system {trial.system!r} cannot be simulated: it is a program of its own; use --env local, or --system own"
@@ -86,7 +81,7 @@ def named(trial: Trial) -> tuple[tuple[Workload, ...], FaultPlan]:
 
 
 def in_replayable_process(order: Order) -> dict[str, Json]:
-    """The whole of it, in the process that was made for it."""
+    """Simulate and check the trial. This is the entry point of the simulation process."""
     warm()
     run = RunDirectory(Path(order.root))
     console = Console(sys.stderr, quiet=order.quiet)
@@ -123,7 +118,7 @@ def _simulate(trial: Trial, run: RunDirectory, console: Console) -> dict[str, Js
 
 
 class Heard:
-    """What the conduct of a trial told of itself; shown between two slices, never from simulated code."""
+    """Buffers the trial's progress, which is displayed between time slices and never from simulated code."""
 
     def __init__(self) -> None:
         self.phases: list[str] = []
@@ -137,7 +132,7 @@ class Heard:
         self.latest = progress
 
     def begun(self, collected: Collected) -> None:
-        """Told at the beginning of what is being collected: it is judged even when the run comes to no end."""
+        """Keep the records being collected, so that they can be checked even if the run never finishes."""
         self.collected = collected
 
     def show(self, console: Console) -> None:
@@ -156,7 +151,7 @@ async def _whole(
     sinks: Sinks,
     heard: Heard,
 ) -> Collected:
-    """All that the harness's host does."""
+    """Run the trial on the harness's simulated host."""
     await cluster.start_all()
     audience: Audience = heard
     endpoints = await prepare(cluster, workloads, audience)
@@ -174,7 +169,7 @@ async def _whole(
 
 
 def _run_to_the_end(hosts: TrialHosts, task: Any, trial: Trial, heard: Heard, console: Console) -> list[str]:
-    """Let virtual time pass until the task is done; what kept it from that."""
+    """Advance virtual time until the task is done, and return any failures that prevented that."""
     world = hosts.world
     until_us = int((trial.duration_s + VIRTUAL_S_BESIDE_FAULTS) * 1_000_000)
     try:
@@ -195,7 +190,9 @@ def _unfinished(task: Any) -> str:
 
 
 def _verdict_of(hosts: TrialHosts) -> Verdict:
-    """What the simulator saw of the nodes' insides at every step, which no client could have seen."""
+    """Return the verdict on the nodes' internal state, which the simulator checks at every step and clients cannot
+    see.
+    """
     anomalies = tuple(
         Anomaly(name=found.name, message=found.message, detail={"at_us": found.at_us, **found.detail})
         for found in hosts.observer.violations.values()

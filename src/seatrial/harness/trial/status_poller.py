@@ -1,7 +1,6 @@
-"""Asks every node for its status, again and again, and writes down what changed.
+"""Polls the status of every node and records the changes.
 
-Rule: a node that does not answer is written down too; asking never delays anything else for longer than its own
-time limit.
+Invariant: a missing response is recorded too, and a request never delays anything else beyond its own timeout.
 """
 
 from __future__ import annotations
@@ -17,22 +16,25 @@ from seatrial.history import StatusSample
 INTERVAL_S = 0.1
 UNCHANGED_MAX_NS = 2_000_000_000
 ANSWER_TIMEOUT_S = 0.5
-LAST_ANSWER_S = 10.0  # there is no next look
+LAST_ANSWER_S = 10.0  # longer, because there is no later poll
 FIELDS = tuple(field.name for field in fields(NodeStatus))
 
 
 class StatusPoll:
-    """The trace of what nodes said of themselves."""
+    """Collects the statuses that the nodes report."""
 
     def __init__(self, cluster: Cluster, sink: Callable[[StatusSample], None], now_ns: Callable[[], int]) -> None:
         self.samples: list[StatusSample] = []
         self._cluster = cluster
         self._sink = sink
         self._now_ns = now_ns
-        self._last: dict[tuple[int, str], tuple[NodeStatus, int]] = {}  # what was written down last, and when
+        self._last: dict[tuple[int, str], tuple[NodeStatus, int]] = {}  # the last recorded status, and its time
 
     async def run(self) -> None:
-        """Poll until cancelled: each node on its own, so that a silent one does not slow the others down."""
+        """Poll until cancelled.
+
+        Each node is polled separately, so that an unresponsive one does not slow the others.
+        """
         await asyncio.gather(*(self._follow(node) for node in self._cluster.nodes))
 
     async def _follow(self, node: int) -> None:
@@ -41,7 +43,7 @@ class StatusPoll:
             await asyncio.sleep(INTERVAL_S)
 
     async def ask(self, node: int, *, last: bool = False) -> Sequence[NodeStatus]:
-        """One look at one node; the last one asks for the digest of its state as well."""
+        """Poll one node once. With `last`, also request the digest of its state."""
         answer_s = LAST_ANSWER_S if last else ANSWER_TIMEOUT_S
         statuses = await self._cluster.status(node, digest=last, timeout=answer_s)
         for status in statuses:
@@ -49,7 +51,7 @@ class StatusPoll:
         return statuses
 
     def leaders(self) -> dict[str, int]:
-        """Who leads which group, by the newest answers."""
+        """Return the leader of each group, according to the latest responses."""
         return {status.group: status.node for status, _ in self._last.values() if status.role == "leader"}
 
     def _note(self, status: NodeStatus) -> None:

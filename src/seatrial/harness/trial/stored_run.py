@@ -149,7 +149,7 @@ def _workload_checkers(name: str, trial: Trial, driver: Driver | None) -> Sequen
 
 
 def _is_of_the_cluster(checker: CheckerSummary) -> bool:
-    """A workload's checker is named "checker (workload)"."""
+    """Return whether this is a cluster checker. A workload's checker is named "checker (workload)"."""
     return not checker.checker.endswith(")")
 
 

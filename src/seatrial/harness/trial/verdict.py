@@ -1,8 +1,9 @@
-"""The verdict of a run as data: what verdict.json holds and what `--json` prints.
+"""Builds the verdict of a run: the content of verdict.json and the output of `--json`.
 
-Rule: the merged verdict is the worst of the checkers' and of the harness's own assumptions: a run in which nothing
-was acknowledged, or whose faults never bit, proves nothing and is UNKNOWN.  Of very many kinds, as with `--faults all`,
-a few may find nothing to break (who never syncs has no slow sync): they are named, and the others count.
+The merged verdict is the worst of the checkers' verdicts and the check of the harness's assumptions. A run in which
+nothing was acknowledged, or whose faults never took effect, proves nothing and is UNKNOWN. With many kinds of faults,
+as with `--faults all`, a few may have no effect (a slow sync cannot affect a system that never syncs). These are
+listed, and the others count.
 """
 
 from __future__ import annotations
@@ -24,11 +25,11 @@ from seatrial.harness.trial.model import Trial
 from seatrial.history import FaultEvent, Json, OpType
 
 ASSUMPTIONS = "assumptions"
-MANY_KINDS = 12  # of so many, a quarter may show nothing
+MANY_KINDS = 12  # with at least this many kinds, a quarter may have no effect
 
 
 def check_assumptions(trial: Trial, evidence: Evidence, unfinished: Sequence[str]) -> Verdict:
-    """UNKNOWN where the run itself proves nothing (etcd's robustness tests: validate the assumptions first)."""
+    """Return UNKNOWN if the run itself proves nothing. Like etcd's robustness tests, this validates the assumptions."""
     problems = list(unfinished)
     acknowledged = sum(op.type is OpType.OK for op in evidence.history)
     if acknowledged == 0:
@@ -51,7 +52,7 @@ def check_assumptions(trial: Trial, evidence: Evidence, unfinished: Sequence[str
             notes = [detail["note"] for detail in details if "note" in detail]
             missing.append(f"no {kind} left evidence that it bit" + (f": {notes[0]}" if notes else ""))
     if unfinished and evidence.duration_ns < trial.duration_s * 1e9:
-        missing = []  # it ended before their time, for the reason that is there
+        missing = []  # the run ended before they were due, for a reason that is already listed
     excused = len(kinds) >= MANY_KINDS and len(missing) <= len(kinds) // 4
     return Verdict(
         checker=ASSUMPTIONS,
@@ -62,7 +63,7 @@ def check_assumptions(trial: Trial, evidence: Evidence, unfinished: Sequence[str
 
 
 def fault_counts(events: Iterable[FaultEvent]) -> tuple[dict[str, int], dict[str, int]]:
-    """(injected, bit) by kind of fault."""
+    """Return the numbers of injected and of effective faults, by kind."""
     injected: Counter[str] = Counter()
     bit: Counter[str] = Counter()
     for event in events:
@@ -72,7 +73,7 @@ def fault_counts(events: Iterable[FaultEvent]) -> tuple[dict[str, int], dict[str
 
 
 def stats_of(evidence: Evidence) -> dict[str, Json]:
-    """How many operations ended how, and acknowledged writes by kind of operation."""
+    """Count the operations by outcome, and the acknowledged operations by kind."""
     ended = Counter(op.type.value for op in evidence.history if op.type is not OpType.INVOKE)
     acknowledged = Counter(op.f for op in evidence.history if op.type is OpType.OK)
     return {
@@ -91,7 +92,7 @@ def document(
     evidence: Evidence,
     started: str,
 ) -> dict[str, Json]:
-    """The JSON object of verdict.json."""
+    """Return the JSON object of verdict.json."""
     injected, bit = fault_counts(evidence.faults)
     return {
         "validity": merge(verdicts).name,
