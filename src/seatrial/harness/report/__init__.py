@@ -1,4 +1,4 @@
-"""What a run's directory shows: one page for people, and lines for the console."""
+"""Presents a run directory as an HTML page and as console output."""
 
 from seatrial.harness.report.html import render
 from seatrial.harness.report.summary import MalformedVerdict, RunSummary, load_summary

@@ -1,9 +1,9 @@
-"""Sums operations up into bins of time, and draws the bins: throughput, latency, and a strip per kind of operation.
+"""Aggregates operations into time bins and draws them: throughput, latency, and a strip per kind of operation.
 
-Rule: the size of what is drawn depends on the number of bins, never on the number of operations.  Drawings use the
-x-range 0 to WIDTH and are stretched by the page, so they hold no text.
-Final reads have strips of their own and count for neither rate nor latency; latency also leaves out operations that
-wait for data by design (`poll`).
+Drawings use the x-range 0 to WIDTH and are stretched by the page, so they contain no text. Final reads have their own
+strips and count toward neither throughput nor latency. Latency also excludes operations that wait for data by design
+(`poll`).
+Invariant: the size of a drawing depends on the number of bins, never on the number of operations.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ NICE_BIN_MS = (1, 2, 5, 10, 20, 50, 100, 200, 500, 1000, 2000, 5000, 10_000, 30_
 
 @dataclass(slots=True)
 class Counts:
-    """How many operations ended in each bin, by outcome."""
+    """The number of operations that ended in each bin, by outcome."""
 
     ok: list[int]
     info: list[int]
@@ -46,7 +46,7 @@ class Counts:
 
 @dataclass(slots=True, kw_only=True)
 class Bins:
-    """A run's operations summed up over equal spans of time, by the time at which they ended."""
+    """A run's operations, aggregated into equal intervals by completion time."""
 
     width_ns: int
     all: Counts
@@ -63,7 +63,7 @@ class Bins:
 
 
 def bin_width_ns(end_ns: int) -> int:
-    """The smallest round width that needs at most BINS_MAX bins."""
+    """Return the smallest round width that needs at most BINS_MAX bins."""
     for width_ms in NICE_BIN_MS:
         if end_ns / (width_ms * 1e6) <= BINS_MAX:
             return width_ms * 1_000_000
@@ -71,7 +71,7 @@ def bin_width_ns(end_ns: int) -> int:
 
 
 def sum_up(operations: Sequence[Operation], end_ns: int) -> Bins:
-    """Operations without a completion count as `info` in the bin of their invocation."""
+    """Aggregate the operations into bins. One without a completion counts as `info` in the bin of its invocation."""
     width_ns = bin_width_ns(end_ns)
     count = end_ns // width_ns + 1
     latencies: list[list[float]] = [[] for _ in range(count)]
@@ -80,7 +80,7 @@ def sum_up(operations: Sequence[Operation], end_ns: int) -> Bins:
     for operation in operations:
         invoked = operation.invoked
         if invoked.f == "assign":
-            continue  # a consumer's own bookkeeping: nothing is asked of the cluster
+            continue  # local to the consumer; no request reaches the cluster
         ended = operation.completed or invoked
         place = min(ended.time_ns // width_ns, count - 1)
         outcome = OpType.OK if is_mismatch(ended) else operation.outcome
@@ -111,12 +111,12 @@ def sum_up(operations: Sequence[Operation], end_ns: int) -> Bins:
 
 
 def percentile(ordered: Sequence[float], share: float) -> float | None:
-    """The nearest-rank percentile of sorted numbers; None of none."""
+    """Return the nearest-rank percentile of sorted numbers, or None if there are none."""
     return ordered[min(int(len(ordered) * share), len(ordered) - 1)] if ordered else None
 
 
 def group_of(key: str | None) -> str:
-    """The workload or topic that a key belongs to: "log" for "log/3", "kv" for "kv.17", "a.b" for "a.b/0", else ""."""
+    """Return a key's workload or topic: "log" for "log/3", "kv" for "kv.17", "a.b" for "a.b/0", otherwise ""."""
     if key is None:
         return ""
     cut = key.rfind("/") if "/" in key else key.find(".")
@@ -134,7 +134,7 @@ def _strip_name(bins: Bins, key: str | None, kind: str, count: int) -> str:
 
 
 def nice_ceiling(value: float) -> float:
-    """The next of 1, 2, 5 × 10ⁿ."""
+    """Round up to 1, 2 or 5 × 10ⁿ."""
     if value <= 0:
         return 1.0
     power = 10.0 ** math.floor(math.log10(value))
@@ -143,14 +143,14 @@ def nice_ceiling(value: float) -> float:
 
 @dataclass(frozen=True, slots=True)
 class Drawing:
-    """Paths of one chart by CSS class, and its labelled horizontal lines as (label, fraction from the top)."""
+    """A chart's paths by CSS class, and its labelled horizontal lines as (label, fraction from the top)."""
 
     paths: tuple[tuple[str, str], ...]
     ticks: tuple[tuple[str, float], ...]
 
 
 def draw_throughput(counts: Counts, bins: Bins, end_ns: int, height: float) -> Drawing:
-    """Stacked areas in operations a second: ok at the bottom, then info, then fail."""
+    """Draw stacked areas in operations per second: ok at the bottom, then info, then fail."""
     per_second = 1e9 / bins.width_ns
     top = nice_ceiling(counts.highest * per_second)
     base = [0.0] * bins.count
@@ -164,13 +164,13 @@ def draw_throughput(counts: Counts, bins: Bins, end_ns: int, height: float) -> D
 
 
 def draw_strip(counts: Counts, bins: Bins, end_ns: int, height: float) -> Drawing:
-    """Like the throughput, scaled to its own highest bin and without labels."""
+    """Draw a throughput chart without labels, scaled to its own highest bin."""
     drawing = draw_throughput(counts, bins, end_ns, height)
     return Drawing(drawing.paths, ())
 
 
 def draw_latency(bins: Bins, end_ns: int, height: float) -> Drawing:
-    """p50 and p99 on a logarithmic scale, broken where nothing was acknowledged."""
+    """Draw p50 and p99 on a logarithmic scale, with gaps where nothing was acknowledged."""
     known = [value for value in (*bins.p50_ms, *bins.p99_ms) if value]
     low = math.floor(math.log10(min(known, default=1.0)))
     high = max(math.ceil(math.log10(max(known, default=10.0))), low + 1)
@@ -200,7 +200,7 @@ def x_of(time_ns: float, end_ns: int) -> float:
 
 
 def _area(lower: Sequence[float], upper: Sequence[float], top: float, width_ns: int, end_ns: int, height: float) -> str:
-    """Rectangles side by side between two step functions; runs of equal, empty bins are left out."""
+    """Return a path of adjacent rectangles between two step functions. Empty bins are omitted."""
     parts: list[str] = []
     for place, (low, high) in enumerate(zip(lower, upper, strict=True)):
         if high <= low:
@@ -219,7 +219,7 @@ def _line(ys: Sequence[float | None], width_ns: int, end_ns: int) -> str:
             pen_down = False
             continue
         x = x_of(min((place + 0.5) * width_ns, end_ns), end_ns)
-        # A lone point needs a length to be seen.
+        # An isolated point needs a length to be visible.
         parts.append(f"{'L' if pen_down else 'M'}{x:g} {y:.1f}" + ("" if pen_down else "h.5"))
         pen_down = True
     return "".join(parts)

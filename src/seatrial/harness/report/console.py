@@ -38,19 +38,19 @@ PLAIN_LINE_EVERY_S = 5.0
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Progress:
-    """A moment of a run.  `leaders` maps each Raft group to its leader's node id, None where there is none."""
+    """A snapshot of a run. `leaders` maps each Raft group to its leader's node id, or to None if it has no leader."""
 
     elapsed_s: float
     duration_s: float
     ok: int = 0
     fail: int = 0
     info: int = 0
-    faults: Sequence[str] = ()  # descriptions of those that are on
+    faults: Sequence[str] = ()  # descriptions of the active faults
     leaders: Mapping[str, int | None] | None = None
 
 
 def progress_line(progress: Progress, phase: str) -> Text:
-    """One line: elapsed time, operations by outcome, leaders, and the faults that are on."""
+    """Format the elapsed time, the operations by outcome, the leaders and the active faults as one line."""
     line = Text(no_wrap=True, overflow="ellipsis")
     line.append(f"{progress.elapsed_s:6.1f} / {progress.duration_s:g} s  ", style="bold")
     line.append(f"{phase}  ")
@@ -67,7 +67,7 @@ def progress_line(progress: Progress, phase: str) -> Text:
 
 
 def _leaders(leaders: Mapping[str, int | None]) -> str:
-    """Groups by leader: "1: metadata, kv · 2: log/0 · none: log/1"; only counts where there are many."""
+    """Format the groups by leader: "1: metadata, kv · 2: log/0 · none: log/1". Shows only counts if there are many."""
     by_node: dict[int | None, list[str]] = {}
     for group, node in leaders.items():
         by_node.setdefault(node, []).append(group)
@@ -80,9 +80,9 @@ def _leaders(leaders: Mapping[str, int | None]) -> str:
 
 
 class Console:
-    """A run's messages to people, on the given stream; with `quiet` there are none.
+    """Prints a run's progress and verdict to a stream, unless `quiet` is set.
 
-    On a terminal the progress line is redrawn in place; elsewhere it is printed every 5 s of the run and at each new
+    On a terminal, the progress line is redrawn in place. Otherwise it is printed every 5 s of the run and at each new
     phase, so that logs stay readable.
     """
 
@@ -94,17 +94,17 @@ class Console:
         self._printed_s = float("-inf")
 
     def begin(self, command: str) -> None:
-        """Say first how the run is replayed, so that it is known even when the run never ends."""
+        """Print the replay command first, so that it is known even if the run never ends."""
         self._rich.print(Text.assemble(("replay  ", "dim"), printable(command)), soft_wrap=True)
 
     def phase(self, name: str) -> None:
-        """What is being done from now on."""
+        """Announce the start of a phase."""
         self._phase = name
         self._printed_s = float("-inf")
         if self._live is not None:
             self._live.update(Text(f"{name} …", style="bold"))
         elif self._rich.is_terminal and not self._quiet:
-            # Redrawn only when there is something new: no thread of its own beside the event loop.
+            # Redraw only on updates, so that no extra thread runs beside the event loop.
             self._live = Live(Text(f"{name} …", style="bold"), console=self._rich, transient=True, auto_refresh=False)
             self._live.start()
         else:
@@ -113,7 +113,7 @@ class Console:
             self._live.refresh()
 
     def progress(self, progress: Progress) -> None:
-        """Show a moment of the run."""
+        """Show the current progress."""
         line = progress_line(progress, self._phase)
         if self._live is not None:
             self._live.update(line, refresh=True)
@@ -126,20 +126,22 @@ class Console:
         self._rich.print(Text(printable(text), style="yellow"), soft_wrap=True)
 
     def verdict(self, verdict: Mapping[str, Json]) -> None:
-        """The final block, from the object of verdict.json (`report` and `acknowledged` in it are shown)."""
+        """Print the summary from the object of verdict.json, including its `report` and `acknowledged` fields."""
         self.close()
         summary = msgspec.convert(verdict, RunSummary, strict=False)
         print_summary(self._rich, summary, report=verdict.get("report"))
 
     def close(self) -> None:
-        """Give the terminal back; safe to call twice."""
+        """Release the terminal. Safe to call twice."""
         if self._live is not None:
             self._live.stop()
             self._live = None
 
 
 def print_summary(console: rich.console.Console, summary: RunSummary, *, report: str | None = None) -> None:
-    """The final block: verdict, why, each checker, the first anomalies, faults, how to replay, where the report is."""
+    """Print the verdict, its reason, the checkers, the first anomalies, the faults, the replay command and the
+    report path.
+    """
     style = STYLES.get(summary.validity, "yellow")
     head = Text(f"{GLYPHS.get(summary.validity, '?')} {summary.validity}", style=f"bold {style}")
     parts: list[Text | Table] = [head, Text(printable(one_sentence(summary))), Text()]
@@ -152,7 +154,7 @@ def print_summary(console: rich.console.Console, summary: RunSummary, *, report:
         )
         parts += [Text(), Text(printable(f"faults that took effect: {', '.join(counts)}"))]
     console.print(Panel(Group(*parts), border_style=style, title="seatrial", title_align="left"))
-    # Outside the frame and unbroken, so that they can be copied.
+    # Print these outside the frame and unwrapped, so that they can be copied.
     if summary.replay:
         console.print(Text.assemble(("replay  ", "dim"), printable(summary.replay)), soft_wrap=True)
     if report is not None:

@@ -1,7 +1,7 @@
-"""Renders a run directory as one self-contained HTML page: no network, no other file, finished run or not.
+"""Renders a run directory, finished or not, as one self-contained HTML page that needs no network or other file.
 
-Rule: what is shown comes from the run directory alone; the page's size depends on bins and anomalies, not on the
-number of operations.
+Invariant: the content comes only from the run directory. The size of the page depends on the bins and anomalies, not on
+the number of operations.
 """
 
 from __future__ import annotations
@@ -60,7 +60,7 @@ from seatrial.history import Json, OpType
 CHART_HEIGHT = 150.0
 LATENCY_HEIGHT = 70.0
 STRIP_HEIGHT = 26.0
-WINDOWS_MAX = 40  # anomalies beyond are listed without a drawing
+WINDOWS_MAX = 40  # further anomalies are listed without a drawing
 LISTED_MAX = 2000
 MESSAGES_OF_FAULTS = 10
 MESSAGES_NS, MESSAGES_BEFORE_NS = 1_000_000_000, 250_000_000
@@ -95,7 +95,7 @@ def render_exploration(verdict: Mapping[str, Json]) -> str:
 
 
 def render_page(records: RunRecords) -> str:
-    """The page as text."""
+    """Return the HTML of the page."""
     environment = _environment()
     environment.filters |= {"seconds": seconds, "duration": duration, "plain": plain, "thousands": thousands}
     environment.filters["short_name"] = short_name
@@ -150,7 +150,7 @@ def _context(records: RunRecords) -> dict[str, Any]:
 
 
 def _figures(records: RunRecords, bins: Bins, faults: Sequence[FaultRow]) -> list[tuple[str, str, str]]:
-    """Tiles of (what, figure, small print)."""
+    """Return the summary tiles as (title, figure, detail)."""
     latencies = sorted(
         (o.completed.time_ns - o.invoked.time_ns) / 1e6
         for o in records.operations
@@ -186,7 +186,7 @@ def _figures(records: RunRecords, bins: Bins, faults: Sequence[FaultRow]) -> lis
 
 
 def longest_gap(operations: Sequence[Operation]) -> tuple[int, int]:
-    """(length, begin) in nanoseconds of the longest time without an acknowledged operation between two."""
+    """Return the (length, start) in nanoseconds of the longest gap between two acknowledged operations."""
     times = sorted(o.completed.time_ns for o in operations if o.completed is not None and _is_acknowledgement(o))
     return max(((b - a, a) for a, b in pairwise(times)), default=(0, 0))
 
@@ -200,7 +200,9 @@ def _is_acknowledgement(operation: Operation) -> bool:
 
 
 def _fault_kinds(summary: RunSummary, faults: Sequence[FaultRow]) -> list[dict[str, Any]]:
-    """By kind: injected, bit, skipped; from the records, or from the verdict where they are gone."""
+    """Count the injected and effective faults by kind, from the records, or from the verdict if the records are
+    missing.
+    """
     kinds: dict[str, dict[str, Any]] = {}
     for fault in faults:
         row = kinds.setdefault(fault.kind, {"kind": fault.kind, "family": fault.family, "injected": 0, "bit": 0})
@@ -226,7 +228,7 @@ def _anomalies(
 
 
 def _messages(records: RunRecords, faults: Sequence[FaultRow]) -> list[tuple[FaultRow, dict[str, Any]]]:
-    """The first faults, each with the messages around its beginning."""
+    """Return the first faults, each with a diagram of the messages around its start."""
     shown = []
     for fault in [fault for fault in faults if not fault.skipped][:MESSAGES_OF_FAULTS]:
         begin_ns = fault.begin_ns - MESSAGES_BEFORE_NS
@@ -237,14 +239,14 @@ def _messages(records: RunRecords, faults: Sequence[FaultRow]) -> list[tuple[Fau
 
 
 def _files(run: RunDirectory) -> list[tuple[str, int]]:
-    """The run's files beside the page, by relative name, with their sizes in bytes."""
+    """Return the relative name and the size in bytes of each of the run's files."""
     known = (run.trial, run.verdict, run.history, run.faults, run.status, run.messages, run.client_log)
     logs = sorted(run.node(0).parent.glob("*/*.log"))
     return [(str(p.relative_to(run.root)), p.stat().st_size) for p in (*known, *logs) if run.holds(p)]
 
 
 def _hover_data(records: RunRecords, bins: Bins, faults: Sequence[FaultRow], nodes: Sequence[NodeLanes]) -> str:
-    """What the page's script needs under the pointer, as JSON that is safe inside a script element."""
+    """Return the data for the page's tooltips, as JSON that is safe inside a script element."""
     data: Mapping[str, Json] = {
         "end": records.end_ns,
         "bin": bins.width_ns,
@@ -273,12 +275,12 @@ def _static(name: str) -> str:
 
 
 def seconds(time_ns: float) -> str:
-    """A moment of the run: "12.345 s"."""
+    """Format a time of the run, such as "12.345 s"."""
     return f"{time_ns / 1e9:.3f} s"
 
 
 def duration(span_ns: float) -> str:
-    """A length of time in the unit that suits it."""
+    """Format a duration in a suitable unit."""
     if span_ns >= 1e9:
         return f"{span_ns / 1e9:.2f} s"
     return f"{span_ns / 1e6:.0f} ms" if span_ns >= 1e7 else f"{span_ns / 1e6:.1f} ms"
@@ -293,7 +295,7 @@ def thousands(value: float) -> str:
 
 
 def plain(value: Json) -> str:
-    """A statistic's value as text; of a list or a mapping its parts."""
+    """Format the value of a statistic. Lists and mappings are formatted recursively."""
     if isinstance(value, bool) or value is None:
         return {True: "yes", False: "no", None: "–"}[value]
     if isinstance(value, float):
@@ -308,7 +310,7 @@ def plain(value: Json) -> str:
 
 
 def columns_of(value: Json) -> list[str]:
-    """The column names of a list of objects, in the order of first use; none for any other value."""
+    """Return the column names of a list of objects in order of first use, or [] for any other value."""
     if not isinstance(value, list) or not value or not all(isinstance(row, dict) for row in value):
         return []
     return list(dict.fromkeys(name for row in value for name in row))

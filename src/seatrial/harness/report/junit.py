@@ -1,4 +1,4 @@
-"""A verdict as JUnit XML, which continuous integration shows: a test case for each checker, or for each seed.
+"""Formats a verdict as JUnit XML for CI systems, with a test case for each checker or for each seed.
 
 INVALID is a failure, UNKNOWN is an error, and a checker that had nothing to examine is skipped.
 """
@@ -14,7 +14,7 @@ _NOT_IN_XML = re.compile("[^\t\n\r\x20-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]
 
 
 def junit(verdict: Mapping[str, Any]) -> bytes:
-    """verdict: the content of verdict.json, or `validity` and `reason` alone where there was none."""
+    """Format the content of verdict.json, or only `validity` and `reason` if the run produced no verdict."""
     checkers = verdict.get("checkers") or [{"checker": "run", "anomalies": (), **verdict}]
     suite = ElementTree.Element("testsuite", name="seatrial", tests=str(len(checkers)))
     for name, validity in (("failures", "INVALID"), ("errors", "UNKNOWN")):

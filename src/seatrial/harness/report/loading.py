@@ -1,8 +1,7 @@
-"""Reads a run directory for the report: finished or not, whole or cut off in the middle of a line.
+"""Reads a run directory for the report, even if the run is unfinished or was cut off in the middle of a line.
 
-Rule: the directory is the whole input; a torn last line is what a killed run leaves and is dropped, any other
-malformed line is refused with file and line.
-Knows nothing of how anything is shown.
+The directory is the only input. A torn last line, which a killed run leaves behind, is dropped. Any other malformed
+line is rejected with its file and line number.
 """
 
 from __future__ import annotations
@@ -31,12 +30,14 @@ class Operation:
 
     @property
     def outcome(self) -> OpType:
-        """`info` also where no completion was recorded: nobody knows."""
+        """The outcome, which is `info` if no completion was recorded."""
         return self.completed.type if self.completed is not None else OpType.INFO
 
     @property
     def is_final(self) -> bool:
-        """Part of the final reads, which ask a chosen node after the load has ended: no part of rates or latencies."""
+        """Whether this is a final read, which queries a specific node after the load and is excluded from rates and
+        latencies.
+        """
         return self.invoked.node is not None or self.invoked.f == "final-read"
 
     @property
@@ -47,7 +48,7 @@ class Operation:
 
 @dataclass(frozen=True, slots=True)
 class FaultSpan:
-    """One fault from its injection to its heal (None: still on, or never injected: `skipped`)."""
+    """A fault from its injection to its heal. `healed` is None if the fault is still active or was skipped."""
 
     began: FaultEvent
     healed: FaultEvent | None
@@ -69,7 +70,7 @@ class Tail:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RunRecords:
-    """Everything that a run directory holds, in memory."""
+    """The contents of a run directory, in memory."""
 
     run: RunDirectory | None  # None for a history file
     summary: RunSummary
@@ -87,14 +88,14 @@ class RunRecords:
 
     @property
     def nodes(self) -> tuple[int, ...]:
-        """Every node that any record names, in order."""
+        """The sorted ids of all nodes that the records mention."""
         seen = {sample.node for sample in self.statuses}
         seen.update(node for fault in self.faults for node in fault.began.targets)
         return tuple(sorted(seen))
 
 
 def load_run(run: RunDirectory) -> RunRecords:
-    """Read everything.  Raises FileNotFoundError where there is no run, MalformedRecord, MalformedVerdict."""
+    """Read a run directory. Raises FileNotFoundError if it has no run, MalformedRecord or MalformedVerdict."""
     if not any(path.exists() for path in (run.verdict, run.history, run.faults, run.status)):
         raise FileNotFoundError(
             f"{run.root} is no run directory: it has no verdict.json, history.jsonl or status.jsonl"
@@ -117,7 +118,7 @@ def load_run(run: RunDirectory) -> RunRecords:
 
 
 def read_records(path: Path, kind: type[Record]) -> list[Record]:
-    """A JSON Lines file, without a torn last line; nothing where there is no file.  Raises MalformedRecord."""
+    """Read a JSON Lines file, dropping a torn last line. A missing file has no records. Raises MalformedRecord."""
     if not path.exists():
         return []
     decoder = msgspec.json.Decoder(kind)
@@ -138,7 +139,7 @@ def read_records(path: Path, kind: type[Record]) -> list[Record]:
 
 
 def pair_up(ops: Sequence[Op]) -> list[Operation]:
-    """Each invocation with its completion, in the order of invocation."""
+    """Pair each invocation with its completion, in order of invocation."""
     operations: list[Operation] = []
     waiting: dict[int, int] = {}
     for op in ops:
@@ -156,7 +157,7 @@ def _spans(events: Sequence[FaultEvent]) -> list[FaultSpan]:
 
 
 def _tails(run: RunDirectory) -> list[Tail]:
-    """The last lines of each node's log files."""
+    """Return the last lines of each node's log files."""
     nodes = sorted((p for p in run.node(0).parent.glob("*") if p.name.isdigit()), key=lambda p: int(p.name))
     return [
         Tail(node=int(directory.name), name=path.name, text=_tail(path), bytes_total=path.stat().st_size)
@@ -174,7 +175,7 @@ def _tail(path: Path) -> str:
 
 
 class RecordReader(Generic[Record]):
-    """Reads on in a JSON Lines file of records while it grows; its last line may still be on its way."""
+    """Incrementally reads a growing JSON Lines file, whose last line may be incomplete."""
 
     def __init__(self, path: Path, kind: type[Record]) -> None:
         self._path = path
@@ -182,7 +183,7 @@ class RecordReader(Generic[Record]):
         self._read = 0
 
     def more(self) -> list[Record]:
-        """Those that came since it was asked for last.  Raises MalformedRecord."""
+        """Return the records written since the last call. Raises MalformedRecord."""
         try:
             with self._path.open("rb") as file:
                 file.seek(self._read)

@@ -1,6 +1,6 @@
-"""The messages between nodes as a space-time diagram: a line a node, time from left to right, messages in between.
+"""Draws the messages between nodes as a space-time diagram, with one line per node and time from left to right.
 
-Rule: as in `charts`: a drawing of WIDTH that is stretched by the page, so it holds no text.
+As in `charts`, the drawing is WIDTH wide and is stretched by the page, so it contains no text.
 """
 
 from __future__ import annotations
@@ -19,9 +19,9 @@ DRAWN_MAX = 1500
 def draw_messages(
     messages: Iterable[MessageSeen], nodes: Sequence[int], begin_ns: int, end_ns: int
 ) -> dict[str, Any] | None:
-    """Paths of those that were under way between these moments: in time, late, lost; and the dots where they arrived.
+    """Return the paths of the on-time, late and lost messages in this interval, and dots for their arrivals.
 
-    None where there are none.
+    Returns None if no message was in flight.
     """
     rows = {node: (place + 0.5) * ROW for place, node in enumerate(nodes)}
     seen = [
@@ -53,5 +53,5 @@ def draw_messages(
 
 
 def _x(time_ns: int, begin_ns: int, end_ns: int) -> float:
-    """Also beside the drawing, so that what is cut off keeps its slope."""
+    """Return the x coordinate, which may lie outside the drawing, so that a clipped line keeps its slope."""
     return WIDTH * (time_ns - begin_ns) / (end_ns - begin_ns)

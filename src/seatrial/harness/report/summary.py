@@ -18,7 +18,7 @@ _WORST_FIRST = ("INVALID", "UNKNOWN", "VALID", NOT_CHECKED)
 
 
 class MalformedVerdict(ValueError):
-    """verdict.json is there but cannot be read; the message names the file and the field."""
+    """verdict.json exists but cannot be read. The message names the file and the field."""
 
 
 class AnomalySummary(msgspec.Struct, frozen=True, kw_only=True):
@@ -76,7 +76,7 @@ class FaultCounts(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class RunSummary(msgspec.Struct, frozen=True, kw_only=True):
-    """A whole run; `validity` is UNFINISHED when there is no verdict (yet)."""
+    """The summary of a run. `validity` is UNFINISHED if there is no verdict yet."""
 
     validity: str = UNFINISHED
     seed: int | None = None
@@ -102,7 +102,7 @@ class RunSummary(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def load_summary(path: Path) -> RunSummary:
-    """Read verdict.json; an unfinished run's summary when there is none.  Raises MalformedVerdict."""
+    """Read verdict.json, or return the summary of an unfinished run if it is missing. Raises MalformedVerdict."""
     if not path.exists():
         return RunSummary()
     try:

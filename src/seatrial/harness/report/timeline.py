@@ -1,8 +1,7 @@
-"""What each node was, over time, and which faults were on: the lanes of the timeline.
+"""Computes the lanes of the timeline: each node's role over time, and the active faults.
 
-Rule: a node's role is drawn only as far as a sample says it; where samples are missing the lane is empty, and where
-the node did not answer it says so.
-Knows nothing of HTML.
+Invariant: a role is drawn only where a sample supports it. A lane is empty where samples are missing, and is marked
+where the node did not respond.
 """
 
 from __future__ import annotations
@@ -30,7 +29,7 @@ FAMILY = {
 
 @dataclass(slots=True)
 class Segment:
-    """A span in which a node had one role in one group."""
+    """An interval in which a node had one role in one group."""
 
     begin_ns: int
     end_ns: int
@@ -41,7 +40,7 @@ class Segment:
 
 @dataclass(frozen=True, slots=True)
 class Lane:
-    """One node's roles in one Raft group, and the moments at which its term rose."""
+    """One node's roles in one Raft group, and the times at which its term increased."""
 
     group: str
     segments: tuple[Segment, ...]
@@ -50,7 +49,7 @@ class Lane:
 
 @dataclass(frozen=True, slots=True)
 class NodeLanes:
-    """A node's lanes, one a group."""
+    """A node's lanes, one per group."""
 
     node: int
     lanes: tuple[Lane, ...]
@@ -62,7 +61,7 @@ class FaultRow:
 
     id: int
     kind: str
-    family: str  # "network", "process", "pause", "other": its colour
+    family: str  # "network", "process", "pause" or "other"; determines the colour
     description: str
     targets: tuple[int, ...]
     begin_ns: int
@@ -75,7 +74,7 @@ class FaultRow:
 
 
 def group_names(statuses: Sequence[StatusSample]) -> tuple[str, ...]:
-    """Every group that some node answered for: metadata and kv first, the others in natural order."""
+    """Return every group that some node reported: metadata and kv first, then the others in natural order."""
     found = {sample.group for sample in statuses if sample.role is not None}
     first = {"metadata": 0, "kv": 1}
     return tuple(sorted(found, key=lambda g: (first.get(g, 2), [_natural(part) for part in re.split(r"(\d+)", g)])))
@@ -86,7 +85,7 @@ def _natural(part: str) -> tuple[int, int, str]:
 
 
 def short_name(name: str) -> str:
-    """The name, or as much of its two ends as a lane has room for: topics often differ in their ends alone."""
+    """Shorten a name to fit a lane. Both ends are kept, because topic names often differ only there."""
     if len(name) <= NAME_CHARACTERS_MAX:
         return name
     behind = NAME_CHARACTERS_MAX // 2
@@ -94,7 +93,7 @@ def short_name(name: str) -> str:
 
 
 def node_lanes(statuses: Sequence[StatusSample], nodes: Sequence[int], end_ns: int) -> list[NodeLanes]:
-    """Each node's lanes in the first GROUPS_MAX groups."""
+    """Return each node's lanes for the first GROUPS_MAX groups."""
     groups = group_names(statuses)[:GROUPS_MAX]
     samples: dict[tuple[int, str], list[StatusSample]] = {(n, g): [] for n in nodes for g in groups}
     for sample in statuses:
@@ -102,7 +101,7 @@ def node_lanes(statuses: Sequence[StatusSample], nodes: Sequence[int], end_ns: i
             if (sample.node, sample.group) in samples:
                 samples[sample.node, sample.group].append(sample)
         else:
-            # A node that does not answer does not answer for any group.
+            # An unresponsive node is down in every group.
             for group in groups:
                 if (sample.node, group) in samples:
                     samples[sample.node, group].append(sample)
@@ -135,7 +134,7 @@ def has_terms(statuses: Sequence[StatusSample]) -> bool:
 
 
 def leader_changes(statuses: Sequence[StatusSample]) -> int:
-    """How often a group was seen under a leader of a higher term than before."""
+    """Count how often a group was seen with a leader of a higher term than before."""
     seen: dict[str, int] = {}
     changes = 0
     for sample in statuses:
@@ -146,7 +145,7 @@ def leader_changes(statuses: Sequence[StatusSample]) -> int:
 
 
 def fault_rows(faults: Sequence[FaultSpan], end_ns: int) -> list[FaultRow]:
-    """Every fault, also those that were skipped, in the order in which they began."""
+    """Return a row for every fault, including skipped ones, in order of their start."""
     return [_fault_row(span, end_ns) for span in faults]
 
 
@@ -170,7 +169,7 @@ def _fault_row(span: FaultSpan, end_ns: int) -> FaultRow:
 
 
 def levels(faults: Sequence[FaultRow]) -> list[list[FaultRow]]:
-    """The faults on as few rows as keep those that overlap apart."""
+    """Arrange the faults in as few rows as possible without overlaps."""
     rows: list[list[FaultRow]] = []
     for fault in sorted(faults, key=lambda f: f.begin_ns):
         free = next((row for row in rows if row[-1].end_ns <= fault.begin_ns), None)
@@ -182,7 +181,7 @@ def levels(faults: Sequence[FaultRow]) -> list[list[FaultRow]]:
 
 
 def axis_ticks(end_ns: int) -> list[int]:
-    """About eight round moments from 0 on, in nanoseconds."""
+    """Return about eight round times starting at 0, in nanoseconds."""
     step = next((s for s in _TICK_STEPS_NS if end_ns / s <= 9), end_ns)
     return list(range(0, end_ns + 1, step))
 

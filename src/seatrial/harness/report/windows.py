@@ -1,9 +1,8 @@
-"""The smallest window of operations that shows an anomaly: as intervals to draw and as words.
+"""Computes the smallest window of operations that shows an anomaly, as intervals to draw and as text.
 
-Rule: only operations that the anomaly names are drawn.  The horizontal axis is the *order* of their beginnings and
-ends, evenly spaced, because operations that prove something together may lie a millisecond or a minute apart; the
-true times stand beside it.
-Knows nothing of HTML, nor of why something is an anomaly.
+Only the operations that the anomaly names are drawn. The horizontal axis is the *order* of their starts and ends,
+evenly spaced, because operations that together prove an anomaly may be a millisecond or a minute apart. The actual
+times are shown alongside.
 """
 
 from __future__ import annotations
@@ -36,14 +35,14 @@ class Bar:
     error: str
     left: float
     width: float
-    open_ended: bool  # nobody knows when, or whether, it took effect
+    open_ended: bool  # it is unknown when, or whether, it took effect
     begin_ns: int
     end_ns: int | None
 
 
 @dataclass(frozen=True, slots=True)
 class Moment:
-    """A labelled place on the window's axis."""
+    """A labelled position on the window's axis."""
 
     left: float
     time_ns: int
@@ -51,11 +50,11 @@ class Moment:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Window:
-    """What is drawn for one anomaly."""
+    """The drawing of one anomaly."""
 
     bars: tuple[Bar, ...]
     moments: tuple[Moment, ...]
-    faults: tuple[FaultRow, ...]  # those that were on somewhere in it
+    faults: tuple[FaultRow, ...]  # those that were active at some point in the window
     begin_ns: int
     end_ns: int
     omitted: int  # operations that are named but not drawn
@@ -72,13 +71,13 @@ class OperationsByEvent:
                 self._by_event[operation.completed.index] = operation
 
     def find(self, events: Sequence[int]) -> list[Operation]:
-        """The operations of these events, each once, by their invocation; unknown indexes are left out."""
+        """Return the distinct operations of these events in order of invocation. Unknown indexes are ignored."""
         found = {o.invoked.index: o for event in events if (o := self._by_event.get(event)) is not None}
         return [found[index] for index in sorted(found)]
 
 
 def window_of(anomaly: AnomalySummary, operations: OperationsByEvent, faults: Sequence[FaultRow]) -> Window | None:
-    """The window of an anomaly; None when it names no operation of this history."""
+    """Return the window of an anomaly, or None if it names no operation of this history."""
     named = operations.find(anomaly.ops)
     if not named:
         return None
@@ -151,7 +150,7 @@ def _bar(operation: Operation, place: Mapping[int, float], open_ended: bool, *, 
 
 
 def describe(operation: Operation) -> str:
-    """An operation in a few words: "write 5", "read → 4", "append 7 → offset 3", "final-read → 1,204 records"."""
+    """Summarize an operation: "write 5", "read → 4", "append 7 → offset 3", "final-read → 1,204 records"."""
     invoked, completed = operation.invoked, operation.completed
     given, answered = invoked.value, completed.value if completed is not None else None
     ok = operation.outcome is OpType.OK
