@@ -1,6 +1,6 @@
-"""A throw-away authority and certificates for the nodes of one cluster (option `tls` of the own system).
+"""Creates a throwaway certificate authority and node certificates for the built-in server's option `tls`.
 
-Rule: what is there is used again, so that clients of a cluster that is started anew in its directory still trust it.
+An existing authority is reused, so that clients still trust a cluster that is restarted in the same directory.
 """
 
 from __future__ import annotations
@@ -22,17 +22,17 @@ LACKING: Final = "certificates are made with the package cryptography: pip insta
 
 
 def why_none() -> str | None:
-    """Why there can be no certificates here."""
+    """Return why certificates cannot be created on this host, or None."""
     return None if importlib.util.find_spec("cryptography") is not None else LACKING
 
 
 def authority_file(directory: Path) -> Path:
-    """Whom clients are to trust."""
+    """Return the path of the CA certificate that clients should trust."""
     return directory / "ca.crt"
 
 
 def certificate_for(directory: Path, name: str, hosts: Collection[str]) -> tuple[Path, Path]:
-    """A node's certificate and its key, signed by the directory's authority, which is made where there is none."""
+    """Create a certificate and key signed by the directory's CA, and return their paths. A missing CA is created."""
     from cryptography import x509
     from cryptography.hazmat.primitives import serialization
     from cryptography.hazmat.primitives.asymmetric import ec
@@ -68,7 +68,7 @@ def _signed(
     authority_key: ec.EllipticCurvePrivateKey,
     hosts: Collection[str],
 ) -> bytes:
-    """In PEM; of the authority itself where there is none above it."""
+    """Return a certificate in PEM format. It is a self-signed CA certificate if `authority` is None."""
     from cryptography import x509
     from cryptography.hazmat.primitives import hashes
     from cryptography.hazmat.primitives.serialization import Encoding

@@ -41,7 +41,7 @@ FLAGS: Mapping[str, int | str | bool] = {  # options with their defaults; the na
     "heartbeat_interval": 20,  # ms
     "election_timeout": 200,  # ms
     "snapshot_count": 100_000,
-    "pre_vote": True,  # etcd's own default from 3.5 on; without it each node that was cut off deposes the leader
+    "pre_vote": True,  # etcd's default since 3.5; without it, a node that was cut off deposes the leader
     "log_level": "info",
     "unsafe_no_fsync": False,
 }
@@ -55,8 +55,8 @@ class EtcdDriver:
     link_style = LinkStyle.PER_DESTINATION
     ports: Mapping[str, int] = {"peer": 2380, "client": 2379}
     group = "etcd"
-    # Leader, term and indexes are read one after the other while its Raft loop goes on: a new leader was seen to claim
-    # its predecessor's term.
+    # etcd reads the leader, term and indexes one at a time while its Raft loop runs. A new leader has been seen to
+    # report its predecessor's term.
     status_is_atomic = False
     tells_leader = True
     linked_ports = ("peer",)
@@ -110,8 +110,8 @@ class EtcdDriver:
         return NodeAddresses(node=place.node, http=f"http://{place.listen['client']}", peer=place.listen["peer"])
 
     async def check_ready(self, place: NodePlace, http: httpx.AsyncClient) -> None:
-        # etcd answers nothing at its client port before it has joined a quorum, and a node that starts while the others
-        # are cut off never does: that its listener accepts is all that can be asked of a start.
+        # etcd does not respond on its client port until it has joined a quorum, which a node that starts during a
+        # partition cannot do. So only require that the port accepts connections.
         await accepts(place.listen["client"])
 
     async def maintain(self, operation: str, place: NodePlace, http: httpx.AsyncClient) -> None:
@@ -137,10 +137,10 @@ class EtcdDriver:
         )
 
     async def _digest(self, place: NodePlace, http: httpx.AsyncClient, applied: int) -> str | None:
-        """Revision of the state at `applied`, and the hash of its keys; None if more was committed meanwhile.
+        """Return the revision and key hash of the state at `applied`, or None if more was committed meanwhile.
 
-        etcd's HashKV, as members compare each other by it at their peer addresses: the gateway offers but the hash of
-        the whole file, in which a compaction is seen to go on.  An entry takes effect before it counts as applied.
+        Uses HashKV on the peer address, as members do to compare their states. The gateway offers only the hash of the
+        whole file, which changes during a compaction. An entry takes effect before it counts as applied.
         """
         url = f"http://{place.listen['peer']}/members/hashkv"
         answer = await get_json(http, url, {"revision": 0})  # 0: the latest
@@ -184,7 +184,7 @@ def _candidates(version: str | None) -> Iterator[Path]:
 
 @functools.cache
 def version_of(binary: Path) -> str | None:
-    """What `etcd --version` says, as "3.5.1"; None if it is no etcd."""
+    """Return the version that `etcd --version` prints, such as "3.5.1", or None if the binary is not etcd."""
     try:
         answer = subprocess.run([binary, "--version"], capture_output=True, text=True, timeout=COMMAND_TIMEOUT_S)
     except (OSError, subprocess.TimeoutExpired):

@@ -1,7 +1,6 @@
-"""Driver of Seatrial's own server: a Raft-replicated log with a Kafka front.
+"""The driver for the built-in server, a Raft-replicated log with a Kafka interface.
 
-Rule: the server is a binary like any other: it is started by its command line and asked over HTTP.
-Knows nothing of the server's code.
+The server is treated like any other binary: it is started from a command line and queried over HTTP.
 """
 
 from __future__ import annotations
@@ -19,7 +18,7 @@ from seatrial.harness.systems import certificates
 from seatrial.harness.systems.own_server_auth import OwnClients, is_on
 from seatrial.inputs.suggestions import unknown
 
-# Options of `ClusterSpec.options`, each handed over as the flag of the same name.
+# The keys of `ClusterSpec.options`. Each is passed as the flag of the same name.
 FLAGS = (
     "acls",
     "auto_create_topics",
@@ -38,7 +37,7 @@ FLAGS = (
     "heartbeat_ms",
     "kafka_sasl",
     "kafka_sasl_session_ms",
-    "kafka_tls_ca",  # files: give absolute paths
+    "kafka_tls_ca",  # files; use absolute paths
     "kafka_tls_cert",
     "kafka_tls_key",
     "lease_reads",
@@ -48,7 +47,7 @@ FLAGS = (
     "max_request_bytes",
     "num_partitions",
     "offsets_retention_minutes",
-    "raft_tls_ca",  # files, too
+    "raft_tls_ca",  # also files
     "raft_tls_cert",
     "raft_tls_key",
     "raft_tls_name",
@@ -57,7 +56,7 @@ FLAGS = (
     "test_hooks",
     "test_journal",  # a file
     "transport",
-    "unsafe",  # planted bugs: one name, or a list of them
+    "unsafe",  # deliberate bugs: one name or a list
     "users_file",
     "uvloop",
 )
@@ -84,7 +83,7 @@ class OwnDriver:
             raise ValueError("the own system has no version to choose: it is the one of this installation")
         self.version: str | None = None
         others = dict(options or {})
-        others = {name.replace(".", "_").replace("-", "_"): value for name, value in others.items()}  # as Kafka's, too
+        others = {name.replace(".", "_").replace("-", "_"): value for name, value in others.items()}  # Kafka's spelling
         self._clients = OwnClients(others)
         self._flags = _flags(others)
         self.test_hooks = is_on((options or {}).get("test_hooks", False))
@@ -145,12 +144,12 @@ class OwnDriver:
 
 
 def rack_of(node: int) -> str:
-    """Each node has a rack of its own, so that a client can ask to be served by it (KIP-392)."""
+    """Return the node's rack. Each node has its own, so that a client can choose the node that serves it (KIP-392)."""
     return f"rack-{node}"
 
 
 def status_of(node: int, group: Mapping[str, Any], incarnation: int | None = None) -> NodeStatus:
-    """One group of `GET /api/v1/raft/info`.  Raises KeyError, TypeError where it is not as documented."""
+    """Convert one group of `GET /api/v1/raft/info`. Raises KeyError or TypeError if it is malformed."""
     return NodeStatus(
         node=node,
         group=group["group"],

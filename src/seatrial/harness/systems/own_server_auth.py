@@ -1,6 +1,7 @@
-"""What our own server demands of its Kafka clients, by its options, and how they come in.
+"""Derives the built-in server's TLS and SASL flags, and the harness's Kafka credentials, from the system's options.
 
-Rule: passwords stay in the file that their user wrote; it is read when a cluster starts, for our own clients.
+Invariant: passwords are never copied out of the user's file. It is read when a cluster starts, for the harness's
+clients.
 """
 
 from __future__ import annotations
@@ -16,20 +17,23 @@ from seatrial.harness.systems import certificates
 from seatrial.inputs.files import toml_of
 
 MECHANISMS: Final = "SCRAM-SHA-512,SCRAM-SHA-256,PLAIN"
-CLIENT: Final = "client"  # whom the certificate for clients names
+CLIENT: Final = "client"  # the subject of the client certificate
 MUTUAL: Final = "mutual"
 
 
 def is_on(value: object) -> bool:
-    """Of an option that may be text."""
+    """Interpret an option, which may be a string, as a boolean."""
     return str(value).lower() in ("true", "yes", "on", "1")
 
 
 class OwnClients:
-    """Of one cluster.  makes_certificates: for its nodes; is_mutual: clients are given one, which they must show."""
+    """The client security settings of one cluster.
+
+    With `makes_certificates`, the nodes get certificates. With `is_mutual`, clients also get one and must present it.
+    """
 
     def __init__(self, options: dict[str, Any]) -> None:
-        """Takes the option `tls` out, and adds what follows from `users_file`.  Raises ValueError."""
+        """Remove `tls` from `options`, and add the options that `users_file` implies. Raises ValueError."""
         tls = options.pop("tls", False)
         self.is_mutual = tls == MUTUAL
         self.makes_certificates = self.is_mutual or is_on(tls)
@@ -43,7 +47,7 @@ class OwnClients:
             raise ValueError("option acls needs users_file, or tls=mutual: else there is nobody who could have a right")
 
     def flags(self, place: NodePlace) -> list[str]:
-        """What a node is told beside the options; its certificate is made for where clients reach it."""
+        """Return a node's additional flags. Its certificate is issued for the address that clients use."""
         flags = []
         if self.makes_certificates:
             directory = _tls_directory(place)
@@ -51,7 +55,7 @@ class OwnClients:
             made, key = certificates.certificate_for(directory, f"node-{place.node}", sorted(hosts))
             flags += ["--kafka-tls-cert", str(made), "--kafka-tls-key", str(key)]
             if self.is_mutual:
-                if not (directory / f"{CLIENT}.crt").exists():  # it stays while nodes are started again
+                if not (directory / f"{CLIENT}.crt").exists():  # kept across node restarts
                     certificates.certificate_for(directory, CLIENT, ())
                 flags += ["--kafka-tls-ca", str(certificates.authority_file(directory))]
         if is_on(self._options.get("acls")) and not self._options.get("super_users"):
@@ -59,7 +63,7 @@ class OwnClients:
         return flags
 
     def login(self, place: NodePlace) -> KafkaLogin:
-        """As whom our own clients come in.  Raises ValueError."""
+        """Return the credentials of the harness's clients. Raises ValueError."""
         authority, certificate, key = "", "", ""
         if self.makes_certificates:
             directory = _tls_directory(place)
@@ -74,12 +78,12 @@ class OwnClients:
         )
 
     def read_users(self) -> None:
-        """Raises ValueError for a file that cannot be used."""
+        """Read the users file. Raises ValueError if it is unusable."""
         assert self._user is not None
 
     @cached_property
     def _user(self) -> tuple[str, str]:
-        """The file's first, and of its super users, where some are named: our clients need every right."""
+        """The first user in the file, or the first super user if any are named, since the harness needs every right."""
         path = self._options.get("users_file")
         if not (path and self._options.get("kafka_sasl")):
             return "", ""
@@ -87,7 +91,7 @@ class OwnClients:
             users = toml_of(Path(path).read_bytes())
         except OSError as error:
             raise ValueError(f"users_file {path}: {error.strerror}") from None
-        except ValueError:  # whose message may show a line of the file
+        except ValueError:  # its message could reveal a line of the file
             users = {}
         if not all(isinstance(password, str) for password in users.values()) or not users:
             raise ValueError(f'users_file {path} is no TOML file with a line for each user, such as alice = "password"')
@@ -100,5 +104,5 @@ class OwnClients:
 
 
 def _tls_directory(place: NodePlace) -> Path:
-    """Beside `nodes`, where the node's data is in nodes/N/data."""
+    """Return the directory `tls` beside `nodes`, given that the node's data is in nodes/N/data."""
     return place.directory.absolute().parents[2] / "tls"

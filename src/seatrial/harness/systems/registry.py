@@ -80,7 +80,7 @@ BUILT_IN: Mapping[str, BuiltIn] = {
 
 @dataclass(frozen=True, slots=True)
 class SystemEntry:
-    """One line of `seatrial list systems`; `unavailable` says why it cannot run here, or is None."""
+    """One line of `seatrial list systems`. `unavailable` is the reason why the system cannot run here, or None."""
 
     name: str
     summary: str

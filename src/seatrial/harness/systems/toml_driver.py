@@ -1,22 +1,22 @@
-"""Driver of any system that a TOML file describes: a command line, its ports and how to ask it.
+"""The driver for any system described by a TOML file with its command line, ports and status endpoints.
 
-Everything between braces is filled in: {node}, {data_dir}, {peers}; {here}, this file's directory; for each port of
-the file, such as `peer`: {peer_address} ("host:port"), {peer_host} and {peer_port}; {advertised_address}: where the
-others reach this node.  Nodes that talk by a second port too, say `gossip`, are told {gossip_peers} and
-{gossip_advertised_address}, and faults of the network act on it as well.  `./program` and the script in
-`python node.py` are looked for beside this file.  A node runs in a directory of its own.
+These placeholders are filled in: {node}, {data_dir}, {peers}, {here} (the file's directory) and {advertised_address}
+(where the other nodes reach this one). Each port, such as `peer`, also provides {peer_address} ("host:port"),
+{peer_host} and {peer_port}. If the nodes communicate over a second port too, such as `gossip`, use {gossip_peers} and
+{gossip_advertised_address}, and network faults apply to that port as well. `./program` and the script in `python
+node.py` are looked up beside the file. Each node runs in its own directory.
 
     name = "mystore"
     command = ["mystore", "--id", "{node}", "--data", "{data_dir}", "--listen", "{peer_address}",
                "--http", "{http_address}", "--cluster", "{peers}"]
     links = "per_link"            # each node gets its own list of peers; "per_destination": all get the same
-    first_command = ["mystore", "--create", "--data", "{data_dir}"]   # optional: in place of it at a node's first start
-    install = "apt-get install mystore"         # said when the program is not there
-    start_timeout = "60s"         # optional: for a node to take requests after its start (20s)
+    first_command = ["mystore", "--create", "--data", "{data_dir}"]   # optional: used for a node's first start
+    install = "apt-get install mystore"         # shown if the program is missing
+    start_timeout = "60s"         # optional: the time for a node to become ready (20s)
     failover_time = "8s"          # optional: until a silent leader is replaced; generated faults scale with it
     critical_processes = ["mystore-worker"]     # optional: the exit of these programs is a crash of the node too
 
-    [ports]                       # `peer` is what the nodes talk to each other by
+    [ports]                       # the nodes communicate over `peer`
     peer = 7000
     http = 8000
 
@@ -32,27 +32,26 @@ others reach this node.  Nodes that talk by a second port too, say `gossip`, are
     "mystore.conf" = "port = {peer_port}"
     "more.conf" = { template = "more.conf.in" }    # a file beside this one, filled in likewise
 
-    [health]                      # optional: status 200 when the node takes requests; else accepting at `peer` will do
+    [health]                      # optional: returns 200 when the node is ready; the default is to connect to `peer`
     url = "http://{http_address}/health"
 
-    [status]                      # optional: who leads, as this node sees it; only faults at leaders need it
+    [status]                      # optional: the leader as this node sees it; required for faults that target leaders
     url = "http://{http_address}/status"
-    leader = "raft.leader"        # path in the JSON answer; keys and list indexes, joined by dots
-    leader_format = "{node}"      # how the system writes a node: "node-{node}", "{peer_address}", ...
+    leader = "raft.leader"        # path in the JSON response; keys and list indexes, joined by dots
+    leader_format = "{node}"      # how the system names a node: "node-{node}", "{peer_address}", ...
     term = "raft.term"            # optional, and likewise commit_index, last_applied
     # or command = ["mystore", "leader"]   its output is JSON; without `leader`, the leader's name
 
     [maintenance]                 # optional: `seatrial explore` sends a POST request to each URL
     snapshot = "http://{http_address}/snapshot"
 
-    [endpoints]                   # optional: where clients go; your own client finds any name in `node.endpoints`
+    [endpoints]                   # optional: client addresses; your own client finds them by name in `node.endpoints`
     http = "http://{http_address}"
     kafka = "{kafka_address}"
     nats = "nats://{client_address}"
-    sessions = true               # only if a write that comes twice under one Seatrial-Client-Id is done once
+    sessions = true               # only if a write repeated with the same Seatrial-Client-Id is applied once
 
-Rule: what the file says wrongly is reported with the file, the key and what was expected.
-Knows nothing of any particular system.
+An error in the file is reported with the file name, the key and the expected value.
 """
 
 from __future__ import annotations
@@ -89,7 +88,7 @@ from seatrial.inputs.suggestions import unknown
 class TemplateDriver:
     """Any other system, described by a TOML file: command template, ports, health and status URLs."""
 
-    status_is_atomic = False  # nobody knows
+    status_is_atomic = False  # unknown
     gives_digests = False
     test_hooks = False
     clients: Mapping[str, type] = {}
@@ -112,7 +111,7 @@ class TemplateDriver:
         self.critical_processes = tuple(self._description.get("critical_processes", ()))
 
     def _linked_ports(self) -> tuple[str, ...]:
-        """Those that the nodes reach each other by: all of them where one address is advertised for all."""
+        """Return the ports that nodes use to reach each other. With per-destination links, these are all ports."""
         others = [port for port in self.ports if port != "peer"]
         if self.link_style is LinkStyle.PER_LINK:
             written = repr(self._description) + "".join(map(self._content, self._description.get("files", {}).values()))
@@ -120,7 +119,7 @@ class TemplateDriver:
         return ("peer", *others)
 
     def _content(self, file: str | Mapping[str, str]) -> str:
-        """The text of a file of `[files]`, not filled in yet."""
+        """Return the text of a `[files]` entry, with its placeholders unfilled."""
         if isinstance(file, str):
             return file
         try:
@@ -163,14 +162,14 @@ class TemplateDriver:
         yield from self._arguments(template[1:], words)
 
     def _program(self, template: str, words: Mapping[str, str]) -> str:
-        """Its full path where it is beside this file: a node runs in another directory."""
+        """Return the program, as a full path if it is beside the TOML file, because nodes run in another directory."""
         program = str(Path(self._fill(template, words)).expanduser())
         beside = self._here() / program
         is_ours = "/" in program or shutil.which(program) is None
         return str(beside) if is_ours and beside.is_file() else program
 
     def _arguments(self, template: Sequence[str], words: Mapping[str, str]) -> Iterator[str]:
-        """Likewise `./settings.conf`, and the script that an interpreter is given."""
+        """Fill in the arguments, and resolve `./settings.conf` and an interpreter's script like the program."""
         filled = [self._fill(word, words) for word in template]
         script = next((word for word in filled if not word.startswith("-")), "")
         for word in filled:
@@ -239,7 +238,7 @@ class TemplateDriver:
         )
 
     def _node_named(self, name: object, place: NodePlace) -> int | None:
-        """The node that the system calls so; None for "nobody" in whatever form it says that."""
+        """Return the node that the system calls `name`, or None for any other value, which is taken as "no leader"."""
         written = self._description["status"].get("leader_format", "{node}")
         for peer in sorted(place.peers):
             if self._fill(written, {"node": str(peer), "peer_address": place.peers[peer]}) == str(name):
@@ -247,7 +246,7 @@ class TemplateDriver:
         return None
 
     def _peers(self, place: NodePlace, port: str, reached: Mapping[int, str]) -> str:
-        """The nodes' addresses for this port, as `[peers]` wants them written."""
+        """Format the nodes' addresses for this port as `[peers]` specifies."""
         style = self._description.get("peers", {})
         peers = {**reached}
         if self.link_style is LinkStyle.PER_LINK:
@@ -287,7 +286,7 @@ class TemplateDriver:
 
 
 def find(answer: object, path: str) -> object:
-    """What stands at "a.b.0" in a JSON value.  Raises NoAnswer when it is not there."""
+    """Return the value at a path such as "a.b.0" in a JSON value. Raises NoAnswer if it is missing."""
     here = answer
     for step in path.split("."):
         if isinstance(here, Mapping) and step in here:
@@ -300,14 +299,14 @@ def find(answer: object, path: str) -> object:
 
 
 async def output_of(command: Sequence[str]) -> object:
-    """What a command prints: JSON, or else its text.  Raises NoAnswer where it fails."""
+    """Return a command's output, parsed as JSON if possible. Raises NoAnswer if the command fails."""
     process = await asyncio.create_subprocess_exec(
         *command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE
     )
     try:
         output, errors = await process.communicate()
     finally:
-        if process.returncode is None:  # nobody waits for its answer any more
+        if process.returncode is None:  # the caller stopped waiting
             process.kill()
             await process.wait()
     if process.returncode != 0:

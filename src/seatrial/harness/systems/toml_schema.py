@@ -1,4 +1,4 @@
-"""What a system's TOML file may say, and what is said of one that is wrong."""
+"""The schema of a system's TOML file, and its validation errors."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ KEYS: Mapping[str, type] = {
     "critical_processes": list,
     "maintenance": dict,
 }
-TABLES: Mapping[str, Mapping[str, type]] = {  # the tables whose keys are ours to name
+TABLES: Mapping[str, Mapping[str, type]] = {  # the tables with a fixed set of keys
     "peers": {"format": str, "separator": str, "include_self": bool},
     "health": {"url": str},
     "status": {
@@ -41,7 +41,7 @@ KINDS: Mapping[type, str] = {str: "text in quotes", list: "a list", dict: "a tab
 
 
 def load(file: Path) -> dict[str, Any]:
-    """Read and check a description.  Raises ValueError that names the file, the key and what was expected."""
+    """Read and validate a description. Raises ValueError that names the file, the key and the expected value."""
     try:
         description = toml_of(file.read_bytes())
     except OSError as error:
@@ -50,7 +50,7 @@ def load(file: Path) -> dict[str, Any]:
         raise ValueError(f"cannot read the system's description {file}: {error.strerror}{hint}") from error
     except ValueError as error:
         raise ValueError(f"{file}: {error}") from error
-    # A number may stand in quotes or without them.
+    # Numbers may be quoted or unquoted.
     if isinstance(ports := description.get("ports"), dict):
         description["ports"] = {name: int(port) if str(port).isdecimal() else port for name, port in ports.items()}
     for key in ("start_timeout", "failover_time"):

@@ -1,4 +1,4 @@
-"""Drivers that users bring: a class that says how a node is started, made into a driver of the harness.
+"""User-defined drivers: the base class that describes how to start a node, and its adapter for the harness.
 
 class Store(Driver):
     ports = {"peer": 7000, "client": 8000}
@@ -28,24 +28,22 @@ from seatrial.inputs.structs import struct_of
 
 
 class Driver:
-    """How one system is started and asked; extend it.  Only `start` is needed.
+    """The base class that describes how to start and query a system. Only `start` is required.
 
     A node is the process that `start` describes and all of its descendants, including those that daemonize.
     """
 
-    ports: ClassVar[Mapping[str, int]] = {
-        "peer": 7000
-    }  # name -> number; `peer` is what the nodes talk to each other by
-    # per_link: each node is told its own list of peers' addresses; per_destination: all are told one address of a node
+    ports: ClassVar[Mapping[str, int]] = {"peer": 7000}  # name -> number; nodes communicate over `peer`
+    # per_link: each node gets its own list of peer addresses. per_destination: all nodes get the same addresses.
     links: ClassVar[Literal["per_link", "per_destination"]] = "per_link"
     unprivileged: ClassVar[bool] = False  # run the nodes as the user `nobody` if the harness is root
 
-    client_ports: ClassVar[Sequence[str]] = ()  # of `ports`, those that clients alone use
-    start_timeout: ClassVar[float | None] = None  # seconds for a node to be ready after its start; None: 20
+    client_ports: ClassVar[Sequence[str]] = ()  # the `ports` that only clients use
+    start_timeout: ClassVar[float | None] = None  # seconds for a node to become ready; None means 20
     critical_processes: ClassVar[Sequence[str]] = ()  # programs besides the first whose exit is a crash of the node
     # Seconds until a silent leader is replaced. Generated faults last up to three times as long; None: under 2 s.
     failover_time: ClassVar[float | None] = None
-    clients: Mapping[str, type] = {}  # workload -> its client; the first is tried where none is named
+    clients: Mapping[str, type] = {}  # workload -> its client; the first is the default workload
 
     # `seatrial explore` calls `maintain` with each of these names, and uses these options unless the user sets them.
     maintenance: Sequence[str] = ()
@@ -56,54 +54,55 @@ class Driver:
         self.options = dict(options or {})
 
     def unavailable(self) -> str | None:
-        """Why this machine cannot run it, and what to install; None when it can."""
+        """Return why this host cannot run the system and what to install, or None if it can."""
         return None
 
     def packages(self) -> Mapping[str, Any]:
-        """What it is made of, by the names of package managers, as in `[packages]` of a known bug.
+        """Return the required packages by package manager, as in `[packages]` of a known bug.
 
-        What is missing is installed into the cache before the first start, and found on the nodes' PATH and CLASSPATH.
+        Missing packages are installed into the cache before the first start, and added to the nodes' PATH and
+        CLASSPATH.
         """
         return {}
 
     def configure(self, node: Node) -> None:
-        """Write what the node needs below `node.directory`: once, before its first start and after a wipe."""
+        """Write the node's files below `node.directory`. Called before its first start and after a wipe."""
 
     def start(self, node: Node) -> Sequence[object]:
-        """The command: the program and its arguments."""
+        """Return the command that starts the node: the program and its arguments."""
         raise TypeError(f"{type(self).__name__} has no method start")
 
     def environment(self, node: Node) -> Mapping[str, str]:
-        """Environment variables beside the harness's own."""
+        """Return environment variables to set in addition to the harness's own."""
         return {}
 
     def http(self, node: Node) -> str | None:
-        """ "http://host:port" where clients speak HTTP to it; the port `http`, where there is one."""
+        """Return the node's HTTP endpoint as "http://host:port". The default is the port `http`, if there is one."""
         return f"http://{node.address('http')}" if "http" in self.ports else None
 
     def kafka(self, node: Node) -> str | None:
-        """ "host:port" where clients speak Kafka's protocol to it; the port `kafka`, where there is one."""
+        """Return the node's Kafka endpoint as "host:port". The default is the port `kafka`, if there is one."""
         return str(node.address("kafka")) if "kafka" in self.ports else None
 
     async def ready(self, node: Node) -> None:
-        """Return when the node takes clients; raise anything while it does not."""
+        """Return if the node accepts clients, and raise any exception if it does not yet."""
         for port in self.ports:
             await accepts(str(node.address(port)))
 
     async def form(self, nodes: Sequence[Node]) -> None:
-        """Join the nodes, where a command does that: called once, when all of them are ready."""
+        """Form the cluster, if that requires a command. Called once, when all nodes are ready."""
 
     async def maintain(self, operation: str, node: Node) -> None:
         """Run one of the `maintenance` operations, such as a snapshot or a compaction. It must not change any value."""
         raise TypeError(f"{type(self).__name__} lists the maintenance operation {operation} but has no method maintain")
 
     async def leader(self, node: Node) -> int | None:
-        """The id of the node that leads, as this one sees it; raise anything where it cannot say."""
+        """Return the id of the leader as this node sees it. Raise any exception if the node cannot report it."""
         raise NoAnswer("this driver does not say who leads")
 
 
 class UserDriver:
-    """A user's driver as the harness asks it."""
+    """Adapts a user-defined driver to the harness's driver interface."""
 
     status_is_atomic = False
     gives_digests = False
@@ -192,7 +191,7 @@ class UserDriver:
         return (NodeStatus(node=place.node, group=self.group, role=role, leader=leader),)
 
     async def _ask(self, method: Any, *arguments: Any) -> Any:
-        """Whatever a user's method raises means: no answer yet."""
+        """Call a user's method, and convert any exception into NoAnswer."""
         try:
             answer = method(*arguments)
             return await cancellation.awaited(answer) if inspect.isawaitable(answer) else answer

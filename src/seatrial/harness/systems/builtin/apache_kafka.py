@@ -1,4 +1,4 @@
-"""Apache Kafka without ZooKeeper, whose jars are fetched from Maven Central: java and mvn on the PATH.
+"""Apache Kafka without ZooKeeper. Its jars are fetched from Maven Central. Requires java and mvn on the PATH.
 
 seatrial run --system kafka --faults kill
 """
@@ -75,7 +75,7 @@ class Kafka(Driver):
 
 
 class MoveLeaders(Fault):
-    """Have another broker lead each partition, again and again, as before a planned restart."""
+    """Repeatedly move the leadership of each partition to another broker, as before a planned restart."""
 
     takes_out = False
     targets = (Target.ALL,)

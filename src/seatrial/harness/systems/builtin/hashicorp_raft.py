@@ -1,4 +1,4 @@
-"""Registers on the Go library hashicorp/raft, which is built by go: hashicorp-raft/main.go.
+"""Registers on the Go library hashicorp/raft. The program hashicorp-raft/main.go is built with go.
 
 seatrial run --system hashicorp-raft --faults kill,partition
 """

@@ -20,7 +20,7 @@ async def connected(node: Node) -> Any:
 
 
 class Registers(Client):
-    """A key of the bucket is a register."""
+    """Each key of the bucket is a register."""
 
     async def open(self) -> None:
         self.server = await connected(self.node)
@@ -50,7 +50,7 @@ class Nats(Driver):
 
     ports = {"peer": 6222, "client": 4222, "monitor": 8222}
     client_ports = ("client", "monitor")
-    links = "per_destination"  # the servers find each other: each has one address for all
+    links = "per_destination"  # the servers discover each other, so each has a single address
     clients = {"kv": Registers}
     failover_time = 8
     maintenance = ("update-stream",)

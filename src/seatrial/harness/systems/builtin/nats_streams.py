@@ -1,4 +1,4 @@
-"""Streams and queues of NATS JetStream, beside nats_jetstream.py, which starts it.
+"""Clients for streams and queues of NATS JetStream. The driver is in nats_jetstream.py.
 
 seatrial run --system nats_jetstream.py:Nats --workload stream --client nats_streams.py:Stream --faults kill,partition
 """
@@ -14,7 +14,7 @@ from seatrial.api import Client, Failed
 
 
 class Stream(Client):
-    """For the workload stream."""
+    """The client for the workload `stream`."""
 
     name, retention = "records", RetentionPolicy.LIMITS
     timeout = 10

@@ -1,4 +1,4 @@
-"""PySyncObj, which replicates Python objects by Raft, and its dict: `pip install pysyncobj`.
+"""The replicated dict of PySyncObj, a library that replicates Python objects with Raft: `pip install pysyncobj`.
 
 seatrial run --system pysyncobj_dict.py:Dict --faults kill,isolate
 """
@@ -58,7 +58,7 @@ class Dict(Driver):
 
 
 def serve(data: str, address: str, bound: str, known_as: str, *others: str) -> None:
-    """Answer each line, [key] or [key, value], by what the dict says once the cluster has agreed."""
+    """Serve requests of one line each, [key] or [key, value], and respond once the cluster has committed them."""
     registers = ReplDict()
     conf = SyncObjConf(bindAddress=bound, journalFile=f"{data}.journal", fullDumpFile=f"{data}.dump")
     SyncObj(known_as, others, conf, consumers=[registers])

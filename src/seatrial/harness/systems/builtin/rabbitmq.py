@@ -142,9 +142,9 @@ class RabbitMq(Driver):
         peer, leader = node.address("peer"), node.address("leader")
         return [
             *("sh", "-c", START, "rabbitmq", "-noinput", "-boot", "start_sasl", "+W", "w"),
-            *("+S", "1:1", "+sbwt", "none"),  # several nodes share this machine: none is to spin while it waits
+            *("+S", "1:1", "+sbwt", "none"),  # no busy waiting, since several nodes share this host
             *("-sname", f"rabbit@n{node.id}", "-setcookie", "seatrial"),
-            *("-start_epmd", "false", "-erl_epmd_port", peer.port),  # nobody needs to ask for a port that is known
+            *("-start_epmd", "false", "-erl_epmd_port", peer.port),  # the port is known, so epmd is not needed
             *("-kernel", "inetrc", f'"{node.directory / "hosts"}"', "inet_dist_use_interface", f"{{{comma(peer)}}}"),
             *("inet_dist_listen_min", peer.port, "inet_dist_listen_max", peer.port),
             *("net_ticktime", 4, "prevent_overlapping_partitions", "false", "-aten", "poll_interval", 1000),
@@ -154,7 +154,7 @@ class RabbitMq(Driver):
         ]
 
     async def ready(self, node: Node) -> None:
-        """A node opens its peer port first, and its client port after it has caught up."""
+        """Check the ports. A node opens its peer port first, and its client port after it has caught up."""
         await connected(node.address("peer"))
         try:
             await connected(node.address("client"))
@@ -162,7 +162,7 @@ class RabbitMq(Driver):
             raise NotReady("it waits for the others") from error
 
     async def form(self, nodes: Sequence[Node]) -> None:
-        """Declare the queue once all nodes are there to hold it."""
+        """Declare the queue once all nodes are available to host it."""
         async with await aio_pika.connect(url_of(nodes[0]), timeout=2) as connection:
             kind = {"x-queue-type": "quorum", "x-quorum-initial-group-size": len(nodes)}
             await (await connection.channel()).declare_queue(QUEUE, durable=True, arguments=kind, timeout=10)

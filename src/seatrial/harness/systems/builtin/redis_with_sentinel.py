@@ -23,7 +23,7 @@ def connected(address: Address) -> Any:
 
 
 class Registers(Client):
-    """A key is a register; the client asks the sentinels who the primary is."""
+    """Each key is a register. The client asks the sentinels for the primary."""
 
     any_node = True
 
@@ -62,7 +62,7 @@ class Lists(Registers):
 
 
 class Queue(Registers):
-    """For the workload queue: a list that is filled on the right and emptied on the left."""
+    """The client for the workload `queue`. It pushes to the right of a list and pops from the left."""
 
     async def enqueue(self, key: str, value: int) -> None:
         await self.redis.rpush(key, value)
@@ -75,7 +75,7 @@ class Queue(Registers):
 
 
 class Stream(Registers):
-    """For the workload stream."""
+    """The client for the workload `stream`."""
 
     async def append(self, key: str, value: int) -> Any:
         await self.redis.xadd(key, {"value": value})

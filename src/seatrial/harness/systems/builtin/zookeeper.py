@@ -1,4 +1,4 @@
-"""Apache ZooKeeper, whose jars are fetched from Maven Central: java and mvn on the PATH, and `pip install kazoo`.
+"""Apache ZooKeeper, fetched from Maven Central. Requires java and mvn on the PATH, and `pip install kazoo`.
 
 seatrial run --system zookeeper --faults kill,partition
 """
@@ -128,8 +128,8 @@ class ZooKeeper(Driver):
             host = f"node{node.id}" if other == node.id else at.host
             settings[f"server.{other}"] = f"{host}:{at.port}:{node.peer(other, 'election').port}"
         (node.directory / "zoo.cfg").write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
-        # A node tells the others where it listens, and they would go there past the proxies.  An address that means
-        # nothing to them has them look into their own zoo.cfg.
+        # A node announces its listening address, which the others would use to bypass the proxies. An address that they
+        # cannot use makes them fall back to their own zoo.cfg.
         known = {other: own.host if other == node.id else "0.0.0.0" for other in node.peers}
         (node.directory / "hosts").write_text("".join(f"{host} node{other}\n" for other, host in known.items()))
 
