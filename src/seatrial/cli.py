@@ -1,7 +1,7 @@
-"""The command line.  Each command reads its arguments and calls one function elsewhere.
+"""The command line. Each command parses its arguments and calls one function, which it imports only when needed.
 
-Rule: exit status 0 VALID, 1 INVALID, 2 UNKNOWN or could not run, 64 usage; with --json one JSON object on stdout and
-nothing else there.  Knows nothing of how anything is done, and imports nothing before it is needed.
+The exit status is 0 for VALID, 1 for INVALID, 2 for UNKNOWN or a failure to run, and 64 for a usage error. With --json,
+stdout contains exactly one JSON object.
 """
 
 from __future__ import annotations
@@ -40,13 +40,13 @@ def run_arguments(arguments: list[str]) -> int:
         command = command_line()
         with command.make_context("seatrial", list(arguments)) as context:
             result = command.invoke(context)
-    except click.exceptions.Exit as end:  # of --help and --version
+    except click.exceptions.Exit as end:  # raised by --help and --version
         return end.exit_code
     except click.ClickException as error:  # commands return their status; only bad usage is raised
         return _complain(f"{error.format_message()}  (see `seatrial --help`)", USAGE_ERROR)
     except BadTrial as error:
         return _complain(str(error), USAGE_ERROR)
-    except Exception as error:  # says nothing of any cluster: never INVALID
+    except Exception as error:  # not evidence about any cluster, so never INVALID
         if "--json" in arguments:
             print(dumps({"validity": "UNKNOWN", "reason": explain(error)}))
         return complain(explain(error))
@@ -59,21 +59,21 @@ def _complain(message: str, status: int) -> int:
 
 
 class Commands(click.Group):
-    """Lists its commands in the order of their use, not of the alphabet."""
+    """Lists its commands in order of use rather than alphabetically."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         return list(self.commands)
 
 
 def command_line() -> click.Group:
-    """All commands, for `main` and for the reference."""
+    """Return the group of all commands, for `main` and for the generated reference."""
     group = Commands(
         help="Sea trials for replicated systems: start a real cluster, break it on purpose, prove whether it kept its "
         "word.",
         commands=[
             *(command_of(function) for function in (run, explore, sim, up, view, check, report)),
             command_of(catalogue, "list"),
-            # The last two for `--help` only: the launcher takes them before this module is imported.
+            # The last two exist only for `--help`. The launcher handles them before this module is imported.
             *(command_of(function) for function in (zoo, docs, examples, members, serve, proxy)),
         ],
     )
@@ -274,7 +274,7 @@ def sim(
             breed=breed,
             bred_from=_numbers("--bred-from", bred_from, "seeds"),
             budget_s=None if budget is None else parse_duration(budget),
-            level=level,  # type: ignore[arg-type]  # an unknown one is refused by name
+            level=level,  # type: ignore[arg-type]  # rejected later if unknown
             duration_s=None if duration is None else parse_duration(duration),
             nodes=nodes,
             jobs=jobs,

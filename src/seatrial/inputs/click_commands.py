@@ -1,4 +1,4 @@
-"""Makes a click command of a function: what `Annotated` says of its parameters makes them arguments and options."""
+"""Builds a click command from a function, whose `Annotated` parameters become its arguments and options."""
 
 from __future__ import annotations
 
@@ -18,14 +18,14 @@ _TYPES: Final[dict[type, tuple[str, click.ParamType[Any]]]] = {
 
 
 class Argument:
-    """What stands without a name; a list takes all that is left."""
+    """A positional argument. A list takes all remaining values."""
 
     def __init__(self, help: str) -> None:
         self.help = help
 
 
 class Option:
-    """`--its-name`, or these names; a `bool` is a flag, a list may be given several times."""
+    """An option named after its parameter, or by `names`. A `bool` is a flag, and a list option is repeatable."""
 
     def __init__(self, *names: str, help: str, envvar: str | None = None, if_bare: str | None = None) -> None:
         """`if_bare` makes the value optional: it is used when the option is given without one."""
@@ -36,7 +36,7 @@ class Option:
 
 
 def command_of(function: Callable[..., object], name: str | None = None) -> click.Command:
-    """A command that calls the function, and is described by its docstring."""
+    """Return a command that calls the function and uses its docstring as the help text."""
     parameters = inspect.signature(function, eval_str=True).parameters.values()
     return click.Command(
         name or function.__name__,
@@ -56,7 +56,7 @@ def _parameter(parameter: inspect.Parameter) -> click.Parameter:
         settings["default"] = parameter.default
     if kind is bool:
         return click.Option([parameter.name, *told.names], is_flag=True, **settings)
-    if many:  # click has an empty tuple where nothing was given
+    if many:  # click passes an empty tuple if no value was given
         settings["callback"] = lambda _context, _parameter, values: list(values) or parameter.default
     metavar, settings["type"] = _TYPES[get_args(kind)[0] if many else kind]
     if isinstance(told, Argument):

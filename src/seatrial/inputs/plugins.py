@@ -1,7 +1,7 @@
-"""Finds what users bring: `file.py:Name` or `package.module:Name`, wherever a name is accepted.
+"""Loads user code named as `file.py:Name` or `package.module:Name`, wherever a name is accepted.
 
-A file is loaded once, as a module of its own name, with its directory behind everything else on `sys.path`, so that it
-can import what lies beside it.  What goes wrong in it is told with its file and line, as the user's and not as ours.
+A file is loaded once, as a module named after the file. Its directory is appended to `sys.path`, so that it can import
+its neighbours. Errors in it are reported with its file and line, as errors in the user's code.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ _restriction: ContextVar[tuple[Collection[str], str] | None] = ContextVar("restr
 
 
 class BadExtension(ValueError):
-    """What was named cannot be had; the message says which file and line, and what there is instead."""
+    """A reference cannot be loaded. The message gives the file and line, or the available names."""
 
 
 class CodeNotAllowed(BadExtension):
@@ -49,12 +49,12 @@ def restricted(to: Collection[str], hint: str) -> Iterator[None]:
 
 
 def is_reference(text: str) -> bool:
-    """Whether this names something of a user's and not something built in."""
+    """Return whether `text` names user code rather than something built in."""
     return _REFERENCE.fullmatch(text) is not None
 
 
 def split(text: str) -> tuple[str, str]:
-    """ "mine.py:Snapshots:leader" -> ("mine.py:Snapshots", "leader"); the second is "" where nothing follows."""
+    """Split "mine.py:Snapshots:leader" into ("mine.py:Snapshots", "leader"). The second part may be ""."""
     match = _REFERENCE.fullmatch(text)
     if match is None:
         raise BadExtension(f"{text!r}: write file.py:Name or package.module:Name")
@@ -62,7 +62,7 @@ def split(text: str) -> tuple[str, str]:
 
 
 def find(reference: str) -> object:
-    """What the reference names.  Raises BadExtension."""
+    """Return the object that the reference names. Raises BadExtension."""
     match = _REFERENCE.fullmatch(reference)
     if match is None or match["rest"]:
         raise BadExtension(f"{reference!r}: write file.py:Name or package.module:Name")
@@ -78,7 +78,7 @@ def find(reference: str) -> object:
 
 
 def file_of(name: str) -> Path | None:
-    """The user's file that a name is of (`mine.py:Sets`, `mystore.toml`); None for what is built in or a module's."""
+    """Return the user's file in a name such as `mine.py:Sets` or `mystore.toml`, or None for a built-in or a module."""
     if name.endswith(".toml"):
         return Path(name)
     match = _REFERENCE.fullmatch(name)
@@ -113,20 +113,20 @@ def _imported_names(file: Path) -> set[str]:
 
 
 def where(error: BaseException) -> str:
-    """ "mine.py:31: KeyError: 'x'": the error, with the last line of a user's file that led to it, if one did."""
+    """Format an error with the last line of user code that led to it, if any: "mine.py:31: KeyError: 'x'"."""
     text = "".join(traceback.format_exception_only(error)).strip()
     line = users_line(traceback.extract_tb(error.__traceback__))
     return f"{line}: {text}" if line else text
 
 
 def users_line(stack: traceback.StackSummary) -> str | None:
-    """ "mine.py:31": the last of these frames that is in a user's file."""
+    """Return the location of the last frame in a user's file, such as "mine.py:31", or None."""
     names = {str(path): path.name for path in _loaded}
     return next((f"{names[at.filename]}:{at.lineno}" for at in reversed(stack) if at.filename in names), None)
 
 
 def kebab(name: str) -> str:
-    """ "DiskFull" -> "disk-full": what a class is called in options and reports."""
+    """Convert a class name to the form used in options and reports: "DiskFull" -> "disk-full"."""
     return re.sub(r"(?<=[a-z0-9])(?=[A-Z])", "-", name).lower()
 
 
@@ -162,7 +162,7 @@ def _module(name: str) -> ModuleType:
 
 
 def _own_names(module: ModuleType) -> list[str]:
-    """Classes and functions that the module itself defines."""
+    """Return the public classes and functions that the module itself defines."""
     return [
         name
         for name, value in vars(module).items()

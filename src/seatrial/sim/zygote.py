@@ -1,4 +1,4 @@
-"""Runs functions in processes forked from one warmed, pinned process: a run depends on nothing but its argument.
+"""Runs functions in processes forked from one warmed, pinned process, so that a run depends only on its argument.
 
     with Zygote(run_case) as zygote:
         outcome = zygote.run(run_case, case, timeout_s=60)
@@ -6,10 +6,10 @@
     for case, outcome in run_many(cases, run_case, jobs=2):
         ...
 
-Functions are those of a module, given by name; arguments and results are pickled.  One process a run costs some
-milliseconds, and buys that the hundredth seed of a hunt gives the same trace as that seed alone.
-Rule: nothing is left behind: not on Ctrl-C, not when a run hangs, not when this process is killed.
-This is about real processes: it uses the real clock for time-outs.
+Functions must be defined at module level, and arguments and results are pickled. A process per run costs a few
+milliseconds, and ensures that the hundredth seed of a search has the same trace as that seed alone. This module manages
+real processes, and uses the real clock for timeouts.
+Invariant: no process is left behind, even after Ctrl-C, a run that hangs, or a kill of this process.
 """
 
 from __future__ import annotations
@@ -43,23 +43,23 @@ _STATUS_WAIT_S: Final = 2.0
 
 
 class ZygoteFailed(Exception):
-    """The zygote could not be started; the message says what it said, or what to do."""
+    """The zygote could not be started. The message contains its error or the remedy."""
 
 
 class ParentGone(ZygoteFailed):
-    """The zygote that was to fork this one has ended, and with it whatever it had forked."""
+    """The parent zygote has ended, together with everything that it had forked."""
 
 
 @dataclass(frozen=True, slots=True)
 class Died:
-    """A run that gave no result: it raised, crashed, was killed or took too long."""
+    """A run that produced no result because it raised, crashed, was killed or timed out."""
 
     reason: str
 
 
 @dataclass(slots=True)
 class Job:
-    """One run that is under way."""
+    """A run in progress."""
 
     argument: Any
     channel: socket.socket
@@ -70,9 +70,9 @@ class Job:
 
 
 class _Forked:
-    """The process of a zygote that another one forked.  It ends with that one, or when nobody can tell it to fork.
+    """The process of a zygote forked by another. It ends with its parent, or when its fork pipe is closed.
 
-    The kernel buries it at once, and its number may be somebody else's then: it is killed by its descriptor.
+    The kernel reaps it immediately and may reuse its pid, so it is killed through a pidfd.
     """
 
     def __init__(self, control: socket.socket) -> None:
@@ -94,12 +94,15 @@ class _Forked:
 
 
 class Zygote:
-    """A warmed process.  warm: functions whose modules it imports before anything is run; give all that will be run.
+    """A warmed process that forks for each run.
 
-    prepare: a function and its argument, called there once before anything is run; it is also given how to go on, which
-    it has to call when it is done (`forked.serve`).  paths: the module search path there; None: as here, where that is
-    needed.  environment: what to add to the fixed one.  parent: a zygote to fork this one from, with all that it has in
-    memory, in place of starting anew; it has to live as long, and its environment is this one's.
+    Args:
+        warm: The functions whose modules are imported in advance. List all functions that will be run.
+        prepare: A function and its argument, called once in the zygote before any run. The function also receives a
+            continuation, which it must call when it is done (`zygote_server.serve`).
+        paths: The zygote's module search path. None uses this process's path if one is needed.
+        environment: Variables to add to the fixed environment.
+        parent: A zygote to fork this one from, inheriting its memory and environment. It must outlive this one.
     """
 
     def __init__(
@@ -110,7 +113,7 @@ class Zygote:
         environment: Mapping[str, str] | None = None,
         parent: Zygote | None = None,
     ) -> None:
-        if is_zygote():  # or each would start the next, without end
+        if is_zygote():  # otherwise each zygote would start another, forever
             raise ZygoteFailed(
                 "a process that was made to run simulations was about to start another, because it imports your "
                 "program: put what the program does when it is started under `if __name__ == '__main__':`"
@@ -119,7 +122,7 @@ class Zygote:
         self._running: dict[int, Job] = {}
         references = [reference_to(function) for function in warm]
         if paths is None:
-            # Our own functions need no path but the usual: then a zygote is the same whoever starts it.
+            # Seatrial's own functions need only the default path, so the zygote does not depend on its caller.
             paths = sys.path if any(reference.file for reference in references) else []
         prepared = None if prepare is None else (reference_to(prepare[0]), prepare[1])
         self._environment = pinned_environment() | dict(environment or {})
@@ -154,7 +157,7 @@ class Zygote:
                 theirs.close()
                 os.close(told)
             return
-        # The command is the same for every zygote: what it is called with moves what lies behind it in its memory.
+        # Every zygote has the same command line, because the arguments affect the memory layout.
         package_root = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))  # noqa: PTH100, PTH120
         bootstrap = (
             f"import sys; sys.path.insert(0, {package_root!r}); from seatrial.sim.zygote_server import serve; serve()"
@@ -163,7 +166,7 @@ class Zygote:
             pinned_command(["-P", "-c", bootstrap]),
             env=self._environment,
             stdin=theirs.fileno(),
-            start_new_session=True,  # Ctrl-C is ours to handle
+            start_new_session=True,  # this process handles Ctrl-C
         )
         theirs.close()
         socket.send_fds(self._control, [b"g"], [told])
@@ -176,7 +179,7 @@ class Zygote:
         self.close()
 
     def close(self) -> None:
-        """Kill every run that is under way, and the zygote."""
+        """Kill all runs in progress, and the zygote."""
         for job in [*self._starting, *self._running.values()]:
             job.channel.close()
         self._control.close()
@@ -187,13 +190,13 @@ class Zygote:
         self._process.wait()
 
     def run(self, function: Callable[[A], R], argument: A, *, timeout_s: float = RUN_TIMEOUT_S) -> R | Died:
-        """The function's result in a process of its own, or why there is none."""
+        """Run the function in a new process, and return its result or Died."""
         ((_, result),) = self.finished([self.start(function, argument, timeout_s=timeout_s)])
         ended: R | Died = result
         return ended
 
     def start(self, function: Callable[[A], R], argument: A, *, timeout_s: float = RUN_TIMEOUT_S) -> Job:
-        """Begin a run; `finished` gives its result."""
+        """Start a run. `finished` returns its result."""
         ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_STREAM)
         message = pickle.dumps((reference_to(function), pickle.dumps(argument)))
         try:
@@ -211,14 +214,14 @@ class Zygote:
         return job
 
     def _fork(self, *descriptors: int) -> None:
-        """Have it fork: one descriptor is what a run is told over, two are a zygote's."""
+        """Make the zygote fork. One descriptor is the channel of a run, and two are the channels of a new zygote."""
         os.write(self._go, b"f")
         socket.send_fds(self._control, [b"f"], list(descriptors))
 
     def finished(self, jobs: list[Job]) -> list[tuple[Job, Any]]:
-        """Wait until at least one of the jobs has a result or is overdue; those that have, with it or Died."""
+        """Wait until at least one job has ended or timed out, and return those jobs, each with its result or Died."""
         done: list[tuple[Job, Any]] = []
-        while not done:  # what is heard first may be of another job
+        while not done:  # the first message may concern another job
             wait_s = max(0.0, min(job.deadline for job in jobs) - time.monotonic())
             readable, _, _ = select.select([*(job.channel for job in jobs), self._control], [], [], wait_s)
             if self._control in readable:
@@ -251,14 +254,17 @@ class Zygote:
         )
 
     def kill(self, job: Job) -> None:
-        """End a run that is under way; `finished` tells that it died."""
+        """Kill a run in progress. `finished` then returns Died for it."""
         if not job.ended:
-            with contextlib.suppress(ProcessLookupError):  # it has just ended, and nobody has heard of it yet
+            with contextlib.suppress(ProcessLookupError):  # it has just ended, and that is not reported yet
                 os.kill(job.pid, signal.SIGKILL)
 
     def _warmed(self, order: tuple[Any, ...]) -> Pinning | None:
-        """What is pinned, once everything is imported; None if something was compiled for that, which next time it is
-        not: a compiled module takes other memory than one that is read."""
+        """Wait for the imports, and return what is pinned.
+
+        Returns None if a module had to be compiled, which uses different memory than loading it from the cache. The
+        next attempt will find it cached.
+        """
         self._control.send(pickle.dumps(order))
         self._control.settimeout(START_TIMEOUT_S)
         try:
@@ -273,7 +279,7 @@ class Zygote:
         return None if said is None else Pinning(**said)
 
     def _hear(self, timeout_s: float) -> None:
-        """Take what the zygote says of its children, waiting for it so long."""
+        """Process one message from the zygote about its children, waiting up to `timeout_s` for it."""
         readable, _, _ = select.select([self._control], [], [], timeout_s)
         if not readable:
             if timeout_s >= START_TIMEOUT_S:
@@ -281,7 +287,7 @@ class Zygote:
             return
         try:
             words = self._control.recv(MESSAGE_BYTES_MAX).split()
-        except ConnectionResetError:  # it ended with something unread
+        except ConnectionResetError:  # it ended with unread input
             words = []
         if not words:
             raise ZygoteFailed(f"the zygote exited with {self._process.wait()}")
@@ -296,23 +302,23 @@ class Zygote:
 
 
 def reference_to(function: Callable[..., Any]) -> Reference:
-    """The function by name, for another process.
+    """Return a reference by which another process can import the function.
 
     Raises:
-        ValueError: it has none there: it was defined inside another function, or is no function.
+        ValueError: It has no importable name, because it is nested in another function or is not a function.
     """
     module, qualname = getattr(function, "__module__", None), getattr(function, "__qualname__", "<unnamed>")
     if module is None or "<" in qualname:
         raise ValueError(f"{function!r} cannot be run in another process; define it at the top of a module")
     if module == "__main__":
-        sys.modules.setdefault(MAIN, sys.modules[module])  # what comes back is of that name
+        sys.modules.setdefault(MAIN, sys.modules[module])  # results are pickled under that name
     ours = module.split(".")[0] == "seatrial"
     file = "" if ours else getattr(sys.modules.get(module), "__file__", None) or ""
     return Reference(module=module, file=os.path.abspath(file) if file else "", qualname=qualname)  # noqa: PTH100
 
 
 def run_forked(function: Callable[[A], R], argument: A, *, timeout_s: float = RUN_TIMEOUT_S) -> R | Died:
-    """One run in a fresh pinned process."""
+    """Run the function once in a fresh pinned process."""
     with Zygote(function) as zygote:
         return zygote.run(function, argument, timeout_s=timeout_s)
 
@@ -325,9 +331,9 @@ def map_forked(
     timeout_s: float = RUN_TIMEOUT_S,
     warm: Iterable[Callable[..., Any]] = (),
 ) -> Iterator[tuple[A, R | Died]]:
-    """Every argument with its result, in the order in which they are done; up to `jobs` at a time.
+    """Yield each argument with its result in order of completion, running up to `jobs` at a time.
 
-    warm: other functions that the first one calls, whose modules it imports only then.
+    `warm` lists other functions that `function` calls, whose modules it would otherwise import lazily.
     """
     waiting = iter(arguments)
     with Zygote(function, *warm) as zygote:
@@ -353,12 +359,12 @@ def run_many(
     timeout_s: float = RUN_TIMEOUT_S,
     warm: Iterable[Callable[..., Any]] = (),
 ) -> Iterator[tuple[Case, Outcome]]:
-    """Every case with its outcome, as they are done; a run that died has the violation "simulator-crash"."""
+    """Yield each case with its outcome in order of completion. A run that died has the violation "simulator-crash"."""
     for case, outcome in map_forked(run, cases, jobs=jobs, timeout_s=timeout_s, warm=warm):
         yield case, crashed(outcome) if isinstance(outcome, Died) else outcome
 
 
 def crashed(death: Died) -> Outcome:
-    """The outcome of a run that gave none."""
+    """Return the outcome for a run that died."""
     violation = Violation(name="simulator-crash", message=death.reason, at_us=0)
     return Outcome(violations=(violation,), digest="", events=0, virtual_us=0, operations={}, bit={}, marks={})

@@ -1,10 +1,10 @@
-"""The zygote's own side: a pinned process that has imported everything, and forks for each run.
+"""The zygote process: a pinned process that has imported everything, and forks for each run.
 
-The zygote itself does nothing but read a byte and fork, which leaves its memory as it was: where Python puts its
-objects, and so how sets of them are ordered, then does not depend on what ran before.  Everything else is done by the
-child, the keeper: it takes what is to be run, forks the runner, waits for it and tells how it ended.
-Rule: a runner dies with its keeper, a keeper with the zygote (PDEATHSIG), and the zygote when the pipe closes that
-tells it to fork.  Knows nothing of who asks (`zygote`).
+The zygote only reads a byte and forks, which leaves its memory unchanged. Object addresses, and therefore the order of
+sets, thus do not depend on earlier runs. Its child, the keeper, does everything else: it receives the run, forks the
+runner, waits for it and reports how it ended. The client side is in `zygote`.
+Invariant: a runner dies with its keeper, a keeper with the zygote (PDEATHSIG), and the zygote when its fork pipe
+closes.
 """
 
 from __future__ import annotations
@@ -30,9 +30,9 @@ from seatrial.sim import sandbox
 from seatrial.sim.launch import pinning
 from seatrial.sim.source_check import refuse_late_imports, were_edited_since
 
-MAIN: Final = "seatrial_main"  # a program's main module, where it is not the main one
+MAIN: Final = "seatrial_main"  # the name under which the zygote imports a program's main module
 MESSAGE_BYTES_MAX: Final = 1 << 16
-CONTROL: Final = 0  # the standard input, whatever Python's `sys.stdin` has become
+CONTROL: Final = 0  # standard input, even if `sys.stdin` has been replaced
 # A function of these packages must not import project modules while it runs, because a replay could then differ.
 GUARDED_PACKAGES: Final = ("seatrial.sim.", "seatrial.simtest.", "seatrial.harness.simulated.")
 _REHEARSALS: Final = 3  # the first forks still change what is allocated
@@ -40,13 +40,13 @@ _serving = False
 
 
 def is_zygote() -> bool:
-    """Whether this process is a zygote, or was forked from one."""
+    """Return whether this process is a zygote or was forked from one."""
     return _serving
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Reference:
-    """A function of a module, by name; the file is for modules that cannot be imported by theirs."""
+    """A module-level function, by name. `file` is the fallback for a module that cannot be imported by name."""
 
     module: str
     file: str
@@ -76,16 +76,16 @@ class Reference:
         module = sys.modules[name] = importlib.util.module_from_spec(spec)
         spec.loader.exec_module(module)
         if name == MAIN:
-            sys.modules["__main__"] = module  # what was pickled there is of this module here
+            sys.modules["__main__"] = module  # so that objects pickled from the caller's main module resolve
         return module
 
 
 def serve() -> NoReturn:
-    """Be a zygote: get ready, say so, fork for each byte that comes, until nobody is there any more.
+    """Run the zygote: prepare, report readiness, and fork for each byte received until the pipe closes.
 
-    The control socket is the standard input; the pipe whose bytes mean to fork is the first thing that comes over it.
-    What else is to be in memory, a function may make: it is called with its argument and with how to go on, which does
-    not return, so that what the function has on its stack is there in every run.
+    The control socket is standard input, and its first message carries the fork pipe. An optional prepare function can
+    build more state. It is called with its argument and a continuation that never returns, so the function's stack is
+    present in every run.
     """
     global _serving
     _serving = True
@@ -97,8 +97,8 @@ def serve() -> NoReturn:
 
 
 def _get_ready(control: socket.socket, go: int) -> NoReturn:
-    """Import what is to be run, make ready what was asked for, and fork from then on."""
-    signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # the kernel buries the keepers
+    """Import the functions to run, call the prepare function, and serve forks."""
+    signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # the kernel reaps the keepers
     paths, directory, references, began, prepare = pickle.loads(control.recv(MESSAGE_BYTES_MAX))
     os.chdir(directory)
     if paths:
@@ -110,7 +110,7 @@ def _get_ready(control: socket.socket, go: int) -> NoReturn:
             function, argument = prepare
             function.resolve()(argument, partial(_fork_for_each, control, go, began))
             raise RuntimeError(f"{function.qualname} returned, and did not go on")
-    except BaseException:  # said to whoever started the zygote, which raises it
+    except BaseException:  # sent to the caller, which raises it
         with suppress(OSError):
             control.send(pickle.dumps(traceback.format_exc()[-MESSAGE_BYTES_MAX // 2 :]))
         os._exit(1)
@@ -128,7 +128,7 @@ def _fork_for_each(control: socket.socket, go: int, began: float) -> NoReturn:
     try:
         control.send(ready)
     except OSError:
-        os._exit(0)  # the asker has gone
+        os._exit(0)  # the caller has gone
     zygote = os.getpid()
     while os.read(go, 1):
         if os.fork() == 0:
@@ -137,7 +137,7 @@ def _fork_for_each(control: socket.socket, go: int, began: float) -> NoReturn:
 
 
 def was_compiled_since(began: float) -> bool:
-    """Whether any module that is imported now was compiled after that time (of the wall clock)."""
+    """Return whether any imported module was compiled after this wall-clock time."""
     for module in list(sys.modules.values()):
         cached = getattr(module, "__cached__", None)
         try:
@@ -164,13 +164,13 @@ def _be_keeper(control: socket.socket, zygote: int) -> NoReturn:
         _, status = os.waitpid(runner, 0)
         control.send(b"ended %d %d" % (runner, os.waitstatus_to_exitcode(status)))
     except OSError:
-        pass  # the asker has gone
+        pass  # the caller has gone
     finally:
         os._exit(0)
 
 
 def _be_zygote(control: int, go: int) -> NoReturn:
-    """Be a zygote like the one this was forked from, with what it has in memory and more."""
+    """Become a new zygote that inherits the memory of the one it was forked from."""
     os.dup2(control, CONTROL)
     os.close(control)
     theirs = socket.socket(fileno=CONTROL)
@@ -187,17 +187,17 @@ def _be_runner(descriptor: int, keeper: int) -> NoReturn:
         with socket.socket(fileno=descriptor) as channel:
             reference, argument = pickle.loads(read_message(channel))
             try:
-                function = reference.resolve()  # first, for the argument may be of its module
+                function = reference.resolve()  # first, because the argument may be defined in its module
                 value, warmed = pickle.loads(argument), frozenset(sys.modules)
                 result: tuple[bool, Any] = (True, function(value))
                 if reference.module.startswith(GUARDED_PACKAGES):
                     refuse_late_imports(warmed)
-            except BaseException:  # told to the asker, who raises or reports it
+            except BaseException:  # sent to the caller, which raises or reports it
                 result = (False, traceback.format_exc())
             sys.stdout.flush()
             write_message(channel, pickle.dumps(result))
     except (EOFError, ConnectionError):
-        pass  # the asker has gone: it was interrupted, and closes its runs before it kills them
+        pass  # the caller was interrupted; it closes its channels before killing the runs
     except BaseException:  # the result cannot be pickled
         traceback.print_exc()
     finally:
@@ -209,7 +209,7 @@ def write_message(channel: socket.socket, message: bytes) -> None:
 
 
 def read_message(channel: socket.socket) -> bytes:
-    """Raises EOFError if the other side ends before its message does."""
+    """Read one message. Raises EOFError if the other side closes before it is complete."""
     size = int.from_bytes(_read(channel, 8), "big")
     return _read(channel, size)
 

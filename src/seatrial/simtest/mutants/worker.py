@@ -1,10 +1,11 @@
-"""One process of a hunt: plant one bug (or none), run cases until one is INVALID, and say so as one line of JSON.
+"""The worker process of a mutant search: applies a mutant (or none), and runs cases until one is INVALID.
 
     python -m seatrial.simtest.mutants.worker NAME [--first-seed 0] [--seeds 2000] [--case FILE] [--untouched]
 
-For `mutants.hunt_mutants`, which starts one such process for each mutant: a bug is in everything that is imported.
-Rule: nothing that a bug may be in is imported before it is planted.  About the real process: it measures wall time,
-and gives up a case that hangs (a bug may make a loop endless, which no cap on events sees).
+The result is printed as one line of JSON. `hunt_mutants` starts one process per mutant, because a mutant affects all
+imported code. This module measures wall time and abandons a case that hangs, since a mutant may cause an endless loop
+that no limit on events would catch.
+Invariant: no module that a mutant may change is imported before the mutant is applied.
 """
 
 from __future__ import annotations
@@ -30,14 +31,14 @@ from seatrial.simtest.mutants.registry import MUTANTS
 
 CORE_CASE_SECONDS_MAX: Final = 60
 FULL_CASE_SECONDS_MAX: Final = 240
-NO_OUTCOME: Final = "simulator-crash"  # of the simulator, or of the machine: proves nothing of a mutant
+NO_OUTCOME: Final = "simulator-crash"  # a failure of the simulator or the host, which does not count as detection
 _DIED: Final = (NO_OUTCOME, "the process that ran the case ended without an outcome")
 
 Violations: TypeAlias = list[tuple[str, str]]
 
 
 class CaseHangs(Exception):
-    """One case took far longer than any should."""
+    """A case exceeded its time limit."""
 
 
 def main(arguments: list[str]) -> int:
@@ -83,7 +84,7 @@ def _drawn(mutant: Mutant, seeds: Iterable[int]) -> Iterator[Any]:
 
 
 def _hunt(mutant: Mutant, cases: Iterable[Any], seconds_max: float) -> dict[str, Any]:
-    """What was found, where, and how long it took; without the imports."""
+    """Run the cases, and return the first violation, its case and the elapsed time, excluding imports."""
     outcomes = _full_outcomes if mutant.level == "full" else _core_outcomes
     run = outcomes(cases)
     began = time.monotonic()
@@ -109,7 +110,7 @@ def _core_outcomes(cases: Iterable[Any]) -> Iterator[tuple[Any, Violations]]:
 
 
 def _watched(run_case: Callable[[Any], Any], case: Any) -> Violations:
-    """In this process, under an alarm."""
+    """Run the case in this process, with an alarm as its time limit."""
 
     def hangs(signum: int, frame: FrameType | None) -> None:
         raise CaseHangs(f"the case of seed {case.seed} did not end within {CORE_CASE_SECONDS_MAX} s")
@@ -126,7 +127,7 @@ def _watched(run_case: Callable[[Any], Any], case: Any) -> Violations:
 
 
 def _full_outcomes(cases: Iterable[Any]) -> Iterator[tuple[Any, Violations]]:
-    """Each in a process forked from this one, once everything is imported here (as `zygote` does for the rest)."""
+    """Import everything, then run each case in a forked process, as `zygote` does for other searches."""
     from seatrial.harness.simulated.preload import warm
     from seatrial.sim import sandbox
     from seatrial.simtest.full import run_case
@@ -169,7 +170,7 @@ def _be_child(run_case: Callable[[Any], Any], case: Any, writing: int, parent: i
         violations = [(violation.name, violation.message) for violation in run_case(case).violations]
         with os.fdopen(writing, "w") as channel:
             json.dump(violations, channel)
-    except BaseException:  # said to the parent by saying nothing; the traceback is for whoever looks
+    except BaseException:  # the parent sees no output; the traceback is for debugging
         traceback.print_exc()
     finally:
         os._exit(0)

@@ -1,7 +1,7 @@
-"""`seatrial sim`: from options to an exit status.
+"""The `seatrial sim` command.
 
-Rule: 0 VALID, 1 INVALID, 2 UNKNOWN or could not run; with --json stdout carries one object and nothing else, and
-whatever people may want to read meanwhile goes to stderr.  A trace goes to stdout, line by line, before the verdict.
+The exit status is 0 for VALID, 1 for INVALID, and 2 for UNKNOWN or a failure to run. With --json, stdout contains
+exactly one object, and all other output goes to stderr. A trace goes to stdout, line by line, before the verdict.
 """
 
 from __future__ import annotations
@@ -31,20 +31,21 @@ from seatrial.simtest.search.run_one import Runner, single_runner
 from seatrial.simtest.search.shrink import Progress, shrink
 
 SEEDS: Final = 1_000
-SEEDS_OF_A_BUDGET: Final = 1 << 40  # more than anybody has time for
+SEEDS_OF_A_BUDGET: Final = 1 << 40  # effectively unlimited
 
 
 class BadCase(ValueError):
-    """What was asked for makes no sense; the message says what to write instead."""
+    """The request is invalid. The message explains how to correct it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Asked:
     """The options of `seatrial sim`.
 
-    case_file or seed: that one case; else `seeds` from `first_seed` on; or as many as fit into budget_s, from where the
-    last such search into `save` stopped.  duration_s, nodes: None for what is drawn.  on: the Dask scheduler to do it.
-    mutant: planted bugs by name, or "all"; `save` is then the page that lists them (`docs/mutants.md`).
+    `case_file` or `seed` selects one case. Otherwise `seeds` cases run from `first_seed`, or as many as fit into
+    `budget_s`, resuming where the last such search into `save` stopped. `duration_s` and `nodes` are generated if None.
+    `on` is a Dask scheduler. `mutant` is a list of mutant names or "all", and `save` is then the page that lists the
+    results (`docs/mutants.md`).
     """
 
     case_file: Path | None = None
@@ -72,7 +73,7 @@ class Asked:
 
 
 def sim_command(asked: Asked) -> int:
-    """Do what was asked for.  Raises BadCase for what makes no sense.  Returns the exit status."""
+    """Run the command and return its exit status. Raises BadCase for invalid options."""
     _refuse_nonsense(asked)
     console = Console(sys.stderr, quiet=asked.json and not sys.stderr.isatty())
     try:
@@ -83,7 +84,7 @@ def sim_command(asked: Asked) -> int:
         return _hunt(asked, console)
     except (OSError, ImportError, ZygoteFailed, SourcesChanged) as error:
         if isinstance(error, OSError) and error.filename is not None:
-            raise  # the file says enough, or it is standard output
+            raise  # the file name explains it, or it concerns standard output
         return _could_not_run(f"could not run at level {asked.level}: {error}", json=asked.json)
     finally:
         console.close()
@@ -122,7 +123,7 @@ def _refuse_nonsense(asked: Asked) -> None:
 
 
 def load_case(path: Path) -> Case:
-    """Read a case file.  Raises BadCase that names the file and what is wrong with it."""
+    """Read a case file. Raises BadCase, whose message names the file and the problem."""
     try:
         case = Case.load_file(path)
     except OSError as error:
@@ -168,7 +169,7 @@ def _one_case(asked: Asked, console: Console) -> int:
 
 
 def _shrunk(runner: Runner, case: Case, asked: Asked, console: Console) -> tuple[Case, Violation]:
-    """The smaller case; it and a test to paste are printed."""
+    """Shrink the case, print the result and a test to paste, and return the case and its violation."""
     last: list[Progress] = []
 
     def on_progress(progress: Progress) -> None:
@@ -251,7 +252,7 @@ def _hunt(asked: Asked, console: Console) -> int:
 
 
 def _one_of_each(failing: list[Failing]) -> list[Failing]:
-    """The first seed of each violation by name."""
+    """Return the first failing seed for each violation name."""
     first: dict[str, Failing] = {}
     for one in failing:
         if one.violation.name not in OF_THE_SIMULATOR:

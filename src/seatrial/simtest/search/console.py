@@ -1,7 +1,7 @@
-"""What `seatrial sim` says to people: a line that follows the hunt, the verdict, and how to see a failure again.
+"""The console output of `seatrial sim`: progress, the verdict, and the commands that replay failures.
 
-Rule: progress goes to stderr, redrawn in place on a terminal and a line every few seconds elsewhere; numbers come from
-the report.  About the real process: it knows whether there is a terminal.
+Progress goes to stderr. It is redrawn in place on a terminal, and printed every few seconds otherwise, so this module
+inspects the real process. All numbers come from the report.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ GLYPHS: Final = {"VALID": "✓", "INVALID": "✗", "UNKNOWN": "?"}
 
 
 class Console:
-    """Progress on one stream.  `quiet`: nothing at all."""
+    """Prints progress to a stream, unless `quiet` is set."""
 
     def __init__(self, stream: TextIO, *, quiet: bool = False, clock: Clock | None = None) -> None:
         self._rich = rich.console.Console(file=stream, quiet=quiet, highlight=False)
@@ -38,23 +38,23 @@ class Console:
         self._failing_said = 0
 
     def hunting(self, report: Report) -> None:
-        """A moment of a hunt; a seed that failed gets a line that stays, for the hunt may not be let end."""
+        """Show the progress of a search. Failing seeds are printed permanently, since the search may be interrupted."""
         for failing in report.failing[self._failing_said : FAILING_SHOWN]:
             self.say(f"✗ {failing.replay}  {_violation_line(failing.violation)}")
         self._failing_said = len(report.failing)
         self._show(hunt_line(report), last=report.done == report.seeds)
 
     def shrinking(self, progress: Progress) -> None:
-        """A moment of shrinking."""
+        """Show the progress of shrinking."""
         self._show(shrink_line(progress), last=False)
 
     def say(self, text: str) -> None:
-        """A line that stays."""
+        """Print a permanent line."""
         self.close()
         self._rich.print(text, markup=False, soft_wrap=True)
 
     def close(self) -> None:
-        """Give the terminal back; safe to call twice."""
+        """Release the terminal. Safe to call twice."""
         if self._live is not None:
             self._live.stop()
             self._live = None
@@ -70,14 +70,14 @@ class Console:
             return
         self._next_us = now_us + REDRAW_EVERY_US
         if self._live is None:
-            # Redrawn only when there is something new: no thread that a fork could catch holding a lock.
+            # Redraw only on updates. A refresh thread could be holding a lock during a fork.
             self._live = Live(line, console=self._rich, transient=True, auto_refresh=False)
             self._live.start()
         self._live.update(line, refresh=True)
 
 
 def hunt_line(report: Report) -> Text:
-    """One line: how far, how fast, how many failed."""
+    """Format the progress, speed and number of failures of a search as one line."""
     seconds = max(report.seconds, 1e-6)
     if report.seconds_max is None:
         share, left_s = report.done / max(1, report.seeds), seconds / max(1, report.done) * (report.seeds - report.done)
@@ -98,7 +98,7 @@ def hunt_line(report: Report) -> Text:
 
 
 def shrink_line(progress: Progress) -> Text:
-    """One line: what is tried, and how small the case is by now."""
+    """Format the current shrinking step and the size of the case as one line."""
     line = Text(no_wrap=True, overflow="ellipsis")
     line.append("shrinking  ", style="bold")
     line.append(f"{progress.runs:,} runs  {_size(progress.case)}  ")
@@ -107,7 +107,7 @@ def shrink_line(progress: Progress) -> Text:
 
 
 def describe_shrinking(last: Progress, first: Case) -> str:
-    """What it came to, when it has ended: how small, in how many runs, and whether nothing smaller was left to try."""
+    """Summarize a finished shrink: the sizes, the number of runs, and whether it ran out of time."""
     how = f"after {last.runs:,} runs the time was over: it may go further" if last.is_late else f"in {last.runs:,} runs"
     return f"{_size(first)} became {_size(last.case)} {how}"
 
@@ -169,7 +169,7 @@ def _counts(counts: Mapping[str, int]) -> str:
 
 
 def describe_outcome(case: Case, outcome: Outcome) -> str:
-    """The verdict of one case."""
+    """Format the verdict of one case."""
     validity = validity_of(outcome.violations)
     verdict = f"{GLYPHS[validity]} {validity}"
     lines = [f"{verdict}  level {case.level}, seed {case.seed}: {_size(case)}"]
