@@ -1,10 +1,10 @@
-"""ApiVersions: the first request of nearly every client.
+"""ApiVersions, the first request of nearly every client.
 
-It also says which protocol transactions have: 2 gives each a new epoch, so that whatever comes late is told from the
-next one (KIP-890); and that there is the consumer protocol for groups (KIP-848).  Clients go by that, and older ones by
-their own versions.
-Rule: a client that is too new still gets an answer that it can read (version 0, error 35, all ranges: KIP-511).
-Knows nothing of other requests but what the table in `apis` says.
+The response also advertises features. Transaction version 2 gives each transaction a new epoch, so that late data
+cannot be mistaken for the next transaction's (KIP-890). Group version 1 is the consumer protocol (KIP-848). Older
+clients ignore the features and rely on their API versions.
+
+Invariant: a client that is too new still gets a readable response: version 0, error 35 and all ranges (KIP-511).
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ _SOFTWARE: Final = re.compile(r"[a-zA-Z0-9](?:[a-zA-Z0-9.-]*[a-zA-Z0-9])?")
 
 
 def api_versions(call: Call) -> Any:
-    """All served requests; INVALID_REQUEST for a client software name that Kafka would refuse as well."""
+    """Return all supported APIs, or INVALID_REQUEST for a client software name that Kafka would also reject."""
     request = call.request
     if call.version >= 3:
         name, version = request.client_software_name, request.client_software_version
@@ -42,7 +42,7 @@ def api_versions(call: Call) -> Any:
 
 
 def unsupported_api_versions() -> Any:
-    """The answer, to be sent as version 0, to an ApiVersions request of a version that is not served."""
+    """Return the response to an unsupported ApiVersions version. It must be encoded as version 0."""
     return _response(ErrorCode.UNSUPPORTED_VERSION)
 
 

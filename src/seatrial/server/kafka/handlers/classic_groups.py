@@ -1,7 +1,6 @@
-"""JoinGroup, SyncGroup, Heartbeat, LeaveGroup: from the wire to a group and back.
+"""Handlers for JoinGroup, SyncGroup, Heartbeat and LeaveGroup.
 
-Rule: a request reaches its group before the handler returns, so that a member's requests are taken in their order.
-Knows nothing of what a group does with them.
+Invariant: a request reaches its group before the handler returns, so a member's requests are processed in order.
 """
 
 from __future__ import annotations
@@ -24,29 +23,29 @@ from seatrial.server.kafka.protocol.codec import message
 from seatrial.server.kafka.protocol.errors import ErrorCode
 
 T = TypeVar("T")
-KNOWN_MEMBER_ID_SINCE: Final = 4  # versions of JoinGroup (KIP-394, KIP-814)
+KNOWN_MEMBER_ID_SINCE: Final = 4  # JoinGroup versions (KIP-394, KIP-814)
 SKIP_ASSIGNMENT_SINCE: Final = 9
 NULL_PROTOCOL_SINCE: Final = 7
-PROTOCOL_NAMED_SINCE: Final = 5  # of SyncGroup (KIP-559)
-LOADING_WAIT_S: Final = 0.3  # for the commit of a new leader's first entry, which takes milliseconds
+PROTOCOL_NAMED_SINCE: Final = 5  # SyncGroup version (KIP-559)
+LOADING_WAIT_S: Final = 0.3  # time for a new leader to commit its first entry, which takes milliseconds
 LOADING_LOOK_S: Final = 0.01
-MANY_LEAVE_SINCE: Final = 3  # of LeaveGroup (KIP-345)
+MANY_LEAVE_SINCE: Final = 3  # LeaveGroup version (KIP-345)
 
 
 def coordinator_of(call: Call, group_id: str) -> GroupCoordinator | ErrorCode:
-    """The coordinator of a group that has members, so that it must have a name."""
+    """Return the coordinator for a membership request, which requires a non-empty group ID."""
     if not group_id:
         return ErrorCode.INVALID_GROUP_ID
     return call.backend.groups.coordinator_of(group_id)
 
 
 async def ready_coordinator_of(call: Call, group_id: str) -> GroupCoordinator | ErrorCode:
-    """The same, after a new leader's first moment: for clients that do not ask again, such as administrators'."""
+    """Return the coordinator, waiting briefly while it loads. Some clients, such as admin tools, do not retry."""
     return await when_loaded(lambda: call.backend.groups.coordinator_of(group_id))
 
 
 async def when_loaded(find: Callable[[], T | ErrorCode]) -> T | ErrorCode:
-    """A coordinator, or why there is none, after a new leader's first moment."""
+    """Return the coordinator or error code from `find`, waiting briefly while the coordinator loads."""
     loop = asyncio.get_running_loop()
     deadline = loop.time() + LOADING_WAIT_S
     found = find()
@@ -57,7 +56,7 @@ async def when_loaded(find: Callable[[], T | ErrorCode]) -> T | ErrorCode:
 
 
 def join_group(call: Call) -> Any:
-    """JoinGroup 0 to 9; answered when the group has a new generation."""
+    """Handle JoinGroup 0 to 9. The response is sent when the group has a new generation."""
     request = call.request
     found = coordinator_of(call, request.group_id)
     if isinstance(found, ErrorCode):
@@ -107,11 +106,11 @@ def _joined(call: Call, result: JoinResult) -> Any:
 
 
 def sync_group(call: Call) -> Any:
-    """SyncGroup 0 to 5; answered when the leader has sent the assignment."""
+    """Handle SyncGroup 0 to 5. The response is sent when the group leader has sent the assignment."""
     request = call.request
     found = coordinator_of(call, request.group_id)
     if found == ErrorCode.COORDINATOR_LOAD_IN_PROGRESS:
-        found = ErrorCode.REBALANCE_IN_PROGRESS  # older clients do not expect the other one here (as Kafka has it)
+        found = ErrorCode.REBALANCE_IN_PROGRESS  # as in Kafka: older clients do not expect the other error here
     names = request.protocol_type, request.protocol_name
     if not isinstance(found, ErrorCode) and call.version >= PROTOCOL_NAMED_SINCE and None in names:
         found = ErrorCode.INCONSISTENT_GROUP_PROTOCOL
@@ -144,19 +143,19 @@ def _synced(result: SyncResult) -> Any:
 
 
 def heartbeat(call: Call) -> Any:
-    """Heartbeat 0 to 4."""
+    """Handle Heartbeat 0 to 4."""
     request = call.request
     found = coordinator_of(call, request.group_id)
     if not isinstance(found, ErrorCode):
         identity = Identity(request.member_id, request.group_instance_id)
         found = found.heartbeat(request.group_id, identity, request.generation_id)
     if found == ErrorCode.COORDINATOR_LOAD_IN_PROGRESS:
-        found = ErrorCode.NONE  # in a moment sessions begin anew; aiokafka's heartbeats end for good at this error
+        found = ErrorCode.NONE  # sessions restart shortly; that error stops aiokafka's heartbeats forever
     return message("HeartbeatResponse").new(error_code=found)
 
 
 def leave_group(call: Call) -> Any | Coroutine[Any, Any, Any]:
-    """LeaveGroup 0 to 5: one member, or from version 3 on several."""
+    """Handle LeaveGroup 0 to 5. From version 3, a request can list several members."""
     request = call.request
     if call.version >= MANY_LEAVE_SINCE:
         identities = [Identity(member.member_id, member.group_instance_id) for member in request.members]

@@ -1,8 +1,7 @@
-"""Requests about the cluster itself: Metadata, DescribeCluster, InitProducerId.
+"""Handlers for Metadata, DescribeCluster and InitProducerId.
 
-Rule: what is told is what this node knows now; a partition without a known leader is LEADER_NOT_AVAILABLE, so that
-clients ask again.  That is told after a moment, for there are clients that do not wait before they ask again.
-Knows nothing of how nodes find each other.
+Responses reflect this node's current view. A partition without a known leader gives LEADER_NOT_AVAILABLE so that
+clients retry. That response is delayed briefly, because some clients retry without backoff.
 """
 
 from __future__ import annotations
@@ -19,18 +18,18 @@ from seatrial.server.kafka.protocol.codec import message
 from seatrial.server.kafka.protocol.errors import ErrorCode
 from seatrial.server.state.metadata import AllocateProducerIds, Topic
 
-NULL_NAMES_FROM: Final = 12  # version of Metadata whose answer may leave a topic without a name
-# How long an answer waits that would help nobody: a partition without a leader, or no broker that is up.  aiokafka asks
-# again the instant it has one, over a thousand times a second while an election lasts.
+NULL_NAMES_FROM: Final = 12  # the first Metadata version that allows a null topic name in the response
+# The delay of a response that has a leaderless partition or no live broker. aiokafka retries immediately, which would
+# be over a thousand requests a second during an election.
 USELESS_WAIT_S: Final = 0.05
 NO_BROKER_WAIT_S: Final = 1.0
 
 
 def metadata(call: Call) -> Any:
-    """Metadata 0 to 13.  A coroutine where a topic is to be created by being asked for, or has no leader just now.
+    """Handle Metadata 0 to 13. Return a coroutine if a topic must be auto-created or currently has no leader.
 
-    Raises CloseConnection where this node belongs to no cluster yet, or nobody has told the cluster of its address:
-    aiokafka would keep to a broker that tells it of none, and ask nobody else ever again.
+    Raises CloseConnection if this node has not joined a cluster or no broker has registered its address. Given an empty
+    broker list, aiokafka would keep using this broker and never try another.
     """
     if call.backend.is_joining:
         raise CloseConnection("this node has not joined its cluster yet, and knows of no broker")
@@ -83,7 +82,7 @@ async def _create_then_answer(call: Call, missing: Sequence[str]) -> Any:
 
 
 def _wanted_metadata(call: Call, wanted: Any, failed: Collection[str] = ()) -> Any:
-    """A topic by name, or by id where the name is null (version 12 and later) or, as Java clients have it, empty."""
+    """Look up a topic by name, or by ID if the name is null (from version 12) or empty (as Java clients send it)."""
     result = message("MetadataResponse").structure("MetadataResponseTopic")
     known = call.backend.metadata
     if wanted.name is None or (not wanted.name and any(wanted.topic_id)):
@@ -99,7 +98,7 @@ def _wanted_metadata(call: Call, wanted: Any, failed: Collection[str] = ()) -> A
     if refuse_name(wanted.name) is not None:
         error = ErrorCode.INVALID_TOPIC_EXCEPTION
     elif wanted.name in failed:
-        # Nodes have not registered yet, or there is no controller: it passes, and this makes clients ask again.
+        # Nodes have not registered yet, or there is no controller. This is temporary, so make the client retry.
         error = ErrorCode.LEADER_NOT_AVAILABLE
     return result(error_code=error, name=wanted.name)
 
@@ -115,15 +114,15 @@ def _topic_metadata(call: Call, topic: Topic) -> Any:
 
 
 def _leaders(topics: Collection[Any]) -> set[int]:
-    """Of all partitions of these answers; -1 is among them where one has none."""
+    """Return the leaders of all partitions of these topics, including -1 if a partition has none."""
     return {leader for topic in topics if topic.partitions for leader in topic.partitions.leaders}
 
 
 def _metadata_response(call: Call, topics: Sequence[Any]) -> Any:
-    """Brokers that are up, and those that lead a partition named here (clients must be able to look them up).
+    """Build the response. It lists the live brokers and the leaders of the listed partitions, for clients to look up.
 
-    A node without a controller is cut off, and knows of nobody's being up: it names all.  A client that was told of
-    this node alone would forget the others, and ask nobody else for as long as the node is cut off.
+    A node without a controller is isolated and cannot tell which brokers are up, so it lists all of them. A client that
+    saw only this node would forget the others and stay with it for as long as it is isolated.
     """
     codec = message("MetadataResponse")
     broker = codec.structure("MetadataResponseBroker")
@@ -144,10 +143,10 @@ def _metadata_response(call: Call, topics: Sequence[Any]) -> Any:
 
 
 def _controller(call: Call, shown: Collection[int]) -> int:
-    """The node to send commands to: the leader of the metadata, where clients are told its address; else this node.
+    """Return the node to report as controller: the metadata leader if its address is listed, otherwise this node.
 
-    As in Kafka since KRaft, any broker takes them.  A client that is told of no controller, or of one whose address it
-    does not know, waits (librdkafka for minutes): a cluster that starts has a leader before that has registered.
+    As in Kafka since KRaft, any broker accepts commands. A client that gets no controller, or one without a known
+    address, waits (librdkafka for minutes). A starting cluster has a leader before that leader has registered.
     """
     backend = call.backend
     told = [node_id for node_id in sorted(backend.metadata.nodes) if node_id in shown]
@@ -160,7 +159,7 @@ CONTROLLERS: Final = 2
 
 
 def describe_cluster(call: Call) -> Any:
-    """DescribeCluster 0 to 2: the brokers that are up, and in version 2 on request the others, as fenced (KIP-1073)."""
+    """Handle DescribeCluster 0 to 2. Version 2 can also list the brokers that are down, as fenced (KIP-1073)."""
     codec = message("DescribeClusterResponse")
     backend, request = call.backend, call.request
     if request.endpoint_type != BROKERS:
@@ -191,18 +190,21 @@ def describe_cluster(call: Call) -> Any:
 
 
 async def init_producer_id(call: Call) -> Any:
-    """InitProducerId 0 to 5: a new producer id, epoch 0, for an idempotent producer; else its coordinator's answer."""
+    """Handle InitProducerId 0 to 5.
+
+    An idempotent producer gets a new ID with epoch 0. A transactional producer is passed to its coordinator.
+    """
     codec = message("InitProducerIdResponse")
     nothing = {"producer_id": -1, "producer_epoch": -1}
     if call.request.transactional_id is not None:
-        from seatrial.server.kafka.handlers.transactions import init_transactional_producer  # a node should listen soon
+        from seatrial.server.kafka.handlers.transactions import init_transactional_producer  # for a fast startup
 
         return await init_transactional_producer(call)
     if (call.request.producer_id < 0) != (call.request.producer_epoch < 0):
         return codec.new(error_code=ErrorCode.INVALID_REQUEST, **nothing)
-    try:  # an id that nobody gets does no harm
+    try:  # an unused ID is harmless
         result = await propose_again(call.backend, AllocateProducerIds(1), call.settings.metadata_timeout_ms / 1000)
     except Refused:
-        # The one error after which every client simply asks again, without looking for a coordinator first.
+        # This is the only error after which every client retries without first looking up a coordinator.
         return codec.new(error_code=ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, **nothing)
     return codec.new(producer_id=result.first_producer_id, producer_epoch=0)

@@ -1,8 +1,7 @@
-"""DescribeConfigs, AlterConfigs and IncrementalAlterConfigs: the settings of topics, brokers and consumer groups.
+"""Handlers for DescribeConfigs, AlterConfigs and IncrementalAlterConfigs of topics, brokers and groups.
 
-Rule: a resource is changed as a whole or not at all.  What a change leads to is checked as if it had been given when
-the topic was made; what a broker was started with cannot be changed while it runs.
-Knows nothing of what settings do.
+Invariant: each resource is changed atomically. The result of a change is validated as it would be at topic creation. A
+broker's startup settings cannot be changed while it runs.
 """
 
 from __future__ import annotations
@@ -43,7 +42,7 @@ GROUP: Final = 32
 
 
 class Operation(IntEnum):
-    """What IncrementalAlterConfigs does to one setting; the last two are for lists alone."""
+    """An IncrementalAlterConfigs operation. APPEND and SUBTRACT apply only to lists."""
 
     SET = 0
     DELETE = 1
@@ -66,12 +65,12 @@ ConfigCommand: TypeAlias = SetTopicConfigs | SetBrokerConfigs
 
 
 async def describe_configs(call: Call) -> Any:
-    """DescribeConfigs 1 to 4, of topics, of this broker and of consumer groups."""
+    """Handle DescribeConfigs 1 to 4 for topics, this broker and consumer groups."""
     results = []
     for number, resource in enumerate(call.request.resources, 1):
         results.append(_describe_one(call, resource))
         if number % DESCRIBED_A_TURN == 0:
-            await asyncio.sleep(0)  # each has dozens of settings, and others want to be served as well
+            await asyncio.sleep(0)  # each resource has dozens of configs, so yield to other requests
     return message("DescribeConfigsResponse").new(results=results)
 
 
@@ -105,7 +104,7 @@ def _describe_one(call: Call, resource: Any) -> Any:
 
 
 def _entries(call: Call, resource_type: int, name: str) -> list[ConfigEntry]:
-    """Raises Refused."""
+    """Return the configs of a resource. Raises Refused."""
     defaults = inherited(call.backend, call.settings)
     if resource_type == TOPIC:
         reason = refuse_name(name)
@@ -124,7 +123,7 @@ def _entries(call: Call, resource_type: int, name: str) -> list[ConfigEntry]:
 
 
 def _group(call: Call, group_id: str) -> Mapping[str, str]:
-    """What is set for a group, whether it is there or not.  Raises Refused."""
+    """Return the configs set for a group, whether or not it exists. Raises Refused."""
     if not group_id:
         raise Refused(ErrorCode.INVALID_REQUEST, "a group has a name")
     return call.backend.metadata.broker_configs.get(group_configs.kept_as(group_id), {})
@@ -150,13 +149,13 @@ def _refuse_other_types(resource_type: int) -> None:
 
 
 async def alter_configs(call: Call) -> Any:
-    """AlterConfigs 0 to 2: what is not named goes back to its default."""
+    """Handle AlterConfigs 0 to 2. Configs that the request omits revert to their defaults."""
     named = [[Change(c.name, Operation.SET, c.value) for c in resource.configs] for resource in call.request.resources]
     return await _alter(call, "AlterConfigsResponse", named, replaces=True)
 
 
 async def incremental_alter_configs(call: Call) -> Any:
-    """IncrementalAlterConfigs 0 and 1 (KIP-339)."""
+    """Handle IncrementalAlterConfigs 0 and 1 (KIP-339)."""
     named = [
         [Change(c.name, c.config_operation, c.value) for c in resource.configs] for resource in call.request.resources
     ]
@@ -185,7 +184,7 @@ async def _alter(call: Call, response: str, named: Sequence[Sequence[Change]], *
 
 
 def _plan(call: Call, kind: int, name: str, changes: Sequence[Change], replaces: bool) -> ConfigCommand:
-    """The command that changes one resource.  Raises Refused."""
+    """Return the command that changes one resource. Raises Refused."""
     if kind == TOPIC:
         topic = known_topic(call.backend, name)
         values = _values(changes, topic.configs, TOPIC_CONFIGS)
@@ -214,7 +213,7 @@ def _plan(call: Call, kind: int, name: str, changes: Sequence[Change], replaces:
 
 
 def _values(changes: Sequence[Change], before: Mapping[str, str], known: Mapping[str, Known]) -> dict[str, str | None]:
-    """What each setting becomes; None: its default.  Raises Refused."""
+    """Return the new value of each config, with None for the default. Raises Refused."""
     values: dict[str, str | None] = {}
     for change in changes:
         name = change.name
@@ -222,7 +221,7 @@ def _values(changes: Sequence[Change], before: Mapping[str, str], known: Mapping
             raise Refused(ErrorCode.INVALID_REQUEST, f"the request changes {name} more than once")
         value = change.value
         if change.operation == Operation.DELETE:
-            if name in known:  # what there is not need not be taken away
+            if name in known:  # deleting an unknown config is a no-op
                 values[name] = None
             continue
         if change.operation == Operation.SET and value is None:
@@ -231,7 +230,7 @@ def _values(changes: Sequence[Change], before: Mapping[str, str], known: Mapping
             value = _edited_list(change, before, known)
         reason = refuse_config(name, value, known)
         if reason is not None:
-            of_broker = known is DYNAMIC_BROKER_CONFIGS  # for which Kafka has another word
+            of_broker = known is DYNAMIC_BROKER_CONFIGS  # Kafka uses another error code for brokers
             raise Refused(ErrorCode.INVALID_REQUEST if of_broker else ErrorCode.INVALID_CONFIG, reason)
         values[name] = value
     return values

@@ -1,6 +1,6 @@
-"""ConsumerGroupHeartbeat and ConsumerGroupDescribe (KIP-848): from the wire to a group and back.
+"""Handlers for ConsumerGroupHeartbeat and ConsumerGroupDescribe (KIP-848).
 
-Rule: what no group would take is refused here, with Kafka's errors; clients give up at most of them.
+Requests that are invalid for any group are rejected here with Kafka's error codes. Clients treat most as fatal.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from seatrial.server.kafka.protocol.codec import message
 from seatrial.server.kafka.protocol.errors import ErrorCode
 from seatrial.server.state.consumer_groups import ConsumerRecord, OwnedPartition
 
-OWN_MEMBER_ID_SINCE: Final = 1  # of ConsumerGroupHeartbeat (KIP-1082)
+OWN_MEMBER_ID_SINCE: Final = 1  # ConsumerGroupHeartbeat version (KIP-1082)
 CLASSIC_MEMBER: Final = 0  # member types (KIP-1099)
 CONSUMER_MEMBER: Final = 1
 
@@ -32,7 +32,7 @@ CONSUMER_MEMBER: Final = 1
 
 
 def consumer_group_heartbeat(call: Call) -> Any:
-    """ConsumerGroupHeartbeat 0 and 1; answered when what it changed is replicated."""
+    """Handle ConsumerGroupHeartbeat 0 and 1. The response is sent when its changes are replicated."""
     request = call.request
     refused = _refuse(call)
     if refused is not None:
@@ -70,7 +70,7 @@ def consumer_group_heartbeat(call: Call) -> Any:
 
 
 def _refuse(call: Call) -> BeatResult | None:
-    """What is wrong with the request, whatever the group is."""
+    """Return the error result if the request is invalid regardless of the group's state."""
     request, text = call.request, None
     epoch, is_joining = request.member_epoch, request.member_epoch == JOINING
     names, pattern, owned = request.subscribed_topic_names, request.subscribed_topic_regex, request.topic_partitions
@@ -135,7 +135,7 @@ def _beaten(result: BeatResult) -> Any:
 
 
 async def consumer_group_describe(call: Call) -> Any:
-    """ConsumerGroupDescribe 0 and 1; tools ask for groups of the classic one by DescribeGroups."""
+    """Handle ConsumerGroupDescribe 0 and 1. Tools use DescribeGroups for classic groups."""
     names = call.request.group_ids
     views = await asyncio.gather(*(read_group(call, group_id) for group_id in names))
     described = [_described(call, group_id, view) for group_id, view in zip(names, views, strict=True)]
@@ -179,7 +179,7 @@ def _member(call: Call, consumers: ConsumersView, member: ConsumerRecord) -> Any
 
 
 def _assignment(call: Call, partitions: Collection[OwnedPartition]) -> Any:
-    """Of topics that there still are."""
+    """Build an assignment, omitting topics that no longer exist."""
     codec = message("ConsumerGroupDescribeResponse")
     topic, found = codec.structure("TopicPartitions"), []
     for topic_id, numbers in _by_topic(partitions).items():

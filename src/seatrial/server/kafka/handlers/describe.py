@@ -1,7 +1,6 @@
-"""DescribeTopicPartitions and DescribeLogDirs: what current console tools ask of a cluster to show it.
+"""Handlers for DescribeTopicPartitions and DescribeLogDirs, which current console tools use.
 
-Rule: what is told is what this node knows now; long answers are cut, and say where they go on.
-Knows nothing of files: a broker has one directory, whatever is in it.
+Responses reflect this node's current view. Long ones are paginated with a cursor. A broker has one log directory.
 """
 
 from __future__ import annotations
@@ -17,13 +16,13 @@ from seatrial.server.kafka.metadata_cache import partition_fields
 from seatrial.server.kafka.protocol.codec import message
 from seatrial.server.kafka.protocol.errors import ErrorCode
 
-# Replicas that could lead though they are not in sync (KIP-966): there are none, and Java's client takes no null here.
+# There are no eligible leader replicas (KIP-966), and the Java client does not accept null here.
 _NO_ELR: Final[Mapping[str, Any]] = {"eligible_leader_replicas": (), "last_known_elr": ()}
-PARTITIONS_MAX: Final = 2_000  # of one answer, as Kafka's max.request.partition.size.limit
+PARTITIONS_MAX: Final = 2_000  # per response, like Kafka's max.request.partition.size.limit
 
 
 def describe_topic_partitions(call: Call) -> Any:
-    """DescribeTopicPartitions 0 (KIP-966): topics by name, from a cursor on, until the answer is full."""
+    """Handle DescribeTopicPartitions 0 (KIP-966): list topics in name order from the cursor up to the limit."""
     codec = message("DescribeTopicPartitionsResponse")
     request, topics = call.request, call.backend.metadata.topics
     names = {topic.name for topic in request.topics} or {name for name in topics if name not in INTERNAL_TOPICS}
@@ -66,7 +65,7 @@ def _unknown(name: str) -> Any:
 
 
 def describe_log_dirs(call: Call) -> Any:
-    """DescribeLogDirs 1 to 5: how many bytes of records each partition here holds."""
+    """Handle DescribeLogDirs 1 to 5: report the size of each local partition's records."""
     codec = message("DescribeLogDirsResponse")
     partition_result = codec.structure("DescribeLogDirsPartition")
     topic_result = codec.structure("DescribeLogDirsTopic")

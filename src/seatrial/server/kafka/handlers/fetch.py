@@ -1,11 +1,12 @@
-"""Fetch: read committed batches, and wait for more where there are too few (long poll).
+"""The Fetch handler. It reads committed batches and long-polls if there is too little data.
 
-Rule: one request has one deadline however many partitions it names.  Nothing beyond the high watermark of the replica
-asked is ever shown, on a leader or on a follower (KIP-392), and to `read_committed` nothing beyond its last stable
-offset; which transactions were aborted is told as of the answer.  What is shown is as fresh as the client demands, and
-on a follower as the broker does; a replica of which nobody vouches for that in time sends the client away.  The first
-partition that has data gives at least one whole batch, also over the client's limits (KIP-74).
-Knows nothing of how batches are stored.
+Invariants:
+- A request has one deadline, however many partitions it lists.
+- Neither a leader nor a follower (KIP-392) returns data beyond its high watermark, or beyond its last stable offset
+  for `read_committed`. The list of aborted transactions is current as of the response.
+- The data is as fresh as the client requires, and on a follower as the broker requires. A replica that cannot confirm
+  this in time redirects the client or returns an error.
+- The first partition with data returns at least one whole batch, even above the client's limits (KIP-74).
 """
 
 from __future__ import annotations
@@ -48,10 +49,10 @@ def serve(
     version: int,
     reply: Reply,
 ) -> list[Sendable] | asyncio.Future[list[Sendable]]:
-    """The answer, or its future where the request has to wait.  Raises MalformedMessage."""
+    """Return the response, or a future of it if the request has to wait. Raises MalformedMessage."""
     request = decode_request(data, position, version)
     if request.session_epoch > 0:
-        # No sessions are ever given out (session id 0 in every answer), so this one is another broker's.
+        # This broker never creates fetch sessions (it always returns ID 0), so the session is another broker's.
         return reply(encode_response([], version, error=ErrorCode.FETCH_SESSION_ID_NOT_FOUND))
     attempt = _Attempt(backend, settings, client, request, version)
     attempt.read(final=request.max_wait_ms <= 0)
@@ -61,10 +62,11 @@ def serve(
 
 
 class _Attempt:
-    """One pass over the partitions of a request; read again as often as it takes.
+    """A repeatable pass over the partitions of a request.
 
-    is_patient: a leader that is not there may yet be elected, and one that has not vouched yet may do so.
-    needs_patience: the last pass met such a partition.
+    Attributes:
+        is_patient: Whether the request still waits for a leader to be elected or to confirm freshness.
+        needs_patience: Whether the last pass found a partition that needs such a wait.
     """
 
     __slots__ = (
@@ -104,11 +106,11 @@ class _Attempt:
             self._is_clear = True
         except BadDemand:
             self._demanded_us, self._is_clear = None, False
-        self._led: set[PartitionBackend] = set()  # that this node led when the request came
-        self._preferred: dict[PartitionBackend, int] = {}  # decided once a request
+        self._led: set[PartitionBackend] = set()  # partitions that this node led during the request
+        self._preferred: dict[PartitionBackend, int] = {}  # decided once per request
         self.request = request
         self.answers: list[tuple[TopicFetch, list[PartitionData]]] = []
-        self.replicas: list[PartitionBackend] = []  # whose changes are worth another attempt
+        self.replicas: list[PartitionBackend] = []  # a change to one of these triggers another pass
         self.is_complete = False
         self.is_patient = True
         self.needs_patience = False
@@ -119,7 +121,7 @@ class _Attempt:
         return self._settings.leader_patience_ms / 1000
 
     def read(self, *, final: bool) -> None:
-        """Fill `answers`.  `final`: the deadline has passed, so what is not there by now is told."""
+        """Fill `answers`. `final` means that the deadline has passed, so pending conditions become errors."""
         request = self.request
         budget = max(min(request.max_bytes, self._settings.fetch_max_bytes), 0)
         total = 0
@@ -166,7 +168,7 @@ class _Attempt:
             except LogUnreadable:
                 return self._without_records(wanted, replica, ErrorCode.KAFKA_STORAGE_ERROR)
             if size > limit and not is_first:
-                records, size = (), 0  # a whole batch over the limit is for the first partition with data alone
+                records, size = (), 0  # only the first partition with data may exceed the limit
             if records and self.request.read_committed:
                 aborted = replica.aborted(wanted.offset, end)
         return PartitionData(
@@ -182,7 +184,7 @@ class _Attempt:
         )
 
     def _end_of(self, replica: PartitionBackend) -> int:
-        """How far the client may read."""
+        """Return the offset up to which the client may read."""
         return replica.last_stable_offset if self.request.read_committed else replica.high_watermark
 
     def _without_records(
@@ -238,19 +240,19 @@ class _Attempt:
         if wanted.offset < replica.log_start_offset:
             return ErrorCode.OFFSET_OUT_OF_RANGE
         if replica.leader_id < 0 and wanted.offset >= self._end_of(replica):
-            # A follower that has lost its leader will hear of nothing new: let the client look for another, unless
-            # somebody is elected in a moment.
+            # A follower without a leader receives nothing new. Make the client look for another node unless a leader is
+            # elected shortly.
             self.needs_patience = True
             return ErrorCode.NOT_LEADER_OR_FOLLOWER if final or not self.is_patient else ErrorCode.NONE
         if wanted.offset > replica.high_watermark and final and replica.is_established and not replica.is_catching_up:
-            # Elsewhere the offset may well exist: a follower, or a new leader, may show less than was shown before.
+            # In other states the offset may exist, because a follower or a new leader can lag behind earlier reads.
             return ErrorCode.OFFSET_OUT_OF_RANGE
         return ErrorCode.NONE
 
-    # ---- how fresh it is -------------------------------------------------------------------------------------------
+    # ---- freshness -------------------------------------------------------------------------------------------------
 
     def _is_fresh(self, replica: PartitionBackend) -> bool:
-        """Whether it shows all that it has to; if not, it is on its way to."""
+        """Return whether the replica is fresh enough. If it is not, request a confirmation."""
         bound_us = self._demanded_us
         if bound_us is None:
             bound_us = 0 if replica.is_leader else self._settings.follower_staleness_max_ms * 1000
@@ -266,7 +268,7 @@ class _Attempt:
         return True
 
     def _not_vouched(self, replica: PartitionBackend, wanted: PartitionFetch, final: bool) -> PartitionData:
-        """What is told of a partition that does not show enough, or not yet."""
+        """Return the result for a partition whose freshness is not confirmed."""
         self.needs_patience = True
         if self.is_patient or not final:
             self._waits = True
@@ -293,7 +295,7 @@ class _Attempt:
         return Limits(lag_s=most_ms / 1000) if most_ms else Limits()
 
     def _preferred_replica(self, replica: PartitionBackend, offset: int) -> int:
-        """Where the client should read instead of at this leader; -1 where it should stay."""
+        """Return the node that the client should read from instead of this leader, or -1 if it should stay."""
         settings, rack = self._settings, self.request.rack
         if not replica.is_leader or not settings.fetch_from_followers or self._version < _PREFERRED_REPLICA_FROM:
             return -1
@@ -303,7 +305,7 @@ class _Attempt:
         if decided is None:
             client, me = self._client.peer, self._backend.node_id
             if rack and not settings.spread_readers and self._is_in(rack):
-                # As `preferred_replica` would say, and what most fetches of such consumers come to.
+                # Fast path for the common case. `preferred_replica` would give the same result.
                 replica.reader_told(client, me)
                 self._preferred[replica] = -1
                 return -1
@@ -341,9 +343,10 @@ class _Attempt:
 
 
 class _PendingFetch:
-    """A request that waits: read again at each change of one of its partitions, answered at the deadline at latest.
+    """A waiting request. It is retried when one of its partitions changes and completed by its deadline.
 
-    Only a partition that needs its leader's word, or a leader, can make that later, by what is left of our patience.
+    Only a partition that needs a leader or a freshness confirmation extends the deadline, by the remainder of
+    `leader_patience_ms`.
     """
 
     __slots__ = ("_attempt", "_is_late", "_patience", "_reply", "_timer", "_watched", "future")
@@ -354,7 +357,7 @@ class _PendingFetch:
         self._reply = reply
         self._is_late = False
         self.future: asyncio.Future[list[Sendable]] = loop.create_future()
-        self.future.add_done_callback(self._stop)  # also when the connection is gone and its owner cancels it
+        self.future.add_done_callback(self._stop)  # also runs if a closed connection cancels the future
         delay = min(attempt.request.max_wait_ms, _MAX_WAIT_MS) / 1000
         self._timer = loop.call_later(max(delay, 0), self._late)
         self._patience: asyncio.TimerHandle | None = None

@@ -1,9 +1,7 @@
-"""FindCoordinator: which node a group's members, or a transactional producer, have to talk to.
+"""The FindCoordinator handler, for consumer groups and transactional producers.
 
-Rule: the topic that holds the groups is made when a group is first asked for, and likewise that of transactions: a
-cluster without them pays nothing for them.  A leader that is not known yet is waited for, but not for long: there are
-clients that ask again at once, and others that ask again after half a second.
-Knows nothing of groups and transactions.
+The internal topics for groups and transactions are created on first use, so a cluster without them has no overhead. The
+handler waits briefly for an unknown leader, because some clients retry immediately and others only after half a second.
 """
 
 from __future__ import annotations
@@ -24,13 +22,13 @@ from seatrial.server.kafka.transaction_backend import TransactionBackend
 GROUP: Final = 0  # key types
 TRANSACTION: Final = 1
 _NOWHERE: Final = {"node_id": -1, "host": "", "port": -1}
-WAIT_S: Final = 0.2  # for a leader, as long as an election takes
-FIRST_WAIT_S: Final = 2.0  # and for the first one
+WAIT_S: Final = 0.2  # wait for a leader, about one election
+FIRST_WAIT_S: Final = 2.0  # wait for a new topic's first leader
 LOOK_S: Final = 0.01
 
 
 def find_coordinator(call: Call) -> Any:
-    """FindCoordinator 0 to 6: the node that leads the shard of a group or of a transactional id."""
+    """Handle FindCoordinator 0 to 6: return the node that leads the shard of a group or transactional ID."""
     coordinators = _asked_for(call)
     if coordinators is None:
         return _found(call)

@@ -1,7 +1,6 @@
-"""DescribeGroups, ListGroups, DeleteGroups: groups as an administrator sees them.
+"""Handlers for DescribeGroups, ListGroups and DeleteGroups.
 
-Rule: each group is described by its own coordinator alone; a node lists the groups that it coordinates.
-Knows nothing of what members do.
+Only a group's own coordinator describes it. A node lists the groups that it coordinates.
 """
 
 from __future__ import annotations
@@ -17,18 +16,18 @@ from seatrial.server.kafka.handlers.classic_groups import ready_coordinator_of
 from seatrial.server.kafka.protocol.codec import message
 from seatrial.server.kafka.protocol.errors import ErrorCode
 
-NOT_FOUND_SINCE: Final = 6  # of DescribeGroups (KIP-1043): before, an unknown group is a dead one
+NOT_FOUND_SINCE: Final = 6  # DescribeGroups version (KIP-1043); earlier ones report an unknown group as dead
 
 
 async def describe_groups(call: Call) -> Any:
-    """DescribeGroups 0 to 6."""
+    """Handle DescribeGroups 0 to 6."""
     views = await asyncio.gather(*(read_group(call, group_id) for group_id in call.request.groups))
     described = [_described(call, group_id, view) for group_id, view in zip(call.request.groups, views, strict=True)]
     return message("DescribeGroupsResponse").new(groups=described)
 
 
 async def read_group(call: Call, group_id: str) -> GroupView | ErrorCode:
-    """The group as it is, wherever that has to be asked."""
+    """Return the group's current state from its coordinator on this node, or an error code."""
     found = await ready_coordinator_of(call, group_id)
     return found if isinstance(found, ErrorCode) else await found.read(group_id)
 
@@ -37,7 +36,7 @@ def _described(call: Call, group_id: str, view: GroupView | ErrorCode) -> Any:
     codec = message("DescribeGroupsResponse")
     group = codec.structure("DescribedGroup")
     if isinstance(view, GroupView) and view.consumers is not None:
-        view = ErrorCode.GROUP_ID_NOT_FOUND  # tools ask for it by ConsumerGroupDescribe
+        view = ErrorCode.GROUP_ID_NOT_FOUND  # tools use ConsumerGroupDescribe for it
     if view == ErrorCode.GROUP_ID_NOT_FOUND:
         if call.version < NOT_FOUND_SINCE:
             return group(group_id=group_id, group_state=GroupState.DEAD.value)
@@ -46,7 +45,7 @@ def _described(call: Call, group_id: str, view: GroupView | ErrorCode) -> Any:
     if isinstance(view, ErrorCode):
         return group(group_id=group_id, error_code=view)
     member = codec.structure("DescribedGroupMember")
-    # Before everybody has an assignment, what is there is half of two generations.
+    # Until every member has an assignment, the data is a mix of two generations.
     is_settled = view.state == GroupState.STABLE
     return group(
         group_id=group_id,
@@ -69,7 +68,7 @@ def _described(call: Call, group_id: str, view: GroupView | ErrorCode) -> Any:
 
 
 def list_groups(call: Call) -> Any:
-    """ListGroups 0 to 5: those of this node, by state and type where asked (KIP-518, KIP-848)."""
+    """Handle ListGroups 0 to 5: list this node's groups, optionally by state and type (KIP-518, KIP-848)."""
     codec = message("ListGroupsResponse")
     listed = codec.structure("ListedGroup")
     states = {state.lower() for state in call.request.states_filter or ()}
@@ -88,7 +87,7 @@ def list_groups(call: Call) -> Any:
 
 
 async def delete_groups(call: Call) -> Any:
-    """DeleteGroups 0 to 2: groups without members, and their offsets."""
+    """Handle DeleteGroups 0 to 2: delete empty groups and their offsets."""
     codec = message("DeleteGroupsResponse")
     result = codec.structure("DeletableGroupResult")
     names = call.request.groups_names

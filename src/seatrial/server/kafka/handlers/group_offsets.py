@@ -1,8 +1,7 @@
-"""OffsetCommit, TxnOffsetCommit, OffsetFetch, OffsetDelete: how far groups have read.
+"""Handlers for OffsetCommit, TxnOffsetCommit, OffsetFetch and OffsetDelete.
 
-Rule: a committed offset belongs to a topic and not to its name: it is not shown for a later topic that has the same
-name, and before that is decided this node makes sure that its metadata is not the older one of the two.
-Knows nothing of how offsets are kept.
+Invariant: a committed offset belongs to a topic ID, so it is not returned for a later topic with the same name. Before
+this node omits such an offset, it confirms that its own metadata is current.
 """
 
 from __future__ import annotations
@@ -21,16 +20,16 @@ from seatrial.server.kafka.protocol.errors import ErrorCode
 from seatrial.server.state.groups import OffsetRecord, TopicPartition
 from seatrial.server.state.transactions import Pair, Participant
 
-MEMBER_EPOCH_SINCE: Final = 9  # versions of OffsetCommit (KIP-848)
-MANY_GROUPS_SINCE: Final = 8  # versions of OffsetFetch
-TOPIC_IDS_SINCE: Final = 10  # of both: topics by id alone (KIP-848)
+MEMBER_EPOCH_SINCE: Final = 9  # OffsetCommit version (KIP-848)
+MANY_GROUPS_SINCE: Final = 8  # OffsetFetch version
+TOPIC_IDS_SINCE: Final = 10  # version of both APIs that identifies topics by ID only (KIP-848)
 TXN_RESPONSE: Final = "TxnOffsetCommitResponse"
-ABORTABLE_SINCE: Final = 4  # versions of TxnOffsetCommit (KIP-890)
-JOINS_SINCE: Final = 5  # the group joins the transaction by itself
+ABORTABLE_SINCE: Final = 4  # TxnOffsetCommit version (KIP-890)
+JOINS_SINCE: Final = 5  # the group is added to the transaction implicitly
 TOP_LEVEL_ERROR_SINCE: Final = 2
 Offsets: TypeAlias = Mapping[TopicPartition, OffsetRecord | None]
-CONSUMER: Final = "consumer"  # the protocol type of groups whose members say which topics they read
-_VERSION: Final = struct.Struct(">hi")  # of a consumer's metadata: its version, how many topics it names
+CONSUMER: Final = "consumer"  # the protocol type of groups whose members declare their subscriptions
+_VERSION: Final = struct.Struct(">hi")  # start of a consumer's metadata: version, number of topics
 _LENGTH: Final = struct.Struct(">h")
 
 
@@ -38,7 +37,7 @@ _LENGTH: Final = struct.Struct(">h")
 
 
 def offset_commit(call: Call) -> Any | Coroutine[Any, Any, Any]:
-    """OffsetCommit 2 to 10; answered when it is replicated."""
+    """Handle OffsetCommit 2 to 10. The response is sent when the offsets are replicated."""
     request = call.request
     if call.version >= TOPIC_IDS_SINCE:
         _name_topics(call, request.topics)
@@ -65,7 +64,7 @@ def offset_commit(call: Call) -> Any | Coroutine[Any, Any, Any]:
 
 
 async def txn_offset_commit(call: Call) -> Any:
-    """TxnOffsetCommit 0 to 5: offsets that count when the producer's transaction is committed."""
+    """Handle TxnOffsetCommit 0 to 5. The offsets take effect when the producer's transaction commits."""
     request = call.request
     found = await ready_coordinator_of(call, request.group_id)
     if isinstance(found, ErrorCode):
@@ -93,9 +92,9 @@ async def txn_offset_commit(call: Call) -> Any:
 
 
 def _told(call: Call, error: ErrorCode) -> ErrorCode:
-    """What the transaction's coordinator says, in the words that clients expect of TxnOffsetCommit."""
+    """Map a coordinator's error to the code that clients expect from TxnOffsetCommit."""
     if error in (ErrorCode.CONCURRENT_TRANSACTIONS, ErrorCode.COORDINATOR_NOT_AVAILABLE):
-        return ErrorCode.COORDINATOR_LOAD_IN_PROGRESS  # they repeat it, and do not look for the group elsewhere
+        return ErrorCode.COORDINATOR_LOAD_IN_PROGRESS  # clients retry without looking up the coordinator
     if error == ErrorCode.PRODUCER_FENCED:
         return ErrorCode.INVALID_PRODUCER_EPOCH
     if error == ErrorCode.STALE_MEMBER_EPOCH:
@@ -106,14 +105,14 @@ def _told(call: Call, error: ErrorCode) -> ErrorCode:
 
 
 def _name_topics(call: Call, topics: Sequence[Any]) -> None:
-    """Of topics that are asked for by id; None: nobody has it, or it is too new to be known here."""
+    """Fill in the names of topics requested by ID. The name is None if the ID does not exist or is too new."""
     for topic in topics:
         known = call.backend.metadata.topic_by_id(topic.topic_id)
         topic.name = None if known is None else known.name
 
 
 def _sorted_out(call: Call) -> tuple[list[NewOffset], dict[TopicPartition, ErrorCode]]:
-    """What is to be committed, and what cannot be."""
+    """Split the request into the offsets to commit and the errors of rejected partitions."""
     offsets: list[NewOffset] = []
     refused: dict[TopicPartition, ErrorCode] = {}
     for topic in call.request.topics:
@@ -132,7 +131,7 @@ def _sorted_out(call: Call) -> tuple[list[NewOffset], dict[TopicPartition, Error
 
 
 async def _look_again(call: Call, refused: dict[TopicPartition, ErrorCode]) -> None:
-    """A topic that is not known here may only be new: then the client is to try again, and not to give up."""
+    """Make the errors for unknown topics retriable if the topic may only be too new for this node."""
     is_current = await call.backend.groups.metadata_is_current()
     topics = call.backend.metadata.topics
     for name, index in refused:
@@ -165,7 +164,7 @@ def _committed(
 
 
 def _id_of(topic: Any) -> Mapping[str, bytes]:
-    """For an answer about a topic; requests of transactions have no ids."""
+    """Return the topic ID field for a response. Transactional requests have no topic IDs."""
     return {"topic_id": topic.topic_id} if hasattr(topic, "topic_id") else {}
 
 
@@ -173,7 +172,7 @@ def _id_of(topic: Any) -> Mapping[str, bytes]:
 
 
 async def offset_fetch(call: Call) -> Any:
-    """OffsetFetch 1 to 10: what was committed last, by linearizable reads; nothing (-1) where nothing was."""
+    """Handle OffsetFetch 1 to 10: return the last committed offsets by a linearizable read, or -1 if none."""
     request = call.request
     if call.version < MANY_GROUPS_SINCE:
         return _fetched_one(call, await _read_offsets(call, request.group_id, request.topics))
@@ -200,9 +199,9 @@ async def offset_fetch(call: Call) -> Any:
 async def _read_offsets(
     call: Call, group_id: str, topics: Sequence[Any] | None, member: tuple[str | None, int] = (None, -1)
 ) -> Offsets | ErrorCode:
-    """All offsets of the group that belong to a topic that there still is; at least those of `topics` (None: all).
+    """Return the group's offsets for existing topics, covering at least `topics` (None for all).
 
-    None in the place of one that depends on an open transaction, where the client asks for stable ones.
+    If the client requires stable offsets, an offset that depends on an open transaction is None.
     """
     groups = call.backend.groups
     found = await ready_coordinator_of(call, group_id)
@@ -231,7 +230,7 @@ async def _read_offsets(
 
 
 def _refuse_fetch(view: GroupView, member_id: str | None, epoch: int) -> ErrorCode:
-    """A member of the consumer protocol that names itself has to know its epoch."""
+    """Check that a consumer protocol member that identifies itself has the current epoch."""
     if view.consumers is None or (member_id is None and epoch < 0):
         return ErrorCode.NONE
     member = view.consumers.members.get(member_id or "")
@@ -241,7 +240,7 @@ def _refuse_fetch(view: GroupView, member_id: str | None, epoch: int) -> ErrorCo
 
 
 def _fetched(call: Call, topics: Sequence[Any] | None, offsets: Offsets, structure: str) -> list[Any]:
-    """One result for each partition asked for; for each that has an offset where all were."""
+    """Return a result for each requested partition, or for each one with an offset if `topics` is None."""
     codec = message("OffsetFetchResponse")
     topic_result = codec.structure(structure)
     result = codec.structure(structure.replace("Topic", "Partition"))
@@ -279,13 +278,13 @@ def _fetched(call: Call, topics: Sequence[Any] | None, offsets: Offsets, structu
 
 
 def _fetched_one(call: Call, offsets: Offsets | ErrorCode) -> Any:
-    """The answer about one group, before version 8."""
+    """Build the single-group response of versions before 8."""
     codec = message("OffsetFetchResponse")
     topics = call.request.topics
     if not isinstance(offsets, ErrorCode):
         return codec.new(topics=_fetched(call, topics, offsets, "OffsetFetchResponseTopic"))
-    # The error stands at each partition as well, unlike in Kafka: aiokafka looks at no other, takes a partition that is
-    # not named for one without a commit, and begins it anew at its end or its beginning.
+    # Unlike Kafka, also set the error on each partition. aiokafka checks only those errors, treats a missing partition
+    # as having no commit, and resets it to its end or beginning.
     refused = _fetched(call, topics or (), {}, "OffsetFetchResponseTopic")
     for topic in refused:
         for partition in topic.partitions:
@@ -298,7 +297,7 @@ def _fetched_one(call: Call, offsets: Offsets | ErrorCode) -> Any:
 
 
 async def offset_delete(call: Call) -> Any:
-    """OffsetDelete 0 (KIP-496): not of topics that a member reads just now."""
+    """Handle OffsetDelete 0 (KIP-496). Offsets of topics that a member subscribes to cannot be deleted."""
     codec = message("OffsetDeleteResponse")
     request = call.request
     wanted = [(topic.name, p.partition_index) for topic in request.topics for p in topic.partitions]
@@ -343,7 +342,7 @@ def _refuse_delete(call: Call, view: GroupView, key: TopicPartition, subscribed:
 
 
 def subscribed_topics(members: Sequence[MemberView]) -> set[str] | None:
-    """The topics that these consumers say they read (`ConsumerProtocolSubscription`); None: it cannot be told."""
+    """Return the topics in the members' `ConsumerProtocolSubscription`, or None if it cannot be parsed."""
     found: set[str] = set()
     for member in members:
         data = member.metadata

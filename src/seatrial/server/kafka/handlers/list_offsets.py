@@ -1,9 +1,8 @@
-"""ListOffsets and OffsetForLeaderEpoch: where a partition begins and ends, and what stands at a time.
+"""Handlers for ListOffsets and OffsetForLeaderEpoch.
 
-Rule: only a leader answers, and only once its high watermark covers all that was ever acknowledged; before that the
-answer is an error that clients retry, never an offset that may be too low.  A debugging consumer (replica id -2) may
-ask any replica, and gets what that replica knows.
-Knows nothing of how offsets are found.
+Invariant: only a leader responds, and only once its high watermark covers every acknowledged record. Before that it
+returns a retriable error, never an offset that may be too low. A debugging consumer (replica ID -2) may query any
+replica and gets that replica's view.
 """
 
 from __future__ import annotations
@@ -17,18 +16,18 @@ from seatrial.server.kafka.protocol.codec import message
 from seatrial.server.kafka.protocol.errors import ErrorCode
 
 READ_COMMITTED: Final = 1  # isolation level
-DEBUGGING_CONSUMER: Final = -2  # the replica id of one that reads from any replica
+DEBUGGING_CONSUMER: Final = -2  # the replica ID of a consumer that may query any replica
 LATEST: Final = -1
 EARLIEST: Final = -2
 MAX_TIMESTAMP: Final = -3  # since version 7
-EARLIEST_LOCAL: Final = -4  # since version 8; nothing is tiered here, so it is the earliest
-LATEST_TIERED: Final = -5  # since version 9; nothing is tiered here, so there is none
+EARLIEST_LOCAL: Final = -4  # since version 8; same as EARLIEST, because there is no tiered storage
+LATEST_TIERED: Final = -5  # since version 9; never found, because there is no tiered storage
 EARLIEST_TO_TIER: Final = -6  # since version 11; likewise
 _SINCE: Final = {MAX_TIMESTAMP: 7, EARLIEST_LOCAL: 8, LATEST_TIERED: 9, EARLIEST_TO_TIER: 11}
 
 
 def list_offsets(call: Call) -> Any:
-    """ListOffsets 1 to 11."""
+    """Handle ListOffsets 1 to 11."""
     codec = message("ListOffsetsResponse")
     topic_result = codec.structure("ListOffsetsTopicResponse")
     return codec.new(
@@ -63,7 +62,7 @@ def _list_one(call: Call, topic: str, wanted: Any) -> Any:
 
 
 def _offset_at(replica: PartitionBackend, timestamp: int, end: int) -> tuple[int, int]:
-    """(offset, timestamp); -1 for what is not known, as for the two ends of the log, or is not before `end`."""
+    """Return (offset, timestamp), or (-1, -1) if there is no match before `end`. The log's ends have timestamp -1."""
     if timestamp == LATEST:
         return end, -1
     if timestamp in (EARLIEST, EARLIEST_LOCAL):
@@ -75,7 +74,7 @@ def _offset_at(replica: PartitionBackend, timestamp: int, end: int) -> tuple[int
 
 
 def _asked_replica(call: Call, topic: str, index: int, epoch: int) -> PartitionBackend | ErrorCode:
-    """The replica that is to answer, or why this node does not."""
+    """Return the replica that should respond, or the error code if this node must not."""
     found = local_partition(call.backend, topic, index)
     if isinstance(found, ErrorCode):
         return found
@@ -85,7 +84,7 @@ def _asked_replica(call: Call, topic: str, index: int, epoch: int) -> PartitionB
 
 
 def offset_for_leader_epoch(call: Call) -> Any:
-    """OffsetForLeaderEpoch 2 to 4 (KIP-101, KIP-320): a client asks whether what it has read is still the log."""
+    """Handle OffsetForLeaderEpoch 2 to 4, which clients use to detect log truncation (KIP-101, KIP-320)."""
     codec = message("OffsetForLeaderEpochResponse")
     topic_result = codec.structure("OffsetForLeaderTopicResult")
     return codec.new(

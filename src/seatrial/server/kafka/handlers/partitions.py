@@ -1,9 +1,8 @@
-"""CreatePartitions, DeleteRecords, ElectLeaders: what is done to partitions that clients use.
+"""Handlers for CreatePartitions, DeleteRecords and ElectLeaders.
 
-Rule: partitions are only ever added, with the number of replicas that the first one has.  Records are deleted by an
-entry of the partition's own log, so on every replica at the same place.  An election is done when the preferred replica
-leads, as far as this node can see.
-Knows nothing of where replicas are, which is `reassignment_requests`.
+Partitions are only ever added, with the replication factor of the first one. Records are deleted by an entry in the
+partition's own log, so every replica deletes at the same position. An election is complete when this node sees the
+preferred replica as the leader.
 """
 
 from __future__ import annotations
@@ -23,18 +22,18 @@ from seatrial.server.kafka.protocol.codec import message
 from seatrial.server.kafka.protocol.errors import ErrorCode
 from seatrial.server.state.metadata import AddPartitions, ElectPreferred, Topic
 
-HIGH_WATERMARK: Final = -1  # as the offset of DeleteRecords: all that there is
+HIGH_WATERMARK: Final = -1  # as a DeleteRecords offset: delete everything
 PREFERRED: Final = 0  # election types
 UNCLEAN: Final = 1
-ELECTION_WAIT_S: Final = 5.0  # a transfer that has not happened by then will not
+ELECTION_WAIT_S: Final = 5.0  # a leadership transfer that takes longer has failed
 LOOK_S: Final = 0.01
 
 
-# ---- more partitions -----------------------------------------------------------------------------------------------
+# ---- creating partitions -------------------------------------------------------------------------------------------
 
 
 async def create_partitions(call: Call) -> Any:
-    """CreatePartitions 0 to 3."""
+    """Handle CreatePartitions 0 to 3."""
     named = Counter(topic.name for topic in call.request.topics)
     once = {topic.name: topic for topic in call.request.topics}.values()
     results = [_enlarge(call, topic, is_repeated=named[topic.name] > 1) for topic in once]
@@ -82,11 +81,11 @@ def _plan(call: Call, topic: Topic, wanted: Any) -> AddPartitions:
     return AddPartitions(topic.topic_id, now, tuple(assignments))
 
 
-# ---- fewer records -------------------------------------------------------------------------------------------------
+# ---- deleting records ----------------------------------------------------------------------------------------------
 
 
 async def delete_records(call: Call) -> Any:
-    """DeleteRecords 0 to 2: all before an offset, which then is where the log starts."""
+    """Handle DeleteRecords 0 to 2: delete the records before an offset, which becomes the log start offset."""
     codec = message("DeleteRecordsResponse")
     topic_result = codec.structure("DeleteRecordsTopicResult")
 
@@ -108,7 +107,7 @@ async def _delete_before(call: Call, topic: str, wanted: Any) -> Any:
 
 
 async def _trimmed(call: Call, topic: str, index: int, offset: int) -> int:
-    """Where the log starts then.  Raises Refused."""
+    """Trim the partition and return its new log start offset. Raises Refused."""
     known = known_topic(call.backend, topic)
     found = local_partition(call.backend, topic, index)
     if isinstance(found, ErrorCode):
@@ -144,9 +143,9 @@ def _trim_error(error: BackendError) -> ErrorCode:
 
 
 async def elect_leaders(call: Call) -> Any:
-    """ElectLeaders 0 to 2: hand over to the preferred replicas.
+    """Handle ElectLeaders 0 to 2: transfer leadership to the preferred replicas.
 
-    Where all partitions are asked for, those whose preferred replica leads already are left out of the answer.
+    If the request is for all partitions, the response omits those whose preferred replica already leads.
     """
     codec = message("ElectLeadersResponse")
     request, topics = call.request, call.backend.metadata.topics
@@ -194,7 +193,7 @@ def _refuse_election(call: Call, name: str, index: int) -> Refused | None:
 
 
 async def _hold_elections(call: Call, pairs: Sequence[tuple[str, int]]) -> None:
-    """Ask for all of them at once, and wait until they are over; what came of them is to be seen afterwards."""
+    """Request all elections at once and wait for them. The caller checks the outcomes."""
     topics, backend = call.backend.metadata.topics, call.backend
     if not pairs:
         return
@@ -205,7 +204,7 @@ async def _hold_elections(call: Call, pairs: Sequence[tuple[str, int]]) -> None:
     try:
         await propose(backend, command, seconds)
     except Refused:
-        return  # told as elections that did not happen in time
+        return  # the caller reports them as timed out
     while loop.time() < deadline and any(_is_awaited(call, *pair) for pair in pairs):
         await asyncio.sleep(LOOK_S)
 
@@ -225,8 +224,10 @@ def _refuse_outcome(call: Call, name: str, index: int) -> Refused | None:
 
 
 def _preferred(call: Call, name: str, index: int) -> int | None:
-    """The node that is to lead; None if there is no such partition, or is none any more: topics are deleted, and made
-    anew with fewer partitions, while an election is waited for."""
+    """Return the preferred leader, or None if the partition does not exist.
+
+    A topic can be deleted and recreated with fewer partitions while an election is pending.
+    """
     topic = call.backend.metadata.topics.get(name)
     if topic is None or not 0 <= index < len(topic.partitions):
         return None

@@ -1,10 +1,11 @@
-"""Produce: append record batches, and answer when they are committed.
+"""The Produce handler. It appends record batches and responds when they are committed.
 
-Rule: every batch is handed to its partition before `serve` returns, in the order of the request; what comes behind one
-that was refused, and that its client will send again, is refused too (`send_order`).  acks 1 and all both wait for the
-commit (there is no weaker promise to give in Raft); acks 0 is never answered.  An error says whether the records may be
-in the log: only REQUEST_TIMED_OUT leaves that open.
-Knows nothing of replication.
+acks=1 and acks=all both wait for the commit, because Raft has no weaker guarantee. acks=0 gets no response.
+
+Invariants:
+- Every batch is passed to its partition in request order before `serve` returns.
+- Batches that follow one with a retriable error are rejected too (see `produce_ordering`).
+- REQUEST_TIMED_OUT is the only error after which the records may be in the log.
 """
 
 from __future__ import annotations
@@ -54,9 +55,9 @@ from seatrial.server.state.partition_log import AppendOutcome, encode_append
 
 _MAX_TIMEOUT_MS: Final = 300_000
 ZSTD: Final = 4
-ABORTABLE_SINCE: Final = 11  # versions of Produce (KIP-890)
-JOINS_SINCE: Final = 12  # version of Produce with which a partition joins its transaction by itself (KIP-890)
-ZSTD_SINCE: Final = 7  # version of Produce: who sends older ones could not read it back (KIP-110)
+ABORTABLE_SINCE: Final = 11  # Produce version (KIP-890)
+JOINS_SINCE: Final = 12  # Produce version that adds a partition to the transaction implicitly (KIP-890)
+ZSTD_SINCE: Final = 7  # Produce version; a client that uses an older one could not read zstd back (KIP-110)
 
 Append = asyncio.Future[AppendOutcome]
 Reply = Callable[[Sequence[Sendable]], list[Sendable]]
@@ -71,9 +72,9 @@ def serve(
     version: int,
     reply: Reply,
 ) -> list[Sendable] | asyncio.Future[list[Sendable]] | None:
-    """Start what the request asks for; the answer, its future, or None for acks 0.
+    """Start the appends and return the response, a future of it, or None for acks=0.
 
-    Raises MalformedMessage; CloseConnection where acks 0 leaves no other way to tell of an error (as Kafka does).
+    Raises MalformedMessage. As in Kafka, an error with acks=0 raises CloseConnection, the only way to signal it.
     """
     request = decode_request(data, position, version)
     refusal = _refuse_request(request.acks) or _refuse_transaction(client, request.transactional_id)
@@ -105,7 +106,7 @@ def serve(
 
 
 def _name_of(backend: Backend, topic: TopicRecords) -> str | None:
-    """None for an id that no topic has: it was deleted, or is too new to be known here."""
+    """Return the name for a topic ID, or None if the topic was deleted or is too new for this node."""
     known = backend.metadata.topic_by_id(topic.topic_id)
     return None if known is None else known.name
 
@@ -131,7 +132,7 @@ def _refuse_topic(client: ClientContext, name: str) -> tuple[ErrorCode, str] | N
 
 
 class _Started(NamedTuple):
-    """append_time: -1 where records have their producer's times."""
+    """A started append. `append_time` is -1 if the records keep their producer's timestamps."""
 
     partition: PartitionBackend
     future: Append
@@ -139,7 +140,7 @@ class _Started(NamedTuple):
 
 
 class Batch(NamedTuple):
-    """What a request has for one partition.  key: the partition as its connection names it."""
+    """One partition's part of a request. `key` identifies the partition as the connection names it."""
 
     key: tuple[str, int]
     topic: str
@@ -152,7 +153,7 @@ class Batch(NamedTuple):
 def _start(
     backend: Backend, settings: BrokerSettings, client: ClientContext, sent: Batch
 ) -> PartitionResult | _Started:
-    """Propose one batch, or say why not."""
+    """Propose one batch, or return its error result."""
     order = client.order
     key, topic, index, records, version, transactional_id = sent
     partition = local_partition(backend, topic, index)
@@ -162,7 +163,7 @@ def _start(
     try:
         described = backend.metadata.topics.get(topic)
         info = check_batch(records if records is not None else b"", max_message_bytes(described, backend, settings))
-        assert records is not None  # an empty one was refused
+        assert records is not None  # check_batch rejects an empty batch
         if version < ZSTD_SINCE and info.attributes & COMPRESSION_MASK == ZSTD:
             raise InvalidRecords(
                 ErrorCode.UNSUPPORTED_COMPRESSION_TYPE, f"zstd comes with Produce {ZSTD_SINCE} or later, not {version}"
@@ -201,7 +202,7 @@ def _record_append(journal: Journal, partition: PartitionBackend, count: int, en
 
 
 def _plain(partition: PartitionBackend, records: Buffer, info: BatchInfo, latest: int) -> bytes:
-    """The command that appends a batch of no transaction."""
+    """Return the command that appends a non-transactional batch."""
     producer_id, sequence = info.producer_id, info.base_sequence
     if producer_id >= 0:
         producer_id, sequence = partition.known_as(producer_id, info.producer_epoch, sequence)
@@ -235,13 +236,13 @@ def _transactional(
 
 
 def _refused(order: SendOrder, key: tuple[str, int], result: PartitionResult) -> PartitionResult:
-    """The result of a batch that was refused at once."""
+    """Record that a batch was rejected immediately, and return its result."""
     order.refused(key, result.error, result.message, order.begun)
     return result
 
 
 def _failed(index: int, partition: PartitionBackend, error: BackendError) -> PartitionResult:
-    """What a refused or lost append is in Kafka's words."""
+    """Map a rejected or lost append to a Kafka error."""
     if isinstance(error, NotLeader):
         leader_id = error.leader_id if error.leader_id >= 0 else partition.leader_id
         hint = LeaderHint(leader_id, partition.leader_epoch) if leader_id >= 0 else None
@@ -253,13 +254,13 @@ def _failed(index: int, partition: PartitionBackend, error: BackendError) -> Par
     if isinstance(error, DiskNearlyFull):
         return PartitionResult(index, ErrorCode.KAFKA_STORAGE_ERROR, message=str(error))
     if isinstance(error, ProposalDropped):
-        # Kafka's nearest word that is retriable and says "not written".
+        # This is the closest Kafka error that is retriable and means "not written".
         return PartitionResult(index, ErrorCode.NOT_ENOUGH_REPLICAS, message=str(error))
     return PartitionResult(index, ErrorCode.NOT_LEADER_OR_FOLLOWER, message=str(error))
 
 
 class _PendingProduce:
-    """One request's results, filled in as the appends end."""
+    """One request's results, filled in as the appends finish."""
 
     __slots__ = ("_backend", "_future", "_number", "_open", "_order", "_reply", "_timer", "_version", "topics")
 
@@ -275,7 +276,7 @@ class _PendingProduce:
         self.topics: list[TopicResult] = []
 
     def wait_for(self, started: _Started, key: tuple[str, int], results: list[PartitionResult], slot: int) -> None:
-        """Fill `results[slot]` when the append ends; until then it holds what a timeout would answer."""
+        """Fill `results[slot]` when the append finishes. Until then it holds the timeout result."""
         partition, future = started.partition, started.future
         self._open[future] = key
 
@@ -305,10 +306,10 @@ class _PendingProduce:
             self._order.refused(key, ErrorCode.REQUEST_TIMED_OUT, None, self._number)
         self._finish()
         for future in late:
-            future.cancel()  # what is not in the log yet need not come there: its client sends it again
+            future.cancel()  # withdraw what is not yet in the log; the client will retry
 
     def close_on_error(self) -> None:
-        """For acks 0.  Raises CloseConnection where something was refused: there is no other way to tell."""
+        """Raise CloseConnection if a batch was rejected. With acks=0 there is no other way to signal an error."""
         for topic in self.topics:
             for result in topic.partitions:
                 if result.error not in (ErrorCode.NONE, ErrorCode.REQUEST_TIMED_OUT):
@@ -316,7 +317,7 @@ class _PendingProduce:
                     raise CloseConnection(f"a produce with acks=0 to {where} failed: {result.error.name}")
 
     def silence(self) -> asyncio.Future[list[Sendable]]:
-        """For acks 0 where records wait for room: no answer, once nothing can be refused any more."""
+        """Return a future for queued acks=0 appends. It gives an empty response once none can be rejected any more."""
         self._reply = self._say_nothing
         self._future = asyncio.get_running_loop().create_future()
         return self._future
@@ -326,7 +327,7 @@ class _PendingProduce:
         return []
 
     def _finish(self) -> None:
-        """All appends ended, or the time is up."""
+        """Complete the request when all appends have finished or it has timed out."""
         if self._timer is not None:
             self._timer.cancel()
         if self._future is not None and not self._future.done():
@@ -343,7 +344,7 @@ class _PendingProduce:
 
 
 def _result(index: int, partition: PartitionBackend, ended: Append) -> PartitionResult:
-    """Of an append that has ended in any way."""
+    """Return the result of an append that succeeded, failed or was cancelled."""
     if ended.cancelled():
         return PartitionResult(index, ErrorCode.REQUEST_TIMED_OUT, message="the broker is stopping")
     error = ended.exception()

@@ -1,8 +1,7 @@
-"""AlterPartitionReassignments and ListPartitionReassignments: on which nodes partitions are.
+"""Handlers for AlterPartitionReassignments and ListPartitionReassignments.
 
-Rule: a move is a new target in the metadata, which the partition's own group follows step by step; calling it off is a
-move back.  A partition is on the move until every member of its group knows the target.
-Knows nothing of how records get to their new place.
+A reassignment sets a new target in the metadata, and the partition's Raft group moves toward it step by step.
+Cancelling is a reassignment back. It is in progress until every member of the group knows the target.
 """
 
 from __future__ import annotations
@@ -20,7 +19,7 @@ from seatrial.server.state.metadata import AssignReplicas, Partition
 
 
 async def alter_partition_reassignments(call: Call) -> Any:
-    """AlterPartitionReassignments 0 and 1 (KIP-455)."""
+    """Handle AlterPartitionReassignments 0 and 1 (KIP-455)."""
     codec = message("AlterPartitionReassignmentsResponse")
     topic_result = codec.structure("ReassignableTopicResponse")
 
@@ -47,7 +46,7 @@ async def _move(call: Call, name: str, wanted: Any) -> Any:
 
 
 def _plan(call: Call, name: str, index: int, replicas: list[int] | None) -> AssignReplicas:
-    """Raises Refused."""
+    """Return the command that reassigns a partition, or cancels that if `replicas` is None. Raises Refused."""
     topic = known_topic(call.backend, name)
     if not 0 <= index < len(topic.partitions):
         raise Refused(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"there is no partition {name}/{index}")
@@ -68,7 +67,7 @@ def _plan(call: Call, name: str, index: int, replicas: list[int] | None) -> Assi
 
 
 def list_partition_reassignments(call: Call) -> Any:
-    """ListPartitionReassignments 0: those under way, of all topics or of those named."""
+    """Handle ListPartitionReassignments 0: list the reassignments in progress for all or the given topics."""
     codec = message("ListPartitionReassignmentsResponse")
     topics = call.backend.metadata.topics
     if call.request.topics is None:
@@ -88,7 +87,7 @@ def list_partition_reassignments(call: Call) -> Any:
 
 
 def _shown(partition: Partition) -> Any:
-    """Kafka counts the replicas of both sides while a partition moves."""
+    """Describe a reassignment. As in Kafka, the replicas include both the old and the new ones."""
     adding = [node for node in partition.replicas if node not in partition.previous]
     removing = [node for node in partition.previous if node not in partition.replicas]
     return message("ListPartitionReassignmentsResponse").structure("OngoingPartitionReassignment")(

@@ -1,6 +1,6 @@
-"""Requests about who may do what: ACLs, and users' SCRAM credentials.
+"""Handlers for ACLs and users' SCRAM credentials.
 
-Rule: nothing of a kind that older nodes cannot read is written before all that are up know it.
+Invariant: an entry type that older nodes cannot read is written only when all live nodes support it.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ _NO_ACLS: Final = "No Authorizer is configured."
 
 
 async def _carried_out(call: Call, command: Command) -> MetadataResult:
-    """Raises Refused."""
+    """Propose a security command if all nodes support it. Raises Refused."""
     if not call.backend.knows_security():
         text = "not all nodes of this cluster know of users and ACLs yet: upgrade them first"
         raise Refused(ErrorCode.UNSUPPORTED_VERSION, text)
@@ -48,7 +48,7 @@ async def _carried_out(call: Call, command: Command) -> MetadataResult:
 
 
 async def create_acls(call: Call) -> Any:
-    """CreateAcls 1 to 3: each that can be, whatever becomes of the others."""
+    """Handle CreateAcls 1 to 3. Valid ACLs are created even if others in the request are invalid."""
     creations, codec = call.request.creations, message("CreateAclsResponse")
     result = codec.structure("AclCreationResult")
     if not call.settings.has_acls:
@@ -83,7 +83,7 @@ def _acl(creation: Any) -> Acl:
 
 
 def _refusal_of(creation: Any) -> str | None:
-    """Why there can be no such ACL."""
+    """Return the reason why an ACL is invalid, or None."""
     if creation.resource_type not in _RESOURCES or creation.operation not in _OPERATIONS:
         return "an ACL names one type of resource and one operation"
     if creation.resource_pattern_type not in (LITERAL, PREFIXED) or creation.permission_type not in _PERMISSIONS:
@@ -123,7 +123,7 @@ def _refusal_of_filter(asked: Any) -> str | None:
 
 
 def describe_acls(call: Call) -> Any:
-    """DescribeAcls 1 to 3."""
+    """Handle DescribeAcls 1 to 3."""
     codec = message("DescribeAclsResponse")
     if not call.settings.has_acls:
         return codec.new(error_code=ErrorCode.SECURITY_DISABLED, error_message=_NO_ACLS)
@@ -156,7 +156,7 @@ def describe_acls(call: Call) -> Any:
 
 
 async def delete_acls(call: Call) -> Any:
-    """DeleteAcls 1 to 3: all that the filters take, as they are where the log has the command."""
+    """Handle DeleteAcls 1 to 3. The filters are matched when the command is applied."""
     filters, codec = call.request.filters, message("DeleteAclsResponse")
     result, matching = codec.structure("DeleteAclsFilterResult"), codec.structure("DeleteAclsMatchingAcl")
     if not call.settings.has_acls:
@@ -198,7 +198,7 @@ async def delete_acls(call: Call) -> Any:
 
 
 async def alter_user_scram_credentials(call: Call) -> Any:
-    """AlterUserScramCredentials 0: of each user all of its changes, or none."""
+    """Handle AlterUserScramCredentials 0. Each user's changes are applied atomically."""
     request, codec = call.request, message("AlterUserScramCredentialsResponse")
     result = codec.structure("AlterUserScramCredentialsResult")
     changes = [*request.deletions, *request.upsertions]
@@ -226,7 +226,7 @@ async def alter_user_scram_credentials(call: Call) -> Any:
 
 
 def _refuse_credentials(user: str, mechanisms: Sequence[int], upsertions: Sequence[Any]) -> None:
-    """Raises Refused for what Kafka would refuse as well."""
+    """Raise Refused for credentials that Kafka would also reject."""
     if not user:
         raise Refused(ErrorCode.UNACCEPTABLE_CREDENTIAL, "Username must not be empty")
     if any(mechanism not in HASHES for mechanism in mechanisms):
@@ -241,7 +241,7 @@ def _refuse_credentials(user: str, mechanisms: Sequence[int], upsertions: Sequen
 
 
 def describe_user_scram_credentials(call: Call) -> Any:
-    """DescribeUserScramCredentials 0: mechanisms and iterations; of all users where none is named."""
+    """Handle DescribeUserScramCredentials 0: report mechanisms and iterations for the given users, or for all."""
     codec = message("DescribeUserScramCredentialsResponse")
     result, info = codec.structure("DescribeUserScramCredentialsResult"), codec.structure("CredentialInfo")
     credentials = sorted(call.backend.metadata.security.credentials.values())
@@ -261,5 +261,5 @@ def describe_user_scram_credentials(call: Call) -> Any:
 
 
 def describe_client_quotas(call: Call) -> Any:
-    """DescribeClientQuotas 0 and 1: there are none; `kafka-configs` asks for them before it shows a user."""
+    """Handle DescribeClientQuotas 0 and 1. There are none, but `kafka-configs` queries them to show a user."""
     return message("DescribeClientQuotasResponse").new(error_message=None, entries=())

@@ -1,8 +1,7 @@
-"""CreateTopics and DeleteTopics, and the creation of topics that clients ask for by using them.
+"""Handlers for CreateTopics and DeleteTopics, and automatic topic creation.
 
-Rule: everything that can be checked is checked here, with Kafka's own error for it; what only the replicated state can
-decide (a name taken meanwhile) is decided there.
-Knows nothing of how partitions come to life.
+Requests are validated here with Kafka's error codes. Conflicts that only the replicated state can decide, such as a
+name that was taken concurrently, are decided when the command is applied.
 """
 
 from __future__ import annotations
@@ -25,17 +24,17 @@ from seatrial.server.state.metadata import CreateTopic, DeleteTopic, Topic
 from seatrial.server.state.placement import assign_replicas
 
 MAX_NAME_LENGTH: Final = 249
-CREATED_AT_ONCE: Final = 64  # of the topics of one request; the others wait for these
-LOOK_S: Final = 0.005  # between two looks for a leader
-NO_LEADER_S: Final = 3.0  # without one more leader: those that are missing have no majority
-DEFAULT: Final = -1  # "as the broker's settings say"
-# They hold what is not for clients to read or delete, in a form of our own: shown to nobody, named by nobody.
+CREATED_AT_ONCE: Final = 64  # topics of one request that are created concurrently
+LOOK_S: Final = 0.005  # polling interval for leaders
+NO_LEADER_S: Final = 3.0  # if no new leader appears for this long, the remaining partitions have no quorum
+DEFAULT: Final = -1  # use the broker's default
+# These topics use a private format. Clients cannot list, read or delete them.
 INTERNAL_TOPICS: Final = frozenset({GROUPS_TOPIC, TRANSACTIONS_TOPIC})
 _NAME: Final = re.compile(r"[a-zA-Z0-9._-]+")
 
 
 class NewTopic(NamedTuple):
-    """What is to be created; `partitions` and `replication_factor` may be DEFAULT, `manual` names replicas instead."""
+    """A topic to create. `partitions` and `replication_factor` may be DEFAULT. `manual` assigns replicas instead."""
 
     name: str
     partitions: int = DEFAULT
@@ -45,7 +44,7 @@ class NewTopic(NamedTuple):
 
 
 def refuse_name(name: str) -> str | None:
-    """Why this cannot be the name of a topic, or None (Kafka's own rules)."""
+    """Return the reason why a topic name is invalid by Kafka's rules, or None."""
     if not name:
         return "a topic name must not be empty"
     if name in (".", ".."):
@@ -61,7 +60,7 @@ def refuse_name(name: str) -> str | None:
 
 
 def known_topic(backend: Backend, name: str) -> Topic:
-    """A topic that clients may name.  Raises Refused."""
+    """Return an existing topic that is not internal. Raises Refused."""
     topic = backend.metadata.topics.get(name)
     if topic is None or name in INTERNAL_TOPICS:
         raise Refused(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"there is no topic {name!r}")
@@ -69,7 +68,7 @@ def known_topic(backend: Backend, name: str) -> Topic:
 
 
 def plan_topic(backend: Backend, settings: BrokerSettings, topic: NewTopic) -> CreateTopic:
-    """The command that creates a topic.  Raises Refused."""
+    """Return the command that creates a topic. Raises Refused."""
     reason = refuse_name(topic.name)
     if reason is not None:
         raise Refused(ErrorCode.INVALID_TOPIC_EXCEPTION, reason)
@@ -93,7 +92,7 @@ def plan_topic(backend: Backend, settings: BrokerSettings, topic: NewTopic) -> C
 
 
 def _similar(backend: Backend, name: str) -> str | None:
-    """A topic whose name differs in nothing but '.' and '_'."""
+    """Return an existing topic whose name differs only in '.' and '_'."""
     alike = name.replace(".", "_")
     if "_" not in alike:
         return None
@@ -115,7 +114,7 @@ def _manual_assignments(backend: Backend, topic: NewTopic) -> tuple[tuple[int, .
 
 
 def refuse_replicas(backend: Backend, partition: int, replicas: Sequence[int]) -> None:
-    """Raises Refused where these cannot be the replicas of a partition."""
+    """Raise Refused if the nodes are not a valid replica set for a partition."""
     unknown = sorted(set(replicas) - set(backend.metadata.nodes))
     if unknown or not replicas or len(set(replicas)) != len(replicas):
         text = f"partition {partition} needs known and different nodes, not {list(replicas)}"
@@ -134,10 +133,10 @@ def _assignments(backend: Backend, settings: BrokerSettings, topic: NewTopic) ->
 
 
 def place(backend: Backend, partitions: int, factor: int) -> tuple[tuple[int, ...], ...]:
-    """Replicas for so many new partitions.  Raises Refused where there are too few nodes."""
+    """Assign replicas for new partitions. Raises Refused if there are too few nodes."""
     nodes = backend.metadata.placeable
     alive = [node for node in backend.alive_nodes() if node in nodes]
-    # A node that is down for now is taken where the others are too few: a majority of the replicas will do.
+    # Use nodes that are down if too few are up, because a majority of the replicas is enough.
     usable = alive if len(alive) >= factor else sorted(nodes)
     if not 1 <= factor <= len(usable):
         text = f"replication factor {factor} cannot be reached: {len(usable)} nodes are registered"
@@ -147,14 +146,14 @@ def place(backend: Backend, partitions: int, factor: int) -> tuple[tuple[int, ..
 
 
 async def create_topic_on_use(backend: Backend, settings: BrokerSettings, name: str, seconds: float) -> None:
-    """Make sure that there is this topic, and that it is led.  Raises Refused."""
+    """Create the topic unless another node just did, and wait for its leaders. Raises Refused."""
     deadline = asyncio.get_running_loop().time() + seconds
     await _make_sure(backend, plan_topic(backend, settings, NewTopic(name)), seconds)
     await until_led(backend, name, deadline)
 
 
 async def create_internal_topic(backend: Backend, settings: BrokerSettings, topic: NewTopic, seconds: float) -> None:
-    """Make sure that there is this internal topic.  Raises Refused."""
+    """Create the internal topic unless it exists. Raises Refused."""
     if topic.name not in backend.metadata.topics:
         await _make_sure(backend, CreateTopic(topic.name, _assignments(backend, settings, topic)), seconds)
 
@@ -163,14 +162,14 @@ async def _make_sure(backend: Backend, command: CreateTopic, seconds: float) -> 
     try:
         await propose_again(backend, command, seconds)
     except Refused as refused:
-        if refused.error != ErrorCode.TOPIC_ALREADY_EXISTS:  # another node was asked as well, and was quicker
+        if refused.error != ErrorCode.TOPIC_ALREADY_EXISTS:  # another node created it first
             raise
 
 
 async def until_led(backend: Backend, name: str, deadline: float) -> None:
-    """Wait until a topic's partitions have leaders, for not all clients get over it when one is missing at first.
+    """Wait until a topic's partitions have leaders, because some clients do not recover if one is missing at first.
 
-    deadline: of the loop's clock.  Also ends when no more leaders come: the topic is there all the same.
+    `deadline` is on the loop's clock. The wait also ends when no more leaders appear. The topic exists in either case.
     """
     now = asyncio.get_running_loop().time
     topic, moved = backend.metadata.topics.get(name), now()
@@ -185,14 +184,14 @@ async def until_led(backend: Backend, name: str, deadline: float) -> None:
 
 
 async def create_topics(call: Call) -> Any:
-    """CreateTopics 2 to 7; the topics are created side by side, but not too many at once."""
+    """Handle CreateTopics 2 to 7. Up to CREATED_AT_ONCE topics are created concurrently."""
     request, limit = call.request, call.settings.max_partitions
     named = Counter(topic.name for topic in request.topics)
     sizes = [max(topic.num_partitions, len(topic.assignments), 1) for topic in request.topics]
-    wanted = sum(size for size in sizes if size <= limit)  # one that is too large alone is told so
+    wanted = sum(size for size in sizes if size <= limit)  # a topic that exceeds the limit alone gets its own error
     turn = asyncio.Semaphore(CREATED_AT_ONCE)
     now = asyncio.get_running_loop().time
-    deadline = now() + timeout_s(request.timeout_ms)  # of all together
+    deadline = now() + timeout_s(request.timeout_ms)  # for the whole request
 
     async def one(topic: Any) -> Any:
         refused = None
@@ -257,7 +256,7 @@ async def _create_one(call: Call, topic: Any, refused: Refused | None, seconds: 
 
 
 async def delete_topics(call: Call) -> Any:
-    """DeleteTopics 1 to 6; by name, or by id from version 6 on."""
+    """Handle DeleteTopics 1 to 6. From version 6, topics can also be identified by ID."""
     request = call.request
     if call.version >= 6:
         wanted = [(topic.name, topic.topic_id) for topic in request.topics]

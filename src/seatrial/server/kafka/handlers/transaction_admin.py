@@ -1,7 +1,6 @@
-"""DescribeTransactions, ListTransactions, DescribeProducers: who has a transaction open, since when, and where.
+"""Handlers for DescribeTransactions, ListTransactions and DescribeProducers.
 
-Rule: coordinators tell what is committed, by linearizable reads; a partition's leader tells what its log says.
-Knows nothing of what is decided.
+Coordinators report committed state by linearizable reads. A partition's leader reports the state of its log.
 """
 
 from __future__ import annotations
@@ -26,7 +25,7 @@ STATES: Final = {
 
 
 async def describe_transactions(call: Call) -> Any:
-    """DescribeTransactions 0."""
+    """Handle DescribeTransactions 0."""
     found = [await _describe(call, transactional_id) for transactional_id in call.request.transactional_ids]
     return message("DescribeTransactionsResponse").new(transaction_states=found)
 
@@ -60,7 +59,7 @@ async def _describe(call: Call, transactional_id: str) -> Any:
 
 
 async def list_transactions(call: Call) -> Any:
-    """ListTransactions 0 to 2: those that this node coordinates, by patterns of their ids from version 2 on."""
+    """Handle ListTransactions 0 to 2: list this node's transactions. Version 2 can filter by an ID pattern."""
     codec, request = message("ListTransactionsResponse"), call.request
     try:
         is_named = TopicPattern(request.transactional_id_pattern or ".*").matches

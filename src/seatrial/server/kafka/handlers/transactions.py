@@ -1,8 +1,7 @@
-"""InitProducerId of transactional producers, AddPartitionsToTxn, AddOffsetsToTxn, EndTxn: asked of a coordinator.
+"""Handlers for transactional InitProducerId, AddPartitionsToTxn, AddOffsetsToTxn and EndTxn.
 
-Rule: an error is one that the client's version knows: who was fenced is told INVALID_PRODUCER_EPOCH before there was
-PRODUCER_FENCED.
-Knows nothing of what coordinators decide.
+Invariant: a client only gets errors that its request version knows. Versions that predate PRODUCER_FENCED get
+INVALID_PRODUCER_EPOCH instead.
 """
 
 from __future__ import annotations
@@ -17,23 +16,23 @@ from seatrial.server.kafka.transaction_backend import TIMEOUT_MS_MAX, Transactio
 from seatrial.server.state.transactions import Pair, Participant
 
 FENCED_SINCE: Final = {"InitProducerId": 4, "AddPartitionsToTxn": 2, "AddOffsetsToTxn": 2, "EndTxn": 2}
-RENEWS_SINCE: Final = 5  # version of EndTxn: the producer goes on with a new epoch (KIP-890)
+RENEWS_SINCE: Final = 5  # EndTxn version that gives the producer a new epoch (KIP-890)
 NO_PRODUCER: Final = {"producer_id": -1, "producer_epoch": -1}
 
 
 def _told(call: Call, request: str, error: ErrorCode) -> ErrorCode:
-    """The error as this version knows it."""
+    """Map an error to one that the request version knows."""
     is_new = error == ErrorCode.PRODUCER_FENCED and call.version < FENCED_SINCE[request]
     return ErrorCode.INVALID_PRODUCER_EPOCH if is_new else error
 
 
 async def _coordinator_of(call: Call, transactional_id: str) -> TransactionCoordinator | ErrorCode:
-    # Not all clients ask again when they hear that it is loading.
+    # Some clients do not retry after COORDINATOR_LOAD_IN_PROGRESS.
     return await when_loaded(lambda: call.backend.transactions.coordinator_of(transactional_id))
 
 
 async def init_transactional_producer(call: Call) -> Any:
-    """InitProducerId 0 to 5 with a transactional id."""
+    """Handle InitProducerId 0 to 5 with a transactional ID."""
     codec, request = message("InitProducerIdResponse"), call.request
     timeout_ms, transactional_id = request.transaction_timeout_ms, request.transactional_id
     own = Pair(request.producer_id, request.producer_epoch)
@@ -51,7 +50,7 @@ async def init_transactional_producer(call: Call) -> Any:
 
 
 async def add_partitions_to_txn(call: Call) -> Any:
-    """AddPartitionsToTxn 0 to 3: all of them, or none."""
+    """Handle AddPartitionsToTxn 0 to 3. Either all partitions are added or none."""
     request = call.request
     topics = call.backend.metadata.topics
     wanted: dict[tuple[str, int], Participant | None] = {}
@@ -100,7 +99,7 @@ def _added(call: Call, errors: dict[tuple[str, int], ErrorCode]) -> Any:
 
 
 async def add_offsets_to_txn(call: Call) -> Any:
-    """AddOffsetsToTxn 0 to 4: the offsets of a group take part."""
+    """Handle AddOffsetsToTxn 0 to 4: add a group's offsets to the transaction."""
     request = call.request
     producer = Pair(request.producer_id, request.producer_epoch)
     participants = [Participant(b"", group=request.group_id)]
@@ -109,7 +108,7 @@ async def add_offsets_to_txn(call: Call) -> Any:
 
 
 async def end_txn(call: Call) -> Any:
-    """EndTxn 0 to 5; answered when the decision is committed, which is before all who took part know."""
+    """Handle EndTxn 0 to 5. The response is sent when the decision is committed, before all participants know it."""
     codec, request = message("EndTxnResponse"), call.request
     if not request.transactional_id:
         return codec.new(error_code=ErrorCode.INVALID_REQUEST)
