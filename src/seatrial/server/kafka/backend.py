@@ -1,8 +1,7 @@
-"""What the protocol handlers want of a broker; `server/` implements it, tests fake it.
+"""The broker interface that the protocol handlers use. `server/` implements it, and tests use a fake.
 
-Rule: nothing here blocks.  A call that has to wait returns a future of the running event loop, and says in its
-exception whether the operation surely did not happen (`definite`).
-Knows nothing of sockets, of Raft messages or of storage.
+Invariant: no call blocks. A call that has to wait returns a future of the running event loop. The `definite` attribute
+of its exception indicates whether the operation is known not to have happened.
 """
 
 from __future__ import annotations
@@ -21,26 +20,26 @@ from seatrial.server.state.partition_log import AppendOutcome, ProducerView, Tri
 from seatrial.server.state.partition_transactions import AbortedTransaction
 
 if TYPE_CHECKING:
-    from seatrial.server.kafka.groups.backend import GroupBackend  # imported when somebody asks for a group
+    from seatrial.server.kafka.groups.backend import GroupBackend  # imported on the first group request
     from seatrial.server.kafka.transaction_backend import TransactionBackend
 
 Buffer: TypeAlias = bytes | bytearray | memoryview
 
 
 class InFile(Protocol):
-    """A part of an answer that is sent from a file."""
+    """A part of a response that is sent from a file."""
 
     def __len__(self) -> int: ...
 
     def read(self) -> bytes:
-        """All of it.  Raises OSError."""
+        """Return all the bytes. Raises OSError."""
 
 
 Sendable: TypeAlias = Buffer | InFile
 
 
 class RecordsRead(NamedTuple):
-    """Whole batches as they are sent, their size in bytes, and the offset after the last of their records."""
+    """Whole batches in wire format, their size in bytes, and the offset after their last record."""
 
     parts: Sequence[Sendable]
     size: int
@@ -48,13 +47,13 @@ class RecordsRead(NamedTuple):
 
 
 class BackendError(Exception):
-    """Something outside the protocol went wrong.  `definite`: the operation surely did not and will not happen."""
+    """A failure outside the Kafka protocol. If `definite` is true, the operation did not and will not happen."""
 
     definite = True
 
 
 class NotLeader(BackendError):
-    """This node cannot accept the command; nothing was appended.  Ask `leader_id` (-1: unknown)."""
+    """This node cannot accept the command and appended nothing. `leader_id` is the node to ask, or -1 if unknown."""
 
     def __init__(self, leader_id: int = -1) -> None:
         super().__init__(f"not the leader; the leader is {leader_id if leader_id >= 0 else 'unknown'}")
@@ -62,22 +61,22 @@ class NotLeader(BackendError):
 
 
 class ProposalDropped(BackendError):
-    """Too much is waiting to be committed; nothing was appended.  Try again later."""
+    """Too many entries are waiting to be committed. Nothing was appended, and the caller can retry later."""
 
 
 class PredecessorAwaited(ProposalDropped):
-    """An idempotent producer that the partition does not know begins in the middle: batches before it may yet come."""
+    """An idempotent producer that is new to the partition starts mid-sequence, so earlier batches may still arrive."""
 
     def __init__(self, producer_id: int, sequence: int) -> None:
         super().__init__(f"producer {producer_id} is new here and begins at sequence {sequence}: what is before it?")
 
 
 class DiskNearlyFull(BackendError):
-    """This node has no room for more records; nothing was appended.  Try again when there is."""
+    """This node has no space for more records. Nothing was appended, and the caller can retry when there is space."""
 
 
 class TransactionRefused(BackendError):
-    """A batch may not come into its transaction; `error` says so in Kafka's words."""
+    """A batch cannot be added to its transaction. `error` is the Kafka error code."""
 
     def __init__(self, error: ErrorCode, message: str) -> None:
         super().__init__(message)
@@ -85,22 +84,22 @@ class TransactionRefused(BackendError):
 
 
 class ProposalLost(BackendError):
-    """It was appended here, but another leader's entry was committed in its place: surely not applied."""
+    """The entry was appended here, but another leader's entry was committed in its place, so it was not applied."""
 
 
 class OutcomeUnknown(BackendError):
-    """Leadership or the majority was lost, or time ran out, while it was on its way: it may yet be applied."""
+    """Leadership or the quorum was lost, or the request timed out, during replication. It may still be applied."""
 
     definite = False
 
 
 class LogUnreadable(BackendError):
-    """This node's disk does not give back what was asked for; another replica may have it."""
+    """This node cannot read the requested data from its disk. Another replica may have it."""
 
 
 @dataclass(frozen=True, slots=True)
 class Leadership:
-    """Who leads a partition as far as this node knows; `leader_id` -1 and `leader_epoch` -1 where it does not."""
+    """This node's view of a partition's leader. `leader_id` and `leader_epoch` are -1 if unknown."""
 
     leader_id: int
     leader_epoch: int
@@ -111,8 +110,10 @@ class Leadership:
 class TransactionalBatch:
     """A batch that is part of a transaction.
 
-    may_join: the partition may be added to it, if it is not part yet.  knows_abortable: the client has a word for it
-    where it may not, TRANSACTION_ABORTABLE.
+    Attributes:
+        may_join: Whether the partition may be added to the transaction if it is not yet part of it.
+        knows_abortable: Whether the client understands TRANSACTION_ABORTABLE, the error for a partition that may not be
+            added.
     """
 
     transactional_id: str
@@ -134,7 +135,7 @@ class PartitionBackend(Protocol):
 
     @property
     def topic_id(self) -> bytes:
-        """16 bytes."""
+        """The 16-byte topic ID."""
 
     @property
     def partition(self) -> int: ...
@@ -144,17 +145,23 @@ class PartitionBackend(Protocol):
 
     @property
     def is_established(self) -> bool:
-        """It leads and has applied an entry of its own term, so that its high watermark covers all that was ever
-        acknowledged.  A follower, and a leader before that, may lag behind what a client has already seen."""
+        """Whether this replica is the leader and has applied an entry of its own term.
+
+        Its high watermark then covers every acknowledged record. A follower, or a leader before that point, may lag
+        behind what a client has already seen.
+        """
 
     @property
     def is_catching_up(self) -> bool:
-        """It knows of committed entries that it has not applied yet.  So may a leader whose own disk is behind its
-        followers': they show records that it does not show yet."""
+        """Whether this replica knows of committed entries that it has not yet applied.
+
+        This also happens on a leader whose disk is slower than its followers'. They then expose records that it does
+        not.
+        """
 
     @property
     def leader_id(self) -> int:
-        """-1 where it is not known."""
+        """The leader's node ID, or -1 if unknown."""
 
     @property
     def leader_epoch(self) -> int:
@@ -175,85 +182,88 @@ class PartitionBackend(Protocol):
 
     @property
     def last_stable_offset(self) -> int:
-        """Before it every transaction has ended; at most the high watermark."""
+        """The offset before which every transaction has ended. It is at most the high watermark."""
 
     def aborted(self, first: int, end: int) -> Sequence[AbortedTransaction]:
-        """The transactions to leave out of what is read from `first` to before `end`."""
+        """Return the aborted transactions to exclude from a read of the offsets [first, end)."""
 
     def producers(self) -> Sequence[ProducerView]:
-        """The idempotent producers that are known here, transactional ones among them."""
+        """Return the idempotent producers that this replica knows, including transactional ones."""
 
     @property
     def size_bytes(self) -> int:
-        """Of the records that are kept here."""
+        """The size of the records that this replica stores."""
 
     def append(self, command: bytes, *, may_wait: bool = True) -> asyncio.Future[AppendOutcome]:
-        """Start to replicate a `machines.partition_log.encode_append` command, at once or behind those that `waits_for`
-        room in the log.
+        """Start replicating a `partition_log.encode_append` command, or queue it behind appends waiting for log space.
 
-        Raises NotLeader or DiskNearlyFull, and ProposalDropped where it would have to wait and may not.  The future may
-        fail with NotLeader, ProposalLost or OutcomeUnknown; to cancel it withdraws what still waits.
+        Raises NotLeader or DiskNearlyFull, or ProposalDropped if it would have to wait and `may_wait` is false. The
+        future may fail with NotLeader, ProposalLost or OutcomeUnknown. Cancelling it withdraws a queued command.
         """
 
     def append_in_transaction(
         self, batch: TransactionalBatch, *, may_wait: bool = True
     ) -> asyncio.Future[AppendOutcome]:
-        """As `append`; the future, and the call, may fail with TransactionRefused, too."""
+        """Append like `append`. Both the call and the future may also fail with TransactionRefused."""
 
     def known_as(self, producer_id: int, epoch: int, sequence: int) -> tuple[int, int]:
-        """(id, sequence) by which the log knows a batch of an idempotent producer, for the append that follows.
+        """Return the (producer ID, sequence) under which the log records the producer's next append.
 
-        Raises PredecessorAwaited, and TransactionRefused while the producer has a transaction open here.
+        Raises PredecessorAwaited, or TransactionRefused while the producer has an open transaction here.
         """
 
     def waits_for(self) -> asyncio.Future[None] | None:
-        """Ends when all appends that wait for room now have it, or are refused; None where none waits."""
+        """Return a future that resolves when all currently queued appends are admitted or rejected, or None if none."""
 
     def trim(self, offset: int) -> asyncio.Future[TrimOutcome]:
-        """Delete the records before `offset` on every replica; the future gives where the log starts then.
+        """Delete the records before `offset` on every replica. The future returns the new log start offset.
 
-        Waits, raises and fails as `append`.
+        It waits, raises and fails like `append`.
         """
 
     def read(self, offset: int, max_bytes: int, *, end: int, from_files: bool = False) -> RecordsRead:
-        """Whole batches from the one that holds `offset`, ready to send.
+        """Return whole batches in wire format, starting with the one that contains `offset`.
 
-        At least one batch where there is any before `end`, which is the high watermark or the last stable offset; then
-        as many as fit `max_bytes`.  from_files: whoever sends them can take them from where they are stored.
-        Base offset and leader epoch are filled in (`kafka.records.patched_batch`).  Raises LogUnreadable; so do those
-        that look for an offset by its time.
+        `end` is the high watermark or the last stable offset. The result has at least one batch if there is any before
+        `end`, and then as many as fit in `max_bytes`. `from_files` means that the caller can send directly from the
+        storage files. The base offset and leader epoch are filled in by `records.patched_batch`.
+
+        Raises LogUnreadable, as do the methods that look up an offset by time.
         """
 
     def changed(self) -> asyncio.Future[None]:
-        """Resolves at the next rise of the high watermark or change of leadership.
+        """Return a future that resolves when the high watermark advances or the leadership changes.
 
-        May be shared by all that wait: attach callbacks, never cancel it.
+        All waiters may share the future, so attach callbacks and never cancel it.
         """
 
     def offset_for_time(self, timestamp_ms: int) -> tuple[int, int]:
-        """(offset, timestamp) of the first committed record at or after the time; (-1, -1) where there is none."""
+        """Return (offset, timestamp) of the first committed record at or after the time, or (-1, -1) if none."""
 
     def offset_of_max_timestamp(self) -> tuple[int, int]:
-        """(offset, timestamp) of the committed record with the greatest timestamp; (-1, -1) in an empty log."""
+        """Return (offset, timestamp) of the committed record with the greatest timestamp, or (-1, -1) if none."""
 
     def end_offset_for_epoch(self, epoch: int) -> tuple[int, int]:
-        """(epoch, end offset) of the last epoch at or below `epoch`, as `PartitionLog.end_offset_for_epoch`."""
+        """Return (epoch, end offset) of the last epoch at or below `epoch`, as `PartitionLog.end_offset_for_epoch`."""
 
     def epoch_at(self, offset: int) -> int:
-        """The leader's epoch that the record at this offset is of; -1 where that is not known."""
+        """Return the leader epoch of the record at this offset, or -1 if unknown."""
 
     @property
     def vouched_us(self) -> int:
-        """All that was committed by then, on the backend's clock, is shown here; -1 where that is not known."""
+        """A time on the backend's clock such that everything committed by then is visible here, or -1 if unknown."""
 
     def want_vouched(self, since_us: int, until_us: int) -> None:
-        """Have `vouched_us` rise to `since_us`, which is no later than now, if it can by `until_us`; then `changed`."""
+        """Try to advance `vouched_us` to `since_us` by `until_us`, and then resolve `changed`.
+
+        `since_us` must not be in the future.
+        """
 
     def replica_views(self, client: str) -> Sequence[ReplicaView]:
-        """On the leader: all replicas, as far as it knows them; `client` is not counted as a reader."""
+        """Return the leader's view of all replicas. `client` is not counted as a reader."""
 
     def reader_told(self, client: str, node: int) -> None:
-        """The client is to read from that node from now on."""
+        """Record that the client was directed to read from `node`."""
 
 
 class Backend(Protocol):
@@ -267,89 +277,89 @@ class Backend(Protocol):
 
     @property
     def controller_id(self) -> int:
-        """The leader of the metadata group; -1 where it is not known."""
+        """The leader of the metadata group, or -1 if unknown."""
 
     @property
     def metadata(self) -> MetadataMachine:
-        """To read only; it changes when entries are applied."""
+        """The cluster metadata. It is read-only for handlers and changes when entries are applied."""
 
     @property
     def groups(self) -> GroupBackend:
-        """Where consumer groups are."""
+        """The backend for consumer groups."""
 
     @property
     def transactions(self) -> TransactionBackend:
-        """Where transactions are."""
+        """The backend for transactions."""
 
     def knows_consumers(self) -> bool:
-        """Whether all nodes know groups of the consumer protocol (KIP-848)."""
+        """Return whether all nodes support groups of the consumer protocol (KIP-848)."""
 
     def knows_transactions(self) -> bool:
-        """Whether all nodes that are up would understand a log with transactions; those of older releases do not."""
+        """Return whether all live nodes can read a log with transactions. Older releases cannot."""
 
     def knows_security(self) -> bool:
-        """Likewise for users and ACLs in the metadata."""
+        """Return whether all live nodes can read users and ACLs in the metadata."""
 
     @property
     def is_joining(self) -> bool:
-        """This node is to join a cluster, and knows of no broker yet, not even that it is one."""
+        """Whether this node is joining a cluster and does not yet know any broker, including itself."""
 
     def now_us(self) -> int:
-        """A clock that never goes back, in microseconds."""
+        """Return the monotonic time in microseconds."""
 
     def wall_ms(self) -> int:
-        """Milliseconds since 1970, by this node's clock."""
+        """Return this node's wall-clock time in milliseconds since 1970."""
 
     def alive_nodes(self) -> Sequence[int]:
-        """Ids of the nodes that are thought to be up, this one included; sorted."""
+        """Return the sorted IDs of the nodes that are believed to be up, including this one."""
 
     @property
     def replicas_max(self) -> Mapping[int, int]:
-        """How many partitions nodes can hold, of those that have said so."""
+        """The maximum number of partitions for each node that has reported its limit."""
 
     def leadership(self, topic: str, partition: int) -> Leadership:
-        """Also for partitions that have no replica here."""
+        """Return a partition's leadership, even if this node has no replica of it."""
 
     @property
     def log_directory(self) -> str:
-        """Where this node keeps its records, as its operator named it."""
+        """The directory in which this node stores records, as the operator specified it."""
 
     def partitions(self) -> Sequence[PartitionBackend]:
-        """All replicas on this node, in order of topic and number."""
+        """Return all replicas on this node, sorted by topic and partition."""
 
     def partition(self, topic: str, partition: int) -> PartitionBackend | None:
-        """The replica on this node; None where there is none (yet)."""
+        """Return the replica on this node, or None if there is none yet."""
 
     async def propose_metadata(self, command: bytes, timeout_s: float) -> MetadataResult:
-        """Replicate a `machines.metadata.encode_command` and return its result, once applied here.
+        """Replicate a `metadata.encode_command` command and return its result after it is applied here.
 
-        Any node may be asked: it forwards.  Raises NotLeader (no leader known), ProposalDropped, ProposalLost or
-        OutcomeUnknown (`timeout_s` passed).
+        Any node accepts the command and forwards it to the leader. Raises NotLeader if no leader is known,
+        ProposalDropped, ProposalLost, or OutcomeUnknown after `timeout_s`.
         """
 
     def new_request_id(self) -> bytes:
-        """16 bytes that no other command of the cluster carries."""
+        """Return a 16-byte ID that is unique among the cluster's commands."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BrokerSettings:
-    """How this broker answers; the same for all its connections."""
+    """Broker settings, shared by all connections."""
 
     auto_create_topics: bool = False
     default_partitions: int = 1
     default_replication_factor: int = 3
-    max_partitions: int = 10_000  # of one topic
-    max_message_bytes: int = 1_048_588  # of one record batch, as Kafka's message.max.bytes
-    fetch_max_bytes: int = 55 << 20  # of one Fetch response, as Kafka's fetch.max.bytes
+    max_partitions: int = 10_000  # per topic
+    max_message_bytes: int = 1_048_588  # per record batch, like Kafka's message.max.bytes
+    fetch_max_bytes: int = 55 << 20  # per Fetch response, like Kafka's fetch.max.bytes
     fetch_from_followers: bool = True  # KIP-392
-    follower_staleness_max_ms: int = 10_000  # of what a follower shows; 0: as old as it is
-    spread_readers: bool = False  # also those without a rack, over all replicas
-    leader_patience_ms: int = 1_000  # how long a fetch waits for a leader to be there, and to vouch
-    syncs: bool = True  # a record is on disk, and not only in a page cache, before it is acknowledged
-    metadata_timeout_ms: int = 15_000  # for a command of ours, where the client names no timeout
-    retention_check_s: float = 1.0  # how often records are looked for that are older or more than may be
+    follower_staleness_max_ms: int = 10_000  # limit for reads from a follower; 0 means no limit
+    spread_readers: bool = False  # spread consumers without a rack over all replicas too
+    leader_patience_ms: int = 1_000  # how long a fetch waits for a leader to exist and confirm freshness
+    syncs: bool = True  # records are synced to disk before they are acknowledged
+    metadata_timeout_ms: int = 15_000  # for metadata commands when the client specifies no timeout
+    retention_check_s: float = 1.0  # how often retention by age and size is checked
     groups: GroupSettings = field(default_factory=GroupSettings)
-    security_protocol: str = "PLAINTEXT"  # by Kafka's names
+    security_protocol: str = "PLAINTEXT"  # Kafka's name of the protocol
     journal: Journal | None = None  # only with --test-journal
     listens_at: str = ""  # host:port
-    has_acls: bool = False  # clients may do what ACLs allow them, and no more
+    has_acls: bool = False  # clients may only do what the ACLs allow

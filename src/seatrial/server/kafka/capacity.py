@@ -1,7 +1,6 @@
-"""How many partitions each node can hold, and the refusal of new ones that are too many for one of their nodes.
+"""Rejects new partitions that would exceed a node's capacity.
 
-Rule: a node says itself what it can hold; whoever takes a request judges by what it has heard of each.
-Knows nothing of why a node cannot hold more.
+Each node reports its own limit. The node that handles a request uses the last limit it received from each.
 """
 
 from __future__ import annotations
@@ -16,9 +15,9 @@ from seatrial.server.state.metadata import FIRST_PARTITION_GROUP
 
 
 def refuse_excess(backend: Backend, assignments: Sequence[Sequence[int]]) -> None:
-    """Raises Refused where a node would have more replicas than it can hold."""
+    """Raise Refused if a node would have more replicas than it can hold."""
     bounds, metadata = backend.replicas_max, backend.metadata
-    made = metadata.next_group - FIRST_PARTITION_GROUP  # ever; so those there are need seldom be counted
+    made = metadata.next_group - FIRST_PARTITION_GROUP  # an upper bound that usually avoids counting
     if not bounds or made + len(assignments) <= min(bounds.values()):
         return
     partitions = (partition for topic in metadata.topics.values() for partition in topic.partitions)

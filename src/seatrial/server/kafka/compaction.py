@@ -1,12 +1,14 @@
-"""What compaction keeps: of each key the last record, at its offset.
+"""Log compaction, which keeps the last record of each key at its original offset.
 
-A pass goes twice through a partition: first it notes where the keys of the new records are, then it takes from all
-batches what is still the latest of its key.  Records of aborted transactions go, and displace nothing.  A record
-without a value (a tombstone) deletes its key; it stays for a time itself, so that readers hear of it, and so do the
-markers that end transactions.
-Rule: records keep their bytes, and batches their offsets.  A tombstone goes only when nothing that it deletes can be
-left: not behind a batch that cannot be read.
-Knows nothing of where batches are stored; runs on any thread.
+A pass reads a partition twice. It first records the offsets of the keys in the new records. It then keeps, from all
+batches, each record that is still the latest for its key. Records of aborted transactions are removed and supersede
+nothing. A record without a value (a tombstone) deletes its key. Tombstones and transaction markers are retained for a
+time so that readers see them.
+
+Invariant: records keep their bytes, and batches keep their offsets. A tombstone is removed only when no record that it
+deletes can remain, so never after an unreadable batch.
+
+This code can run on any thread.
 """
 
 from __future__ import annotations
@@ -36,16 +38,16 @@ from seatrial.server.state.offset_index import NO_TIMESTAMP
 from seatrial.server.state.partition_log import BATCH_BYTES_MAX
 from seatrial.server.state.partition_transactions import AbortedTransaction
 
-UNPACKED_MAX: Final = 16 << 20  # of one batch; one with more is kept as it is
-_KEY_BYTES: Final = 16  # of a key's digest, by which it is known
-_LZ4_HEAD: Final = bytes.fromhex("04224d18607073")  # blocks that stand alone, as Java wants them, of 4 MB at most
+UNPACKED_MAX: Final = 16 << 20  # per batch; a larger batch is kept unchanged
+_KEY_BYTES: Final = 16  # size of the digest that identifies a key
+_LZ4_HEAD: Final = bytes.fromhex("04224d18607073")  # independent blocks, as Java requires, of at most 4 MB
 _LZ4_BLOCK: Final = 4 << 20
-_LZ4_PLAIN: Final = 1 << 31  # in a block's length: it is not compressed
+_LZ4_PLAIN: Final = 1 << 31  # flag in a block's length: the block is not compressed
 _XERIAL_VERSIONS: Final = b"\0\0\0\1\0\0\0\1"
 
 
 class Record(NamedTuple):
-    """A record in its batch: where its bytes are, from its length on; its offset and time against the batch's."""
+    """A record's byte range in its batch, including its length prefix, and its offset and timestamp deltas."""
 
     start: int
     end: int
@@ -56,7 +58,7 @@ class Record(NamedTuple):
 
 
 class Kept(NamedTuple):
-    """What stays of a batch, ready to be read; `max_timestamp` in ms, `tombstones_until` as in `KeptBatch`."""
+    """The remainder of a batch, ready to read. `max_timestamp` is in ms. For `tombstones_until`, see `KeptBatch`."""
 
     tombstones_until: int
     buffers: tuple[Readable, ...]
@@ -64,7 +66,7 @@ class Kept(NamedTuple):
 
 
 def records_in(contents: bytes, count: int) -> Iterator[Record]:
-    """Raises MalformedMessage where they are not what the batch's header says."""
+    """Yield the records of a batch. Raises MalformedMessage if they do not match the batch header."""
     position = 0
     for _ in range(count):
         start = position
@@ -80,7 +82,7 @@ def records_in(contents: bytes, count: int) -> Iterator[Record]:
 
 
 def record_places(batch: memoryview) -> list[tuple[int, int]] | None:
-    """(offset, timestamp) of each record of a batch as it is read; None where it is larger than what is looked at.
+    """Return (offset, timestamp) for each record of a stored batch, or None if the batch is too large to unpack.
 
     Raises MalformedMessage.
     """
@@ -100,9 +102,11 @@ def record_places(batch: memoryview) -> list[tuple[int, int]] | None:
 
 
 class Compaction:
-    """One pass over a partition.
+    """One compaction pass over a partition.
 
-    aborted: the transactions to leave out.  tombstones_ms: how long a tombstone stays after it is first met.
+    Args:
+        aborted: The transactions to remove.
+        tombstones_ms: How long a tombstone is retained after compaction first sees it.
     """
 
     def __init__(self, aborted: Iterable[AbortedTransaction], *, now_ms: int, tombstones_ms: int) -> None:
@@ -119,11 +123,11 @@ class Compaction:
 
     @property
     def keys(self) -> int:
-        """How many are noted."""
+        """The number of keys recorded so far."""
         return len(self._latest)
 
     def note_all(self, batches: Iterable[tuple[int, memoryview]]) -> None:
-        """New batches, by their first offsets: their records displace older ones of the same keys."""
+        """Record the keys of new (base offset, batch) pairs. Their records supersede older ones with the same key."""
         for base_offset, batch in batches:
             self._note(base_offset, batch)
 
@@ -140,7 +144,10 @@ class Compaction:
                     latest[_digest(record.key)] = base_offset + record.offset_delta
 
     def kept(self, base_offset: int, leader_epoch: int, batch: memoryview, until: int = NEVER) -> Kept | None:
-        """What stays of a batch; None where nothing does.  until: `tombstones_until` of one that was kept before."""
+        """Return the remainder of a batch, or None if nothing remains.
+
+        `until` is the `tombstones_until` of a batch that an earlier pass kept.
+        """
         fields = HEADER.unpack_from(batch)
         attributes, base_time, latest_time, producer_id, count = (fields[i] for i in (5, 7, 8, 9, 12))
         if self._is_aborted(base_offset, attributes, producer_id):
@@ -173,7 +180,7 @@ class Compaction:
         if len(stays) == count:
             return Kept(until, whole, latest_time)
         body = _packed(b"".join([contents[one.start : one.end] for one in stays]), attributes & COMPRESSION_MASK)
-        if HEADER.size + len(body) > BATCH_BYTES_MAX:  # its producer had compressed it better
+        if HEADER.size + len(body) > BATCH_BYTES_MAX:  # the producer compressed it better
             self.records_kept -= len(stays)
             return self._kept_whole(count, whole, latest_time)
         if not attributes & LOG_APPEND_TIME and latest_time != NO_TIMESTAMP:
@@ -182,7 +189,7 @@ class Compaction:
         return Kept(until, (head, body), latest_time)
 
     def _kept_whole(self, count: int, buffers: tuple[Readable, ...], latest_time: int) -> Kept:
-        """With records that should go: tombstones behind it have to stay."""
+        """Keep a batch that may contain superseded records. Later tombstones must then be kept too."""
         self._met_unreadable = True
         self.records_kept += count
         return Kept(NEVER, buffers, latest_time)
@@ -193,7 +200,7 @@ class Compaction:
         return any(first <= offset <= last for first, last in self._aborted.get(producer_id, ()))
 
     def _records(self, batch: memoryview, attributes: int, count: int) -> tuple[bytes, list[Record]] | None:
-        """(the records' bytes, the records); None where they cannot be read."""
+        """Return the uncompressed bytes and the records of a batch, or None if it is unreadable."""
         if attributes & COMPRESSION_MASK and not self._scratch:
             self._scratch = bytearray(UNPACKED_MAX)
         try:
@@ -208,7 +215,7 @@ def _digest(key: bytes) -> bytes:
 
 
 def _head(fields: tuple[int, ...], base_offset: int, epoch: int, latest_time: int, count: int, body: bytes) -> bytes:
-    """The header of a batch from that of the one it was, with fewer records."""
+    """Build the header of a compacted batch from the original header."""
     changed = list(fields)
     changed[0], changed[1], changed[2] = base_offset, HEADER.size - LENGTH_END + len(body), epoch
     changed[8], changed[12] = latest_time, count
@@ -218,7 +225,7 @@ def _head(fields: tuple[int, ...], base_offset: int, epoch: int, latest_time: in
 
 
 def _packed(contents: bytes, codec: int) -> bytes:
-    """Compressed in a form that all clients read."""
+    """Compress in a format that all clients can read."""
     if codec == 0:
         return contents
     import cramjam

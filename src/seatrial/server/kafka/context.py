@@ -1,7 +1,6 @@
-"""What a handler is given, and how it says that a peer cannot be answered.
+"""The arguments of a request handler, and the exception that closes a connection.
 
-Rule: a handler answers with a message, or with a coroutine that gives one; it touches nothing but its `Call`.
-Knows nothing of frames.
+Invariant: a handler returns a message or a coroutine that returns one. It accesses nothing but its `Call`.
 """
 
 from __future__ import annotations
@@ -16,12 +15,12 @@ from seatrial.server.kafka.metadata_cache import PartitionAnswers
 from seatrial.server.kafka.produce_ordering import SendOrder
 
 if TYPE_CHECKING:
-    from seatrial.server.kafka.auth.acls import Access  # these two only where they are asked for
+    from seatrial.server.kafka.auth.acls import Access  # both are imported only when needed
     from seatrial.server.kafka.auth.sasl import SaslSession
 
 
 class CloseConnection(Exception):
-    """The peer cannot be answered in the protocol: close this connection, and log `reason`."""
+    """No valid response is possible. The server closes the connection and logs `reason`."""
 
     def __init__(self, reason: str) -> None:
         super().__init__(reason)
@@ -30,7 +29,7 @@ class CloseConnection(Exception):
 
 @dataclass(slots=True)
 class HeldBytes:
-    """Records of all clients of a listener that wait for room in their partitions' logs."""
+    """The total size of the records that a listener's clients have waiting for space in partition logs."""
 
     bytes_max: int = 256 << 20
     bytes: int = 0
@@ -38,13 +37,15 @@ class HeldBytes:
 
 @dataclass(slots=True)
 class ClientContext:
-    """What is known of the client at the other end of one connection; the dispatcher fills in what it learns.
+    """The state of one client connection. The dispatcher updates it as requests arrive.
 
-    holds: how many appends of this client wait for room; while any does, nothing more is read from it.
-    on_release: called when none does any more.
-    access: what it may do; None: everything.  sasl: how it says who it is; None: it need not.
-    farewell: why it is hung up on as soon as it has been answered.
-    takes_files: parts of its answers may be sent from files.
+    Attributes:
+        holds: The number of this client's appends that wait for log space. Reading pauses while it is not zero.
+        on_release: Called when `holds` drops to zero.
+        access: The client's permissions. None allows everything.
+        sasl: The authentication session. None means that no authentication is required.
+        farewell: If set, the reason to close the connection after the response is sent.
+        takes_files: Whether parts of responses may be sent from files.
     """
 
     peer: str  # address, for the log
@@ -60,11 +61,11 @@ class ClientContext:
     takes_files: bool = False
 
     def may_hold(self, size: int) -> bool:
-        """Whether so many bytes of records may wait here."""
+        """Return whether `size` more bytes of records may wait."""
         return self.held.bytes + size <= self.held.bytes_max
 
     def hold(self, size: int, until: asyncio.Future[None]) -> None:
-        """Records of so many bytes wait for room."""
+        """Account for `size` bytes of records that wait for log space until the future resolves."""
         self.holds += 1
         self.held.bytes += size
 
@@ -79,13 +80,13 @@ class ClientContext:
 
 @dataclass(frozen=True, slots=True)
 class Call:
-    """One request, decoded."""
+    """One decoded request."""
 
     backend: Backend
     settings: BrokerSettings
     client: ClientContext
     version: int
-    request: Any  # of the classes of `codec.message`
+    request: Any  # an instance of a class from `codec.message`
     partition_answers: PartitionAnswers
 
 

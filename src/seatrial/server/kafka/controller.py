@@ -1,9 +1,9 @@
-"""Commands to the cluster's metadata, and what is said of them in Kafka's words.
+"""Proposes metadata commands and maps their failures to Kafka error codes.
 
-Rule: any node takes them and forwards them to the controller, as Kafka's brokers do since KRaft, so that a client with
-old metadata is served too.  A refusal says whether the command may yet be carried out: only REQUEST_TIMED_OUT leaves
-that open.
-Knows nothing of any one request.
+Any node accepts a command and forwards it to the controller, as Kafka brokers do since KRaft, so clients with stale
+metadata are served too.
+
+Invariant: REQUEST_TIMED_OUT is the only error after which the command may still take effect.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ _MAY_PASS: Final = (ErrorCode.NOT_CONTROLLER, ErrorCode.REQUEST_TIMED_OUT)
 
 
 class Refused(Exception):
-    """What was asked for cannot be, or could not be done in time."""
+    """A request was rejected or timed out."""
 
     def __init__(self, error: ErrorCode, text: str) -> None:
         super().__init__(text)
@@ -46,12 +46,12 @@ class Refused(Exception):
 
 
 async def propose(backend: Backend, command: Command, timeout_s: float) -> MetadataResult:
-    """Carry out a command and return what it did.  Raises Refused."""
+    """Execute a command and return its result. Raises Refused."""
     encoded = encode_command(command, request_id=backend.new_request_id())
     try:
         result = await backend.propose_metadata(encoded, timeout_s)
     except BackendError as error:
-        # Retriable both; only the second leaves open whether it will still happen.
+        # Both are retriable. Only after the second can the command still take effect.
         code = ErrorCode.NOT_CONTROLLER if error.definite else ErrorCode.REQUEST_TIMED_OUT
         raise Refused(code, str(error)) from error
     if result.error:
@@ -60,8 +60,10 @@ async def propose(backend: Backend, command: Command, timeout_s: float) -> Metad
 
 
 async def propose_again(backend: Backend, command: Command, timeout_s: float) -> MetadataResult:
-    """`propose` of a command that may be carried out twice: it is lost without a word where it was passed on to a
-    leader that died, so it is asked for again, each time waiting twice as long.  Raises Refused."""
+    """Propose an idempotent command, and retry with a doubling timeout. Raises Refused.
+
+    Retries are needed because a command that was forwarded to a leader that then crashed is silently lost.
+    """
     now, patience_s = asyncio.get_running_loop().time, FIRST_ATTEMPT_S
     deadline = now() + timeout_s
     while True:
@@ -75,5 +77,5 @@ async def propose_again(backend: Backend, command: Command, timeout_s: float) ->
 
 
 def timeout_s(timeout_ms: int) -> float:
-    """What a client asks for, within bounds; in seconds."""
+    """Clamp a client's timeout and convert it to seconds."""
     return min(max(timeout_ms, 1), _MAX_TIMEOUT_MS) / 1000

@@ -30,8 +30,8 @@ __all__ = ["ClientContext", "CloseConnection", "Dispatcher", "Response"]
 
 Response: TypeAlias = list[Sendable]  # a whole frame, with its 4-byte length
 
-# Requests that carry records, or what consumers say to each other, may be as large as a frame; the others only name
-# things, and so many of them would keep everything else waiting.
+# Requests that carry records or consumer group data may be as large as a frame. Other requests only list names, and a
+# frame full of names would block all other work.
 NAMES_BYTES_MAX: Final = 4 << 20
 _LARGE: Final = frozenset(
     {ApiKey.PRODUCE, ApiKey.JOIN_GROUP, ApiKey.SYNC_GROUP, ApiKey.OFFSET_COMMIT, ApiKey.TXN_OFFSET_COMMIT}
@@ -49,13 +49,13 @@ HANDLERS: Final[Mapping[ApiKey, Handler]] = {
     ApiKey.INIT_PRODUCER_ID: init_producer_id,
     ApiKey.OFFSET_FOR_LEADER_EPOCH: offset_for_leader_epoch,
     ApiKey.DESCRIBE_CLUSTER: describe_cluster,
-}  # what clients need to write and read; Produce and Fetch have codecs of their own
+}  # needed to produce and consume; Produce and Fetch have their own codecs
 
 
 @cache
 def group_handlers() -> Mapping[ApiKey, Handler]:
-    """Of everything about consumer groups and transactions."""
-    # Only when somebody asks for one: a node should listen soon, and these take 10 ms to import.
+    """Return the handlers for consumer groups and transactions."""
+    # Imported on first use, because they take 10 ms to import and a node should start listening quickly.
     from seatrial.server.kafka.handlers.classic_groups import heartbeat, join_group, leave_group, sync_group
     from seatrial.server.kafka.handlers.consumer_groups import consumer_group_describe, consumer_group_heartbeat
     from seatrial.server.kafka.handlers.find_coordinator import find_coordinator
@@ -91,7 +91,7 @@ def group_handlers() -> Mapping[ApiKey, Handler]:
 
 @cache
 def admin_handlers() -> Mapping[ApiKey, Handler]:
-    """Of what is asked for now and then; imported when it is."""
+    """Return the handlers for infrequent requests, importing them on first use."""
     from seatrial.server.kafka.auth.sasl import sasl_authenticate, sasl_handshake
     from seatrial.server.kafka.handlers.configs import alter_configs, describe_configs, incremental_alter_configs
     from seatrial.server.kafka.handlers.describe import describe_log_dirs, describe_topic_partitions
@@ -137,7 +137,7 @@ def admin_handlers() -> Mapping[ApiKey, Handler]:
 
 
 class Dispatcher:
-    """Serves all connections of one broker."""
+    """The request dispatcher for all connections of one broker."""
 
     def __init__(self, backend: Backend, settings: BrokerSettings, faults: Sequence[RequestFault] = ()) -> None:
         self._faults = faults  # tests add and remove them while the node runs
@@ -146,10 +146,10 @@ class Dispatcher:
         self.partition_answers = PartitionAnswers()
 
     def handle(self, frame: bytes | memoryview, client: ClientContext) -> Response | asyncio.Future[Response] | None:
-        """Start one request; `frame` is without its length, and must not change while the request is served.
+        """Start one request. `frame` excludes the length prefix and must not change while the request is served.
 
-        Returns the response, its future, or None where the client expects none (acks 0).  Raises CloseConnection
-        where the frame is no request that can be answered; so may the future.
+        Returns the response, a future of it, or None if the client expects none (acks=0). The call or the future raises
+        CloseConnection if the frame is not a request that the broker can respond to.
         """
         data = memoryview(frame)
         if client.sasl is not None and client.sasl.takes_tokens:
@@ -189,7 +189,7 @@ class Dispatcher:
     def _serve(
         self, api: Api, version: int, correlation_id: int, data: memoryview, position: int, client: ClientContext
     ) -> Response | asyncio.Future[Response] | None:
-        # The header of an ApiVersions response never has tagged fields: its reader may not know our version (KIP-511).
+        # An ApiVersions response header never has tagged fields, since the client may not know the version (KIP-511).
         flexible = version >= api.flexible_from and api.key != ApiKey.API_VERSIONS
 
         def reply(body: Sequence[Sendable]) -> Response:
@@ -223,7 +223,7 @@ class Dispatcher:
         if client.access is None:
             answer = handler(call)
         else:
-            from seatrial.server.kafka.auth.authorization import authorized  # only where there are ACLs
+            from seatrial.server.kafka.auth.authorization import authorized  # only if ACLs are enabled
 
             answer = authorized(client.access, api.key, call, handler)
         response_codec = message(f"{api.message}Response")
@@ -234,12 +234,12 @@ class Dispatcher:
             return reply((response_codec.encode(await coroutine, version),))
 
         task = asyncio.get_running_loop().create_task(later(answer))
-        task.add_done_callback(lambda _: answer.close())  # it never began where the task was cancelled at once
+        task.add_done_callback(lambda _: answer.close())  # it never started if the task was cancelled at once
         return task
 
 
 def _framed(correlation_id: int, body: Sequence[Sendable], *, flexible: bool) -> Response:
-    """Length, response header (version 1 where flexible, 0 elsewhere) and body."""
+    """Return the length prefix, the response header (version 1 if flexible, otherwise 0) and the body."""
     tags = b"\0" if flexible else b""
     length = 4 + len(tags) + sum(map(len, body))
     return [_RESPONSE_HEADER.pack(length, correlation_id) + tags, *body]

@@ -1,8 +1,7 @@
-"""Which replica a request is for, and what to tell a client that asked the wrong node.
+"""Finds the replica that a request addresses, and the error for a client that asked the wrong node.
 
-Rule: a partition that exists but is elsewhere is NOT_LEADER_OR_FOLLOWER and one that does not exist is
-UNKNOWN_TOPIC_OR_PARTITION; clients refresh their metadata after the first and may give up after the second.
-Knows nothing of any one request.
+Invariant: a partition that exists on other nodes gives NOT_LEADER_OR_FOLLOWER, and one that does not exist gives
+UNKNOWN_TOPIC_OR_PARTITION. Clients refresh their metadata after the first and may give up after the second.
 """
 
 from __future__ import annotations
@@ -15,7 +14,7 @@ from seatrial.server.kafka.protocol.produce_codec import Endpoint, LeaderHint
 
 
 def local_partition(backend: Backend, topic: str, index: int) -> PartitionBackend | ErrorCode:
-    """The replica on this node, or why there is none."""
+    """Return the replica on this node, or the error code if there is none."""
     replica = backend.partition(topic, index)
     if replica is not None:
         return replica
@@ -26,20 +25,20 @@ def local_partition(backend: Backend, topic: str, index: int) -> PartitionBacken
 
 
 def leader_hint(backend: Backend, topic: str, index: int) -> LeaderHint | None:
-    """The leader of an existing partition, as far as it is known."""
+    """Return the leader of an existing partition, or None if unknown."""
     leadership = backend.leadership(topic, index)
     return None if leadership.leader_id < 0 else LeaderHint(leadership.leader_id, leadership.leader_epoch)
 
 
 def epoch_error(replica: PartitionBackend, epoch: int) -> ErrorCode:
-    """Compare the leader epoch that a client knows (-1: none) with the replica's (KIP-320)."""
+    """Compare the client's leader epoch (-1 for none) with the replica's (KIP-320)."""
     if epoch < 0 or epoch == replica.leader_epoch:
         return ErrorCode.NONE
     return ErrorCode.FENCED_LEADER_EPOCH if epoch < replica.leader_epoch else ErrorCode.UNKNOWN_LEADER_EPOCH
 
 
 def endpoints_of(backend: Backend, node_ids: Collection[int]) -> list[Endpoint]:
-    """Addresses of those nodes that are registered, by id."""
+    """Return the addresses of those nodes that are registered, sorted by ID."""
     if not node_ids:
         return []
     nodes = backend.metadata.nodes

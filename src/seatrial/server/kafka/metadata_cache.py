@@ -1,8 +1,8 @@
-"""A topic's partitions as Metadata tells of them, in bytes: with thousands of them they are what an answer costs.
+"""Caches the encoded partitions of Metadata responses, which dominate the cost for large topics.
 
-Rule: what was found is told again for a moment, and the longer the more partitions there are: clients ask again and
-again while one partition has no leader, and may take but a part of the node's time.  A topic that was changed is looked
-at anew.  Knows nothing of the rest of the answer.
+Clients repeat the request while any partition has no leader, and they must only use a fraction of the node's time. An
+entry is therefore valid for a short time that grows with the number of partitions. A change to the topic invalidates
+it.
 """
 
 from __future__ import annotations
@@ -16,14 +16,14 @@ from seatrial.server.kafka.protocol.codec import Encoded, message
 from seatrial.server.kafka.protocol.errors import ErrorCode
 from seatrial.server.state.metadata import Partition, Topic
 
-TOLD_AGAIN_US: Final = 100  # for each partition: some ten times what it takes to look at it
-KEPT_MIN: Final = 64  # partitions: of smaller topics nothing is kept
+TOLD_AGAIN_US: Final = 100  # cache lifetime per partition: about ten times the cost of encoding one
+KEPT_MIN: Final = 64  # topics with fewer partitions are not cached
 _INDEX: Final = Struct(">i")
-_INDEX_AT: Final = 2  # in the bytes of a partition, behind its error code
+_INDEX_AT: Final = 2  # offset in an encoded partition, after its error code
 
 
 class TopicPartitions(Encoded):
-    """leaders: of all of them; -1 is among them where one has none."""
+    """A topic's encoded partitions. `leaders` is the set of their leaders, including -1 if a partition has none."""
 
     __slots__ = ("leaders",)
 
@@ -33,10 +33,10 @@ class TopicPartitions(Encoded):
 
 
 class PartitionAnswers:
-    """Of one broker, for all its clients.  built: how often a topic's partitions were looked at."""
+    """One broker's cache, shared by all clients. `built` counts the cache misses."""
 
     def __init__(self) -> None:
-        self._kept: dict[tuple[str, int], tuple[Topic, int, TopicPartitions]] = {}  # with until when it is told
+        self._kept: dict[tuple[str, int], tuple[Topic, int, TopicPartitions]] = {}  # the int is the expiry time
         self.built = 0
 
     def of(self, backend: Backend, version: int, topic: Topic) -> TopicPartitions:
@@ -54,7 +54,7 @@ class PartitionAnswers:
 
 
 def _encoded(backend: Backend, version: int, topic: Topic) -> TopicPartitions:
-    """Most differ from others only in their number: each kind is encoded once."""
+    """Encode a topic's partitions. Most differ only in their index, so each distinct kind is encoded once."""
     codec, leadership = message("MetadataResponse"), backend.leadership
     structure, alive = codec.structure("MetadataResponsePartition"), set(backend.alive_nodes())
     kinds: dict[object, tuple[bytes, bytes]] = {}
@@ -74,11 +74,11 @@ def _encoded(backend: Backend, version: int, topic: Topic) -> TopicPartitions:
 
 
 def partition_fields(backend: Backend, topic: str, partition: Partition, alive: Collection[int]) -> dict[str, Any]:
-    """What Metadata and DescribeTopicPartitions tell of a partition, by their fields' names."""
+    """Return the fields that Metadata and DescribeTopicPartitions report for a partition."""
     leadership = backend.leadership(topic, partition.index)
     replicas: Sequence[int] = partition.replicas
     in_sync = leadership.in_sync
-    if leadership.leader_id >= 0 and leadership.leader_id not in replicas:  # it is moved away, and has yet to hand over
+    if leadership.leader_id >= 0 and leadership.leader_id not in replicas:  # reassigned but still leading
         replicas, in_sync = (*replicas, leadership.leader_id), [*dict.fromkeys((*in_sync, leadership.leader_id))]
     return {
         "error_code": ErrorCode.NONE if leadership.leader_id >= 0 else ErrorCode.LEADER_NOT_AVAILABLE,

@@ -1,8 +1,7 @@
-"""Which replica a consumer should read from: near it, not too far behind, and with few readers (KIP-392).
+"""Chooses the replica that a consumer should read from: nearby, up to date and with few readers (KIP-392).
 
-Rule: a pure function of what the asked node knows; it always names a node.  On the wire the asked node's own number is
-said as -1, because clients take any other number for an order to move.
-Knows nothing of how lag, racks and readers are found out.
+The choice is a pure function of the queried node's view. On the wire, the queried node's own ID is sent as -1, because
+clients treat any other value as an instruction to switch replicas.
 """
 
 from __future__ import annotations
@@ -11,15 +10,17 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-NEVER_S: Final = float("inf")  # behind: nobody vouched for it in time
+NEVER_S: Final = float("inf")  # the lag of a replica whose freshness was not confirmed in time
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ReplicaView:
-    """One replica as the asked node sees it.
+    """The queried node's view of one replica.
 
-    start_offset, end_offset: of the records that it surely has.  lag_s: how old the newest of what it has is at most,
-    0 where it lacks nothing.  readers: how many consumers are thought to read from it, besides the one that asks.
+    Attributes:
+        start_offset, end_offset: The range of records that the replica is known to have.
+        lag_s: An upper bound on the age of its newest data, or 0 if it is up to date.
+        readers: The estimated number of consumers that read from it, excluding the requester.
     """
 
     node: int
@@ -33,8 +34,13 @@ class ReplicaView:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Limits:
-    """lag_s: a replica further behind is named to nobody.  moment_s: one that is no further behind can be asked for
-    what it does not have yet: it has it before the consumer comes."""
+    """Limits on replica lag.
+
+    Attributes:
+        lag_s: A replica with more lag is never chosen.
+        moment_s: A replica within this lag may be chosen for an offset that it does not have yet, because it will have
+            it before the consumer arrives.
+    """
 
     lag_s: float = 10.0
     moment_s: float = 0.5
@@ -50,11 +56,11 @@ def preferred_replica(
     spread: bool = False,
     limits: Limits,
 ) -> int:
-    """The node to read from.
+    """Return the node to read from.
 
-    A follower names itself or, where it is too far behind, the leader (-1: it knows of none).  A leader names itself,
-    but for a consumer with a rack the replica in that rack with the fewest readers; with `spread`, also for those
-    without a rack, or with one in which nobody can serve, the replica with the fewest readers anywhere.
+    A follower returns itself, or the leader (-1 if unknown) if it lags too much. A leader returns itself by default.
+    For a consumer with a rack, it returns the replica in that rack with the fewest readers. With `spread`, a consumer
+    with no rack or no usable replica in its rack gets the replica with the fewest readers overall.
     """
     if asked != leader:
         own = next(replica for replica in replicas if replica.node == asked)

@@ -1,9 +1,10 @@
-"""Keeps what one connection appends to a partition in the order in which it was sent, also where some is refused.
+"""Preserves the order of one connection's appends to a partition, even if some are rejected.
 
-A client that sends on without waiting for answers learns late that a batch was refused, and sends it again: behind all
-that was taken meanwhile.  So whatever comes behind a refused batch is refused as well, until the client can know.
-Nobody tells a server when its answer was read; but clients pause before they send again (`retry.backoff.ms`).
-Rule: per connection and partition; what is refused for good, and not worth sending again, holds up nothing.
+A pipelining client learns late that a batch was rejected, and its retry would land after the batches accepted in the
+meantime. Every batch that follows a rejected one is therefore rejected too, until the client can have seen the error.
+The server cannot observe that directly, but clients pause before they retry (`retry.backoff.ms`).
+
+The state is per connection and partition. A non-retriable error blocks nothing.
 """
 
 from __future__ import annotations
@@ -13,13 +14,13 @@ from typing import Final, NamedTuple
 from seatrial.marks import reached
 from seatrial.server.kafka.protocol.errors import ErrorCode
 
-PAUSE_S: Final = 0.02  # nothing came for so long: the client has heard.  Less than any client's usual pause
+PAUSE_S: Final = 0.02  # this much silence means that the client saw the error; shorter than any usual backoff
 REFUSED_S_MAX: Final = 0.5  # for clients that do not pause
-KEPT: Final = 64  # refusals that are kept without looking which of them are over
+KEPT: Final = 64  # rejections kept before expired ones are removed
 
 Key = tuple[str, int]  # topic, partition
 
-# A client sends such a batch again (Kafka's RetriableException), as it is or after it has asked who leads.
+# A client retries after these errors (Kafka's RetriableException), possibly after refreshing its metadata.
 RETRIABLE: Final = frozenset(
     {
         ErrorCode.CORRUPT_MESSAGE,
@@ -36,17 +37,17 @@ _OF_ONE_BATCH: Final = frozenset({ErrorCode.CORRUPT_MESSAGE, ErrorCode.REQUEST_T
 
 
 class Refusal:
-    """What all batches get that come behind a refused one."""
+    """The error for all batches that follow a rejected one."""
 
     __slots__ = ("error", "first_left_s", "left_s", "message", "request")
 
     def __init__(self, error: ErrorCode, message: str | None, request: int) -> None:
-        # Those behind it were surely not appended, and nothing is wrong with them.
+        # The following batches were definitely not appended, and nothing is wrong with them.
         self.error = ErrorCode.NOT_ENOUGH_REPLICAS if error in _OF_ONE_BATCH else error
         self.message = f"refused because a batch before it was: {message or error.name}"
-        self.request = request  # the last one that was refused
-        self.first_left_s: float | None = None  # when the first of these answers was sent
-        self.left_s: float | None = None  # and that of `request`; None: not yet
+        self.request = request  # the last rejected request
+        self.first_left_s: float | None = None  # when the first of these responses was sent
+        self.left_s: float | None = None  # when the response to `request` was sent, or None
 
     def is_over(self, now_s: float) -> bool:
         if self.first_left_s is None:
@@ -64,7 +65,10 @@ _NONE: Final = _Appended(0, 0)
 
 
 class SendOrder:
-    """Of one connection.  begun, answered: how many of its requests; whoever sends the answers keeps them right."""
+    """The ordering state of one connection.
+
+    `begun` and `answered` count its requests. The code that sends the responses keeps them up to date.
+    """
 
     __slots__ = ("_appended", "_keeps", "_left_s", "_refusals", "answered", "begun")
 
@@ -74,10 +78,10 @@ class SendOrder:
         self._appended: dict[Key, _Appended] = {}
         self._refusals: dict[Key, Refusal] = {}
         self._keeps = KEPT
-        self._left_s = 0.0  # when the last answer was sent
+        self._left_s = 0.0  # when the last response was sent
 
     def answers_left(self, count: int, now_s: float) -> None:
-        """So many more answers were sent."""
+        """Record that `count` more responses were sent."""
         self.answered += count
         self._left_s = now_s
         for refusal in self._refusals.values():
@@ -87,7 +91,7 @@ class SendOrder:
                     refusal.first_left_s = now_s
 
     def refusal_behind(self, key: Key, epoch: int, now_s: float) -> Refusal | None:
-        """Why a batch cannot be appended now by a leader of this epoch: one before it was, or may yet be, refused."""
+        """Return the rejection for a batch in this leader epoch if an earlier batch was, or may yet be, rejected."""
         refusal = self._refusals.get(key)
         if refusal is not None:
             if refusal.is_over(now_s):
@@ -98,20 +102,23 @@ class SendOrder:
                 return refusal
         before = self._appended.get(key)
         if before is not None and before.epoch != epoch and before.request > self.answered:
-            # What this node appended in an older term, and has not answered, may have been lost with that term.
+            # A batch that was appended in an older term and has no response yet may have been lost with that term.
             reached("a batch was refused because one before it was appended in another term and has no answer")
             message = "the leader changed while batches before this one were on their way"
             return self.refused(key, ErrorCode.NOT_LEADER_OR_FOLLOWER, message, self.begun)
         return None
 
     def appended(self, key: Key, epoch: int) -> None:
-        """The request that is being served appended to this partition."""
+        """Record that the current request appended to this partition."""
         if self.answered >= self.begun - 1 and next(iter(self._appended.values()), _NONE).request < self.begun:
-            self._appended.clear()  # all of it was answered
+            self._appended.clear()  # all of them have responses
         self._appended[key] = _Appended(self.begun, epoch)
 
     def refused(self, key: Key, error: ErrorCode, message: str | None, request: int) -> Refusal | None:
-        """A batch of that request was refused, now or long after it came; None where no client would send it again."""
+        """Record that a batch of `request` was rejected, possibly long after it arrived.
+
+        Return None if not retriable.
+        """
         if error not in RETRIABLE:
             return None
         if len(self._refusals) >= self._keeps:

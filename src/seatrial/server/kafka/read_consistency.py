@@ -1,11 +1,10 @@
-"""What a consumer demands of the age of what it is shown, said in the one text that every Kafka client sends along.
+"""Parses a consumer's read consistency requirement from its client ID, which every Kafka client sends.
 
-    client.id=billing?read=linearizable      all that was acknowledged before the fetch came
-    client.id=billing?read=500ms             all that was acknowledged 500 ms before the fetch came
+    client.id=billing?read=linearizable      everything acknowledged before the fetch arrived
+    client.id=billing?read=500ms             everything acknowledged 500 ms before the fetch arrived
 
-Rule: an id without "?read=" demands nothing beyond the broker's own bound; one with a demand that cannot be understood
-is an error, and never read as none.  (The rack would do as well, but assignors compare it with the brokers': KIP-881.)
-Knows nothing of how a demand is met.
+An ID without "?read=" requires nothing beyond the broker's own bound. A malformed requirement is an error and is never
+ignored. The rack ID is not used for this, because assignors compare it with the brokers' racks (KIP-881).
 """
 
 from __future__ import annotations
@@ -20,11 +19,11 @@ _US: Final = {"ms": 1_000, "s": 1_000_000}
 
 
 class BadDemand(ValueError):
-    """The client id has a demand that makes no sense; the message says what to write."""
+    """The client ID has a malformed read requirement. The message shows the valid forms."""
 
 
 def demanded_age_us(client_id: str | None) -> int | None:
-    """How old, in microseconds, what is shown may be when the fetch comes; None: nothing is demanded.
+    """Return the maximum staleness in microseconds at the arrival of a fetch, or None if there is no requirement.
 
     Raises BadDemand.
     """

@@ -1,11 +1,11 @@
-"""The settings of topics and brokers by Kafka's names: which are known, and what this broker does about them.
+"""The Kafka topic and broker configs that this broker knows, and how it treats them.
 
-Rule: a name that Kafka lacks, or a value that would promise what this broker does not do, is refused; a setting that is
-safe to keep without effect is kept, and shown as it was given.  What a topic does not say, the broker's own dynamic
-settings say, then those of all brokers, then what the broker was started with.
-Effective are max.message.bytes, retention.ms and retention.bytes, of a topic and (as message.max.bytes,
-log.retention.ms, log.retention.bytes) of brokers, and a topic's message.timestamp.*.
-Knows nothing of requests.
+A name that Kafka does not have is rejected, as is a value that implies a guarantee this broker does not provide. A
+config that is safe to ignore is stored and reported as given. The order of precedence is: the topic, this broker's
+dynamic configs, the cluster-wide dynamic configs, and the broker's startup settings.
+
+The configs that take effect include max.message.bytes, retention.ms and retention.bytes (for brokers:
+message.max.bytes, log.retention.ms and log.retention.bytes), and a topic's message.timestamp.*.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ class ConfigType(IntEnum):
 
 
 class ConfigSource(IntEnum):
-    """`config_source` of a DescribeConfigs response, those that weigh more first."""
+    """`config_source` of a DescribeConfigs response, in order of precedence."""
 
     DYNAMIC_TOPIC_CONFIG = 1
     DYNAMIC_BROKER_CONFIG = 2
@@ -43,7 +43,7 @@ class ConfigSource(IntEnum):
 
 
 class Known(NamedTuple):
-    """A setting.  `only` and `form`: the values that are accepted, where not all are (of a list, each of its items)."""
+    """The definition of a config. `only` and `form` restrict its value, or each item if it is a list."""
 
     kind: ConfigType
     default: str
@@ -70,12 +70,12 @@ TIMESTAMP_AFTER_MS: Final = "message.timestamp.after.max.ms"
 TIMESTAMP_BEFORE_MS: Final = "message.timestamp.before.max.ms"
 TIMESTAMP_TYPE: Final = "message.timestamp.type"
 NEVER: Final = "9223372036854775807"
-# A number as Java reads it: no underscores, and no word but its own.
+# Java's number syntax: no underscores, and none of Python's words such as "inf".
 _INTEGER: Final = re.compile(r"[+-]?[0-9]+")
 _FRACTION: Final = re.compile(r"[+-]?([0-9]+\.?[0-9]*|\.[0-9]+)([eE][+-]?[0-9]+)?")
 _LEAST: Final = {ConfigType.INT: -(2**31), ConfigType.LONG: -(2**63)}
 _GREATEST: Final = {ConfigType.INT: 2**31 - 1, ConfigType.LONG: 2**63 - 1}
-EVERYWHERE: Final = ""  # the name of the settings that all brokers have
+EVERYWHERE: Final = ""  # the broker name for cluster-wide configs
 
 _CODECS: Final = ("producer", "uncompressed", "gzip", "lz4", "snappy", "zstd")
 _REPLICAS: Final = Known(ConfigType.LIST, "", form=re.compile(r"\*|([0-9]+:[0-9]+)?"))
@@ -109,7 +109,7 @@ TOPIC_CONFIGS: Final[Mapping[str, Known]] = {
     "remote.log.copy.disable": _YES_OR_NO,
     "remote.log.delete.on.disable": _YES_OR_NO,
     "remote.storage.enable": _NO,
-    RETENTION_BYTES: Known(ConfigType.LONG, "-1"),  # any negative one: all of them
+    RETENTION_BYTES: Known(ConfigType.LONG, "-1"),  # any negative value means no limit
     RETENTION_MS: Known(ConfigType.LONG, "-1", low=-1),
     SEGMENT_BYTES: Known(ConfigType.INT, "1073741824", low=1 << 20),
     "segment.index.bytes": Known(ConfigType.INT, "10485760", low=4),
@@ -118,7 +118,7 @@ TOPIC_CONFIGS: Final[Mapping[str, Known]] = {
     "unclean.leader.election.enable": _NO,
 }
 
-# Where a topic does not say, brokers may: by these names, which can be changed while they run.
+# The dynamic broker configs that provide defaults for topic configs.
 _BROKER_NAMES: Final[Mapping[str, str]] = {
     CLEANUP_POLICY: "log.cleanup.policy",
     "compression.gzip.level": "compression.gzip.level",
@@ -152,13 +152,13 @@ _BROKER_NAMES: Final[Mapping[str, str]] = {
 DYNAMIC_BROKER_CONFIGS: Final[Mapping[str, Known]] = {
     **{broker: TOPIC_CONFIGS[topic] for topic, broker in _BROKER_NAMES.items()},
     CLEANER_BACKOFF_MS: Known(ConfigType.LONG, "1000", low=0),
-    # Of Kafka's own cleaner: without effect.
+    # Configs of Kafka's log cleaner. They have no effect.
     "log.cleaner.dedupe.buffer.size": Known(ConfigType.LONG, "134217728"),
     "log.cleaner.io.buffer.load.factor": Known(ConfigType.DOUBLE, "0.9"),
     "log.cleaner.io.buffer.size": Known(ConfigType.INT, "524288", low=0),
     "log.cleaner.io.max.bytes.per.second": Known(ConfigType.DOUBLE, "1.7976931348623157E308"),
     "log.cleaner.threads": Known(ConfigType.INT, "1", low=0),
-    # Of how Kafka divides its work, and of what is always so here: without effect.
+    # Configs of Kafka's threading, and of behavior that is fixed here. They have no effect.
     "background.threads": Known(ConfigType.INT, "10", low=1),
     "num.io.threads": Known(ConfigType.INT, "8", low=1),
     "num.network.threads": Known(ConfigType.INT, "3", low=1),
@@ -166,7 +166,7 @@ DYNAMIC_BROKER_CONFIGS: Final[Mapping[str, Known]] = {
     "num.replica.fetchers": Known(ConfigType.INT, "1", low=1),
     "producer.id.expiration.ms": Known(ConfigType.INT, "86400000", low=1),
     "transaction.partition.verification.enable": Known(ConfigType.BOOLEAN, "true", ("true",)),
-    # Of kafka-reassign-partitions, which takes them away at its end whether it had set them or not: without effect.
+    # kafka-reassign-partitions deletes these when it finishes, even if it did not set them. They have no effect.
     "follower.replication.throttled.rate": Known(ConfigType.LONG, NEVER, low=0),
     "leader.replication.throttled.rate": Known(ConfigType.LONG, NEVER, low=0),
     "replica.alter.log.dirs.io.max.bytes.per.second": Known(ConfigType.LONG, NEVER, low=0),
@@ -174,7 +174,7 @@ DYNAMIC_BROKER_CONFIGS: Final[Mapping[str, Known]] = {
 
 
 class Synonym(NamedTuple):
-    """One place that says what a setting is."""
+    """One source of a config's value."""
 
     name: str
     value: str
@@ -182,7 +182,7 @@ class Synonym(NamedTuple):
 
 
 class ConfigEntry(NamedTuple):
-    """One setting as it is shown; `synonyms`: all places that say what it is, the one that counts first."""
+    """A config as it is reported. `synonyms` lists all sources of its value, starting with the effective one."""
 
     name: str
     kind: ConfigType
@@ -198,9 +198,9 @@ class ConfigEntry(NamedTuple):
 
 
 class Inherited(NamedTuple):
-    """What one broker's topics have where they do not say otherwise.
+    """The defaults that topics inherit from one broker.
 
-    brokers: settings by broker id as text, EVERYWHERE for all (`MetadataMachine.broker_configs`).
+    `brokers` maps a broker ID as a string, or EVERYWHERE, to dynamic configs (`MetadataMachine.broker_configs`).
     """
 
     settings: BrokerSettings
@@ -208,7 +208,7 @@ class Inherited(NamedTuple):
     brokers: Mapping[str, Mapping[str, str]]
 
     def of_broker(self, name: str) -> list[Synonym]:
-        """What was set while the brokers run, by a broker's name of the setting."""
+        """Return the dynamic values of a broker config."""
         found = []
         own, everywhere = ConfigSource.DYNAMIC_BROKER_CONFIG, ConfigSource.DYNAMIC_DEFAULT_BROKER_CONFIG
         for broker, source in ((str(self.node_id), own), (EVERYWHERE, everywhere)):
@@ -218,7 +218,7 @@ class Inherited(NamedTuple):
         return found
 
     def of_topic(self, name: str, configs: Mapping[str, str]) -> list[Synonym]:
-        """All that is said of a topic's setting; never empty."""
+        """Return all sources of a topic config. The list is never empty."""
         found = []
         if name in configs:
             found.append(Synonym(name, configs[name], ConfigSource.DYNAMIC_TOPIC_CONFIG))
@@ -228,7 +228,7 @@ class Inherited(NamedTuple):
         return [*found, Synonym(broker_name or name, self._default(name), ConfigSource.DEFAULT_CONFIG)]
 
     def with_brokers(self, configs: Mapping[str, str]) -> Mapping[str, str]:
-        """A topic's settings, and for what it does not say those that were set while the brokers run."""
+        """Return a topic's configs, with dynamic broker configs filled in for those that it does not set."""
         if not self.brokers:
             return configs
         found = {}
@@ -246,17 +246,20 @@ class Inherited(NamedTuple):
 
 
 class Retention(NamedTuple):
-    """How long records stay, and how many bytes of them; -1: for ever, and all."""
+    """The retention limits by age and size. -1 means no limit."""
 
     ms: int
     bytes: int
 
 
 class CompactionRule(NamedTuple):
-    """When a compacted topic's records are compacted, and how long tombstones stay.  Times in ms.
+    """The settings that control when a topic is compacted and how long tombstones are retained.
 
-    dirty_ratio: how much of a partition must be new; min_lag_ms: records younger than this stay; max_lag_ms: older ones
-    do not wait for the ratio; segment_bytes, segment_ms: of the newest records so many, or of so long, stay.
+    Attributes:
+        dirty_ratio: The fraction of a partition that must be new.
+        min_lag_ms: Younger records are not compacted.
+        max_lag_ms: Older records are compacted regardless of the ratio.
+        segment_bytes, segment_ms: The newest records, up to this size or age, are not compacted.
     """
 
     dirty_ratio: float
@@ -268,7 +271,10 @@ class CompactionRule(NamedTuple):
 
 
 class TimeRule(NamedTuple):
-    """is_appended: records have the time at which they are appended; else how far theirs may be from that, in ms."""
+    """A topic's timestamp policy.
+
+    If `is_appended`, records get the append time. Otherwise their timestamps may differ from it by the given limits.
+    """
 
     is_appended: bool
     before_ms: int
@@ -280,7 +286,7 @@ def inherited(backend: Backend, settings: BrokerSettings) -> Inherited:
 
 
 def refuse_config(name: str, value: str | None, known: Mapping[str, Known] = TOPIC_CONFIGS) -> str | None:
-    """Why there cannot be this setting, or None."""
+    """Return the reason why this config is invalid, or None."""
     setting = known.get(name)
     if setting is None:
         of = "topic" if known is TOPIC_CONFIGS else "dynamic broker" if known is DYNAMIC_BROKER_CONFIGS else "group"
@@ -315,7 +321,7 @@ def _refuse_number(name: str, setting: Known, value: str) -> str | None:
 
 
 def refuse_promise(configs: Mapping[str, str], factor: int, settings: BrokerSettings) -> str | None:
-    """What a topic with so many replicas, on brokers started so, would be promised by its settings and not get."""
+    """Return the reason why a topic with this replication factor cannot get what its configs guarantee, or None."""
     least, most = (
         int(configs.get(name, TOPIC_CONFIGS[name].default)) for name in (MIN_COMPACTION_LAG_MS, MAX_COMPACTION_LAG_MS)
     )
@@ -336,7 +342,7 @@ def refuse_promise(configs: Mapping[str, str], factor: int, settings: BrokerSett
 
 
 def max_message_bytes(topic: Topic | None, backend: Backend, settings: BrokerSettings) -> int:
-    """The largest record batch that a topic takes: as it is set, and never more than can be replicated."""
+    """Return a topic's maximum batch size: the configured value, capped at what can be replicated."""
     configs = topic.configs if topic is not None else {}
     own = configs.get(MAX_MESSAGE_BYTES)
     if own is None and backend.metadata.broker_configs:
@@ -345,17 +351,17 @@ def max_message_bytes(topic: Topic | None, backend: Backend, settings: BrokerSet
 
 
 def is_compacted(configs: Mapping[str, str]) -> bool:
-    """Whether the latest record of each key is what counts, in a topic with these settings (`with_brokers`)."""
+    """Return whether a topic with these configs (see `with_brokers`) is compacted."""
     return "compact" in configs.get(CLEANUP_POLICY, "")
 
 
 def is_deleted_from(configs: Mapping[str, str]) -> bool:
-    """Whether old records are deleted, and too many."""
+    """Return whether retention by age and size applies to a topic with these configs."""
     return "delete" in configs.get(CLEANUP_POLICY, TOPIC_CONFIGS[CLEANUP_POLICY].default)
 
 
 def time_rule(configs: Mapping[str, str]) -> TimeRule:
-    """What holds for the times of records, in a topic with these settings (`with_brokers`)."""
+    """Return the timestamp policy of a topic with these configs (see `with_brokers`)."""
     before, after = (
         int(configs.get(name, TOPIC_CONFIGS[name].default)) for name in (TIMESTAMP_BEFORE_MS, TIMESTAMP_AFTER_MS)
     )
@@ -363,14 +369,11 @@ def time_rule(configs: Mapping[str, str]) -> TimeRule:
 
 
 def retention(configs: Mapping[str, str], defaults: Inherited) -> Retention:
-    """Of a topic with these settings."""
     ms, size = (int(defaults.of_topic(name, configs)[0].value) for name in (RETENTION_MS, RETENTION_BYTES))
     return Retention(ms, size)
 
 
 def compaction_rule(configs: Mapping[str, str], defaults: Inherited) -> CompactionRule:
-    """Of a topic with these settings."""
-
     def number(name: str) -> int:
         return int(defaults.of_topic(name, configs)[0].value)
 
@@ -385,12 +388,12 @@ def compaction_rule(configs: Mapping[str, str], defaults: Inherited) -> Compacti
 
 
 def topic_entries(configs: Mapping[str, str], defaults: Inherited) -> list[ConfigEntry]:
-    """All settings of a topic, by name."""
+    """Return all configs of a topic, sorted by name."""
     return [ConfigEntry(name, known.kind, defaults.of_topic(name, configs)) for name, known in TOPIC_CONFIGS.items()]
 
 
 def default_broker_entries(brokers: Mapping[str, Mapping[str, str]]) -> list[ConfigEntry]:
-    """The dynamic settings that all brokers have."""
+    """Return the cluster-wide dynamic configs."""
     source = ConfigSource.DYNAMIC_DEFAULT_BROKER_CONFIG
     return [
         ConfigEntry(name, DYNAMIC_BROKER_CONFIGS[name].kind, [Synonym(name, value, source)])
@@ -399,7 +402,7 @@ def default_broker_entries(brokers: Mapping[str, Mapping[str, str]]) -> list[Con
 
 
 def broker_entries(defaults: Inherited, backend: Backend) -> list[ConfigEntry]:
-    """The settings of this broker that have a name in Kafka."""
+    """Return those settings of this broker that have a Kafka name."""
     settings, nodes = defaults.settings, backend.metadata.nodes.values()
     node = next((node for node in nodes if node.node_id == defaults.node_id), None)
     limits, groups = settings.groups.limits, settings.groups

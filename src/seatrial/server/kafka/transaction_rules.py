@@ -1,9 +1,9 @@
-"""What a transaction's coordinator decides, as pure functions of the transaction as it is (KIP-98, 360, 890).
+"""The decisions of a transaction coordinator, as pure functions of the transaction state (KIP-98, 360, 890).
 
-Rule: whoever changes a transaction is asked in this order: is the id known, is an end still under way, is it this
-producer, is it its present epoch, does the state allow it.  An older epoch never changes anything but is told again
-what its owner was told before.
-Knows nothing of what is replicated, of timers and of requests.
+A request that changes a transaction is checked in this order: the ID is known, no end is in progress, the producer ID
+matches, the epoch is current, and the state allows the change.
+
+Invariant: a request with an older epoch never changes anything. A retry gets the same result as before.
 """
 
 from __future__ import annotations
@@ -17,20 +17,20 @@ from seatrial.server.kafka.protocol.errors import ErrorCode
 from seatrial.server.state.transactions import Pair, Participant, Transaction, TransactionState
 
 S = TransactionState
-EPOCH_MAX: Final = 32_766  # that a producer is given; one more may end its last transaction
+EPOCH_MAX: Final = 32_766  # the highest epoch given to a producer; the next one may end its last transaction
 UNDER_WAY: Final = (S.COMMITTING, S.ABORTING)
 ENDED: Final = {S.COMMITTING: S.COMMITTED, S.ABORTING: S.ABORTED}
 
 
 class Decision(NamedTuple):
-    """The answer, and what has to be replicated before it is given; None: nothing new."""
+    """The result, and the state to replicate before returning it. `changed` is None if nothing changed."""
 
     error: ErrorCode
     changed: Transaction | None = None
 
 
 def needs_new_id(known: Transaction | None) -> bool:
-    """Whether the next pair has to have a new producer id."""
+    """Return whether the next (ID, epoch) pair needs a new producer ID."""
     return known is None or known.producer.epoch >= EPOCH_MAX
 
 
@@ -41,13 +41,13 @@ def _next_pair(known: Transaction, new_id: int) -> Pair:
 
 
 def begin_producer(known: Transaction | None, own: Pair | None, timeout_ms: int, new_id: int) -> Decision:
-    """InitProducerId.  `own`: what the producer has already, if it does (KIP-360); `new_id` for where one is needed."""
+    """Decide InitProducerId. `own` is the producer's current pair, if any (KIP-360). `new_id` is used if needed."""
     if known is None:
         return Decision(ErrorCode.NONE, Transaction(Pair(new_id, 0), timeout_ms))
     if known.state in UNDER_WAY:
         return Decision(ErrorCode.CONCURRENT_TRANSACTIONS)
     if own is not None and own != known.producer:
-        # Nobody with an older epoch can own what is open now; Kafka 4.3 aborts it all the same.
+        # A producer with an older epoch cannot own the open transaction. Kafka 4.3 aborts it anyway.
         is_repeat = own == known.before and known.state != S.OPEN
         return Decision(ErrorCode.NONE if is_repeat else ErrorCode.PRODUCER_FENCED)
     if known.state == S.OPEN:
@@ -58,9 +58,9 @@ def begin_producer(known: Transaction | None, own: Pair | None, timeout_ms: int,
 
 
 def aborted(known: Transaction, *, before: Pair | None) -> Transaction:
-    """An open transaction that somebody else than its producer ends: what that still sends is fenced.
+    """Abort an open transaction on behalf of someone other than its producer, and fence that producer.
 
-    before: the producer's pair, if it may go on with the next one.
+    `before` is the producer's pair if it may continue with the next one.
     """
     fenced = Pair(known.producer.producer_id, known.producer.epoch + 1)
     return replace(known, state=S.ABORTING, producer=fenced, markers=fenced, before=before)
@@ -75,7 +75,7 @@ def _refuse(known: Transaction, producer: Pair) -> ErrorCode:
 
 
 def join(known: Transaction | None, producer: Pair, wanted: Collection[Participant], *, may_add: bool) -> Decision:
-    """Partitions and groups are to take part.  Without `may_add` it is only looked whether they do."""
+    """Add partitions and groups to a transaction. Without `may_add`, only verify that they are participants."""
     if known is None:
         return Decision(ErrorCode.INVALID_PRODUCER_ID_MAPPING)
     error = _refuse(known, producer)
@@ -92,12 +92,12 @@ def join(known: Transaction | None, producer: Pair, wanted: Collection[Participa
 
 
 def end(known: Transaction | None, producer: Pair, *, commits: bool, renews: bool, new_id: int) -> Decision:
-    """EndTxn.  `renews`: the producer gets a new epoch with each end (transaction.version 2)."""
+    """Decide EndTxn. With `renews`, each end gives the producer a new epoch (transaction.version 2)."""
     if known is None:
         return Decision(ErrorCode.INVALID_PRODUCER_ID_MAPPING)
     if renews and producer == known.before and known.state in (S.COMMITTED, S.ABORTED):
         if commits == (known.state == S.COMMITTED):
-            return Decision(ErrorCode.NONE)  # the answer was lost
+            return Decision(ErrorCode.NONE)  # the response was lost
         return Decision(ErrorCode.PRODUCER_FENCED if commits else ErrorCode.INVALID_TXN_STATE)
     error = _refuse(known, producer)
     if error:
@@ -106,7 +106,7 @@ def end(known: Transaction | None, producer: Pair, *, commits: bool, renews: boo
         state = S.COMMITTING if commits else S.ABORTING
         if not renews:
             return Decision(ErrorCode.NONE, replace(known, state=state, markers=producer, before=None))
-        markers = Pair(producer.producer_id, producer.epoch + 1)  # so late data is fenced, also with the last epoch
+        markers = Pair(producer.producer_id, producer.epoch + 1)  # fences late data, even in the last epoch
         after = _next_pair(known, new_id)
         return Decision(ErrorCode.NONE, replace(known, state=state, producer=after, markers=markers, before=producer))
     if renews and not commits:
@@ -117,5 +117,5 @@ def end(known: Transaction | None, producer: Pair, *, commits: bool, renews: boo
 
 
 def done(known: Transaction) -> Transaction:
-    """All that took part know how it ended."""
+    """Return the state after all participants have learned the outcome."""
     return replace(known, state=ENDED[known.state], participants=())
