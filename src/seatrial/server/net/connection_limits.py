@@ -1,9 +1,8 @@
-"""Clients that keep a node waiting: which connections are closed because nothing comes of them, or to make room.
+"""Decides which client connections to close because they are stalled or hold too much memory.
 
-Rule: a connection is looked at now and then, and pays nothing in between; only what waits for its client counts, never
-what the client waits for.  A frame that has begun must end, an answer must be taken, and a connection on which nothing
-moves ends after a long time (Kafka's connections.max.idle.ms).
-Knows nothing of sockets and of frames' contents.
+Connections are checked periodically and cost nothing in between. Only time spent waiting for the client counts, never
+time that the client waits for the server. A client must finish a frame that it has started and must read its responses.
+An idle connection is closed after a long time (Kafka's connections.max.idle.ms).
 """
 
 from __future__ import annotations
@@ -19,8 +18,13 @@ LOOK_S: Final = 1.0
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PatienceLimits:
-    """idle_s: without a byte in either direction.  frame_s: from a frame's first byte to its last, as long as it is
-    received.  waiting_bytes: of all connections together, half frames and answers that are not taken."""
+    """Limits on waiting for clients.
+
+    Attributes:
+        idle_s: The maximum time without a byte in either direction.
+        frame_s: The maximum time from a frame's first byte to its last, while the server is reading.
+        waiting_bytes: The maximum size of partial frames and unread responses, over all connections.
+    """
 
     idle_s: float = 600.0
     frame_s: float = 60.0
@@ -28,20 +32,26 @@ class PatienceLimits:
 
 
 class Waiting:
-    """What one look leaves for the next one at the same connection.  All times are seconds of the loop's clock."""
+    """A connection's state between two checks. Times are in seconds on the loop's clock."""
 
     __slots__ = ("_begun_s", "_frames", "bytes", "moved_s")
 
     def __init__(self, now_s: float) -> None:
-        self.moved_s = now_s  # the last look before which something had moved
-        self.bytes = 0  # that wait for the client
-        self._begun_s: float | None = None  # of the frame that is not whole yet
+        self.moved_s = now_s  # the last check that saw progress
+        self.bytes = 0  # buffered bytes that wait for the client
+        self._begun_s: float | None = None  # when the incomplete frame started
         self._frames = 0
 
     def look(self, now_s: float, *, moved: bool, frames: int, half_frame: int, receives: bool, unsent: int) -> None:
-        """moved: something came, or was taken to be sent, since the last look.  frames: how many have come in all.
-        half_frame: bytes kept for one that has begun.  receives: false while it is us who do not read.  unsent: bytes
-        of answers that the client has not taken."""
+        """Update the state.
+
+        Args:
+            moved: Whether anything was received or queued for sending since the last check.
+            frames: The total number of frames received.
+            half_frame: The bytes buffered for an incomplete frame.
+            receives: False while the server has paused reading.
+            unsent: The bytes of responses that the client has not read.
+        """
         if moved or unsent + half_frame != self.bytes:
             self.moved_s = now_s
         self.bytes = unsent + half_frame
@@ -52,7 +62,7 @@ class Waiting:
         self._frames = frames
 
     def why_overdue(self, now_s: float, limits: PatienceLimits) -> str | None:
-        """A sentence where this client was waited for long enough."""
+        """Return the reason to close the connection if the client has timed out, or None."""
         if self._begun_s is not None and now_s - self._begun_s >= limits.frame_s:
             return f"a frame that is not whole after {limits.frame_s:g} s"
         if now_s - self.moved_s < limits.idle_s:
@@ -63,22 +73,22 @@ class Waiting:
 
 
 class Waited(Protocol):
-    """A connection, as far as this module cares."""
+    """The connection interface that this module uses."""
 
     waiting: Waiting
 
     def look(self, now_s: float) -> str | None:
-        """Why its client was waited for long enough, if so."""
+        """Return the reason to close the connection if its client has timed out, or None."""
 
     def give_up(self, reason: str) -> None:
-        """Close at once, and say why in the log."""
+        """Close the connection immediately and log the reason."""
 
 
 C = TypeVar("C", bound=Waited)
 
 
 def in_the_way(connections: Iterable[C], limits: PatienceLimits) -> list[C]:
-    """Those to close so that what waits for clients fits its bound: the ones on which nothing moved for longest."""
+    """Return the connections to close so that the buffered bytes fit the limit, longest stalled first."""
     held = [connection for connection in connections if connection.waiting.bytes]
     excess = sum(connection.waiting.bytes for connection in held) - limits.waiting_bytes
     if excess <= 0:
@@ -95,9 +105,15 @@ def in_the_way(connections: Iterable[C], limits: PatienceLimits) -> list[C]:
 class Clients(Generic[C]):
     """The connections of one listener, and counters for the metrics.
 
-    name: of the listener, in the log.  bound: how many there may be at once, 0 for as many as come; option: what sets
-    it.  open: in the order in which they came.  refused: those closed for what their clients did or did not do;
-    turned_away: those for which there was no place.
+    Args:
+        name: The listener's name in the log.
+        bound: The maximum number of connections, or 0 for no limit.
+        option: The command-line option that sets `bound`.
+
+    Attributes:
+        open: The connections in order of arrival.
+        refused: The number of connections closed because of their client's behavior.
+        turned_away: The number of connections rejected because of `bound`.
     """
 
     def __init__(self, name: str, limits: PatienceLimits, logger: Logger, *, bound: int, option: str) -> None:
@@ -112,7 +128,7 @@ class Clients(Generic[C]):
         self._turned_away_told = 0
 
     def admit(self, connection: C) -> bool:
-        """Count a new connection; False where there is no place, and it must be closed."""
+        """Add a new connection. Return False if the limit is reached and it must be closed."""
         if 0 < self._bound <= len(self.open):
             self.turned_away += 1
             return False
@@ -120,7 +136,7 @@ class Clients(Generic[C]):
         return True
 
     def look(self, now_s: float) -> None:
-        """Give up clients that were waited for long enough, and those that are in the way of others."""
+        """Close connections that have timed out, and then those that must go to meet the memory limit."""
         overdue = [(one, reason) for one in self.open if (reason := one.look(now_s)) is not None]
         for connection, reason in overdue:
             connection.give_up(reason)

@@ -28,73 +28,73 @@ from seatrial.server.option_parsers import Address
 SIZE = Struct(">i")
 API_KEY_BYTES = 2  # at the beginning of a frame
 SMALL_FRAME = 16 << 10  # larger ones are received straight into a buffer of their own
-UNKNOWN_FRAME_BYTES = 512 << 10  # of who has yet to log in; as Kafka's sasl.server.max.receive.size
+UNKNOWN_FRAME_BYTES = 512 << 10  # limit before authentication, like Kafka's sasl.server.max.receive.size
 RECEIVE_BYTES = 64 << 10
-LARGE_BEGINS = 4 << 10  # bytes of a large frame's buffer, where little of it has come
-BUFFERS_KEPT = 64  # of so many bytes, for whoever receives next
-GROWTH = 4  # a large frame's buffer is at most so many times as large as what has come of it
+LARGE_BEGINS = 4 << 10  # minimum initial size of a large frame's buffer
+BUFFERS_KEPT = 64  # free receive buffers kept for reuse
+GROWTH = 4  # a large frame's buffer is at most this many times the bytes received so far
 
-Response: TypeAlias = list[Sendable]  # whole frames, their lengths included
+Response: TypeAlias = list[Sendable]  # whole frames with their length prefixes
 
 
 class Dispatcher(Protocol):
-    """What answers requests (`kafka.dispatch.Dispatcher`)."""
+    """The request dispatcher (`kafka.dispatch.Dispatcher`)."""
 
     def handle(self, frame: memoryview, client: ClientContext) -> Response | Awaitable[Response] | None:
-        """Begin to carry out a request; None: it gets no answer.  Raises CloseConnection."""
+        """Start a request. Return None if it gets no response. Raises CloseConnection."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ListenerLimits:
-    """Bounds of one connection where not said otherwise, in bytes where not said otherwise."""
+    """The listener's limits. They are per connection unless noted otherwise."""
 
     pipelined_apis: frozenset[int] = frozenset({ApiKey.PRODUCE})  # these requests may overlap each other
     frame_bytes: int = 100 << 20
     in_flight_requests: int = 256
     in_flight_bytes: int = 64 << 20
     unsent_bytes: int = 8 << 20
-    held_bytes: int = 256 << 20  # of all connections: records that wait for room in their partitions' logs
-    connections: int = 0  # of one listener; 0: no bound
+    held_bytes: int = 256 << 20  # over all connections: records that wait for space in partition logs
+    connections: int = 0  # per listener; 0 means no limit
     patience: PatienceLimits = field(default_factory=PatienceLimits)
 
 
 class Slot:
-    """One request whose answer has its place in the order; `answer` is None for a request that gets none."""
+    """A request's place in the response order. `answer` is None for a request that gets no response."""
 
     __slots__ = ("answer", "answer_size", "api_key", "begun", "done", "size")
 
     def __init__(self, size: int, api_key: int, begun: float) -> None:
         self.size = size
         self.api_key = api_key
-        self.begun = begun  # of the loop's clock, in seconds
+        self.begun = begun  # in seconds on the loop's clock
         self.done = False
         self.answer_size = 0
         self.answer: Response | None = None
 
 
 class KafkaConnection(asyncio.BufferedProtocol):
-    """One client."""
+    """One client connection."""
 
     def __init__(self, listener: KafkaListener) -> None:
         self._listener = listener
         self._dispatcher = listener.dispatcher
         self._limits = listener.limits
         self._transport: asyncio.Transport | None = None
-        self._writer: SocketWriter | None = None  # from the first answer on that is sent from a file
+        self._writer: SocketWriter | None = None  # created for the first response that is sent from a file
         self._context: ClientContext | None = None
-        self._buffer: memoryview | None = None  # lent while something is being received
-        self._start = 0  # of what is not parsed yet, in _buffer
+        self._buffer: memoryview | None = None  # borrowed from the listener while receiving
+        self._start = 0  # start of the unparsed bytes in _buffer
         self._end = 0
-        self._rest = b""  # of a small frame that is not whole: between two receptions it is all that is kept
-        self._large: bytearray | None = None  # a large frame on its way in: the buffer, how much of it is there, of
-        self._large_have = self._large_size = 0  # how much.  It grows with what comes: whoever declares pays first.
+        self._rest = b""  # an incomplete small frame; nothing else is kept between reads
+        self._large: bytearray | None = None  # the buffer of an incomplete large frame
+        self._large_have = self._large_size = 0  # the buffer grows as data arrives, not by the declared size
         self._slots: deque[Slot] = deque()
         self._in_flight_bytes = 0
         self._unfinished = 0  # requests that have started and have no response yet
         self._is_pipelining = False  # whether they are of `pipelined_apis`
         self._is_waiting = False  # whether the next request waits for them
-        self._held_bytes = 0  # of answers that wait for their turn
-        self._unsent_bytes = 0  # of answers that the client had not taken when the last one was sent
+        self._held_bytes = 0  # size of the responses that wait for earlier ones
+        self._unsent_bytes = 0  # bytes that the client had not read after the last send
         self._tasks: set[asyncio.Future[Response]] = set()
         self._reading = True
         self._writable = True
@@ -102,13 +102,13 @@ class KafkaConnection(asyncio.BufferedProtocol):
         self._flushing = False
         self._peer = "unknown"
         self._frames = 0
-        self._moved = False  # since the last look
+        self._moved = False  # progress since the last check
         self.waiting = Waiting(listener.now())
 
-    # ---- asyncio's side --------------------------------------------------------------------------------------------
+    # ---- asyncio callbacks -----------------------------------------------------------------------------------------
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._transport = cast(asyncio.Transport, transport)  # uvloop's is one, but does not inherit from it
+        self._transport = cast(asyncio.Transport, transport)  # uvloop's transport does not inherit from it
         name = transport.get_extra_info("peername")
         self._peer = f"{name[0]}:{name[1]}" if name else "unknown"
         self._context = ClientContext(self._peer, on_release=self._take, held=self._listener.held)
@@ -139,12 +139,12 @@ class KafkaConnection(asyncio.BufferedProtocol):
 
     def resume_writing(self) -> None:
         self._writable = True
-        self._unsent_bytes = 0  # or less than is worth counting
+        self._unsent_bytes = 0  # any remainder is negligible
         self._flush()
         self._take()
 
     def eof_received(self) -> bool:
-        """True: the client says no more, and is still to be sent what it has asked for."""
+        """Return True to keep the connection open until the pending responses are sent."""
         if self._writer is None or not self._writer.unsent:
             return False
         self._closing = True
@@ -152,7 +152,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
 
     def get_buffer(self, sizehint: int) -> memoryview:
         if self._large is not None:
-            if self._large_have == len(self._large):  # here, for nobody holds a view of it now
+            if self._large_have == len(self._large):  # resize here, where no view of the buffer exists
                 more = min(self._large_size, GROWTH * self._large_have) - self._large_have
                 self._large.extend(bytes(more))
             return memoryview(self._large)[self._large_have :]
@@ -192,7 +192,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
     # ---- frames in -------------------------------------------------------------------------------------------------
 
     def _take(self) -> None:
-        """Handle what has come, as far as the bounds allow; the rest when answers have left."""
+        """Process received frames as far as the limits allow. The rest is processed after responses are sent."""
         while self._buffer is not None:
             stopped = self._parse(self._buffer)
             if not stopped or self._start == self._end:
@@ -217,7 +217,10 @@ class KafkaConnection(asyncio.BufferedProtocol):
         )
 
     def _parse(self, buffer: memoryview) -> bool:
-        """True where it stopped at a bound: small requests may have large answers, and come hundreds at a time."""
+        """Process buffered frames and return True if a limit stopped it.
+
+        The limits are checked per frame, because hundreds of small requests with large responses can arrive at once.
+        """
         while self._end - self._start >= 4 and not self._closing:
             if not self._may_take:
                 return True
@@ -235,7 +238,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
                     self._is_waiting = True
                     return True
             if have >= size:
-                # The shared buffer is used again for the next frame: what a handler keeps must be its own.
+                # Copy the frame, because the shared buffer is reused and a handler may keep it.
                 frame = bytes(buffer[begin : begin + size])
                 self._start = begin + size
                 self._handle(memoryview(frame))
@@ -271,7 +274,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
         except CloseConnection as error:
             self._refuse(str(error))
             return
-        except Exception as error:  # a bug, which is this connection's end and nobody else's
+        except Exception as error:  # a bug closes only this connection
             self._failed(error)
             return
         if answer is None or isinstance(answer, list):
@@ -289,7 +292,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
             self._held_bytes += slot.answer_size
 
     def _follow(self, slot: Slot, answer: Awaitable[Response]) -> None:
-        """Put the answer into its slot when it is there; without a task where it is a future."""
+        """Store the response in its slot when it is ready. A future needs no task."""
         if isinstance(answer, asyncio.Future):
             answer.add_done_callback(lambda future: self._answered(slot, future))
             return
@@ -301,7 +304,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
         self._tasks.discard(future)
         if future.cancelled():
             return
-        error = future.exception()  # also where the client has left: what nobody asks for counts as caught by nobody
+        error = future.exception()  # retrieve it even if the client has left, or asyncio reports it as unhandled
         if error is not None and not isinstance(error, CloseConnection):
             self._failed(error)
             return
@@ -312,7 +315,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
             return
         self._done(slot, future.result())
         if not self._flushing:
-            # Answers that come in the same loop turn (one commit, many requests) leave in one write.
+            # Responses that complete in the same loop iteration (one commit, many requests) are sent in one write.
             self._flushing = True
             self._listener.loop.call_soon(self._flush_turn)
 
@@ -321,10 +324,10 @@ class KafkaConnection(asyncio.BufferedProtocol):
         self._flush()
         self._take()
 
-    # ---- answers out -----------------------------------------------------------------------------------------------
+    # ---- responses out ---------------------------------------------------------------------------------------------
 
     def _flush(self) -> None:
-        """Send the answers that are ready at the head of the order, all in one write."""
+        """Send the completed responses at the head of the queue in one write."""
         slots = self._slots
         if not slots or not slots[0].done or not self._writable or self._closing:
             return
@@ -374,7 +377,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
             return None
 
     def _all_sent(self) -> None:
-        """Of what was not taken at once."""
+        """Resume writing, or close, after the writer's backlog has drained."""
         assert self._transport is not None
         if self._closing:
             self._transport.close()
@@ -382,7 +385,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
             self.resume_writing()
 
     def _send_failed(self, error: OSError) -> None:
-        """In the middle of an answer, so that nothing more can be said."""
+        """Abort the connection, because nothing can follow a partially sent response."""
         assert self._transport is not None
         self._closing = True
         if not isinstance(error, ConnectionError):
@@ -405,7 +408,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
         self._refuse("an internal error")
 
     def _refuse(self, reason: str) -> None:
-        """Close this connection and say why in the log."""
+        """Close this connection and log the reason."""
         self._listener.logger.warning("kafka_connection_closed", peer=self._peer, reason=reason)
         self._listener.clients.refused += 1
         self._large = None
@@ -417,14 +420,14 @@ class KafkaConnection(asyncio.BufferedProtocol):
         self._flush()
         self._closing = True
         if self._transport is not None and not (self._writer is not None and self._writer.unsent):
-            self._transport.close()  # otherwise when all is sent
+            self._transport.close()  # otherwise it closes when everything is sent
 
-    # ---- clients that are waited for -------------------------------------------------------------------------------
+    # ---- client timeouts -------------------------------------------------------------------------------------------
 
     def look(self, now_s: float) -> str | None:
-        """Why this client was waited for long enough, if so."""
+        """Return the reason to close the connection if the client has timed out, or None."""
         assert self._transport is not None
-        # Of a request that is worked on, it is the client who waits.
+        # While a request is in progress, the client is waiting for the server.
         served = bool(self._slots) and not self._slots[0].done and not self._closing
         self.waiting.look(
             now_s,
@@ -441,7 +444,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
         return reason
 
     def give_up(self, reason: str) -> None:
-        """Close at once: a client that takes nothing would keep what is unsent for ever."""
+        """Abort the connection. A graceful close would wait forever for a client that does not read."""
         assert self._transport is not None
         if not self._closing:
             self._refuse(reason)
@@ -450,7 +453,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
 
 
 class KafkaListener:
-    """The listening socket and its connections; counters for the metrics."""
+    """The listening socket, its connections, and counters for the metrics."""
 
     def __init__(
         self, dispatcher: Dispatcher, limits: ListenerLimits, logger: Logger, loop: asyncio.AbstractEventLoop
@@ -461,8 +464,8 @@ class KafkaListener:
         self.latencies = LatencyTable()
         self.limits = limits
         self.logger = logger
-        self.greet: Callable[[ClientContext, asyncio.BaseTransport], None] | None = None  # finds out who a client is
-        self.beside: list[Callable[[float], None]] = []  # what else of the node is looked at as often
+        self.greet: Callable[[ClientContext, asyncio.BaseTransport], None] | None = None  # identifies a new client
+        self.beside: list[Callable[[float], None]] = []  # other periodic checks of the node
         self.clients: Clients[KafkaConnection] = Clients(
             "kafka", limits.patience, logger, bound=limits.connections, option="--max-connections"
         )
@@ -472,7 +475,7 @@ class KafkaListener:
         self.sent_bytes = 0
         self._server: asyncio.Server | None = None
         self._looking: asyncio.TimerHandle | None = None
-        self._buffers: list[memoryview] = []  # that nobody receives into now: an idle connection has none
+        self._buffers: list[memoryview] = []  # free buffers; an idle connection holds none
 
     def lend_buffer(self) -> memoryview:
         return self._buffers.pop() if self._buffers else memoryview(bytearray(RECEIVE_BYTES))
@@ -482,10 +485,10 @@ class KafkaListener:
             self._buffers.append(buffer)
 
     async def start(self, address: Address, create: Callable[..., Awaitable[asyncio.Server]]) -> None:
-        """Listen; `create` is the loop's create_server, with a socket bound to it where one was given.
+        """Start listening. `create` is the loop's `create_server`, bound to a socket if one was provided.
 
         Raises:
-            OSError: the address is in use or not ours.
+            OSError: The address is in use or is not local.
         """
         self._server = await create(lambda: KafkaConnection(self), address.host, address.port)
         self._looking = self.loop.call_later(LOOK_S, self._look)

@@ -1,8 +1,7 @@
-"""Questions that one node asks another, and their answers, apart from Raft.
+"""Request-response calls between nodes, outside of Raft.
 
-Rule: an answer may be lost, or never come, and a question may be answered twice: so only what may be asked again is
-asked here.  Whoever asks says how long it waits.
-Knows nothing of what is asked: it travels as forwarded commands of a group that is none (as `introductions`).
+A response can be lost and a request can be served twice, so requests must be idempotent. The caller sets the timeout.
+Calls travel as forwarded proposals of a reserved group ID.
 """
 
 from __future__ import annotations
@@ -18,15 +17,16 @@ from seatrial.server.transport.base import Transport
 
 T = TypeVar("T")
 PEER_CALLS: Final = GroupId(4)  # not a Raft group
-_HEAD: Final = struct.Struct(">?Q")  # whether it is an answer; the call
+_HEAD: Final = struct.Struct(">?Q")  # is a response, call ID
 _CALLS: Final = (1 << 64) - 1
 
 
 class PeerCalls:
-    """Both sides of it, for one node.
+    """One node's client and server for peer calls.
 
-    serve: answers a question of any node, this one included; first_call: drawn at random, so that no answer to a call
-    from before a restart is taken for one to a new call.
+    Args:
+        serve: Handles a request from any node, including this one.
+        first_call: A random first call ID, so that a response from before a restart does not match a new call.
     """
 
     def __init__(
@@ -47,7 +47,7 @@ class PeerCalls:
         self._serving: set[asyncio.Task[Any]] = set()
 
     async def ask(self, node: NodeId, question: bytes, timeout_s: float) -> bytes | None:
-        """The answer; None where none came in time."""
+        """Return the node's response, or None on timeout."""
         if node == self._node_id:
             own = self._kept(self._serve(question))
             await asyncio.wait((own,), timeout=timeout_s)
@@ -63,7 +63,7 @@ class PeerCalls:
             del self._waiting[call]
 
     def receive(self, message: Message) -> None:
-        """A question or an answer of a peer."""
+        """Handle a request or a response from a peer."""
         if not isinstance(message, ForwardProposal) or len(message.data) < _HEAD.size:
             return
         is_answer, call = _HEAD.unpack_from(message.data)
@@ -89,6 +89,6 @@ class PeerCalls:
         self._transport.flush()
 
     def close(self) -> None:
-        """Answer nothing any more."""
+        """Cancel the requests that are being served."""
         for task in self._serving:
             task.cancel()

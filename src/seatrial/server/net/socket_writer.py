@@ -1,8 +1,9 @@
-"""Sends what lies in files from there, by the kernel alone (`sendfile`), and what is in memory between it.
+"""Sends responses that mix in-memory buffers with file ranges, using `sendfile` for the files.
 
-A transport cannot do both in their order.  So a connection has a writer from its first such answer on, and its
-transport only reads from then on, and closes.
-Rule: whoever makes one lets the transport write nothing more, and has nothing left in it.
+An asyncio transport cannot interleave the two. From its first such response, a connection therefore writes through a
+SocketWriter and uses its transport only to read and close.
+
+Invariant: the transport's write buffer is empty when the writer is created, and the transport never writes again.
 """
 
 from __future__ import annotations
@@ -18,20 +19,22 @@ from typing import Final
 from seatrial.server.kafka.backend import Buffer, Sendable
 from seatrial.server.storage.file_regions import FilePart
 
-_AT_ONCE: Final = 512  # parts of one call; IOV_MAX is 1,024 on Linux
-_MORE: Final = getattr(socket, "MSG_MORE", 0)  # a head leaves in one packet with what follows
+_AT_ONCE: Final = 512  # buffers per call; IOV_MAX is 1,024 on Linux
+_MORE: Final = getattr(socket, "MSG_MORE", 0)  # sends a header in the same packet as the data after it
 
 
 def has_socket(transport: asyncio.BaseTransport) -> bool:
-    """Whether its bytes go to a socket of the operating system as they are: not with TLS, nor in a simulation."""
+    """Return whether the transport writes directly to an OS socket, which excludes TLS and simulation."""
     found = transport.get_extra_info("socket")
     return found is not None and found.fileno() >= 0 and transport.get_extra_info("sslcontext") is None
 
 
 class SocketWriter:
-    """unsent: bytes that the client has yet to take.
+    """A connection's writer. `unsent` is the number of bytes that it has not yet sent.
 
-    all_sent: called when it has, where it did not at once.  failed: told of the error after which nothing more is sent.
+    Args:
+        all_sent: Called when a backlog has drained. It is not called if everything is sent immediately.
+        failed: Called with the error after which nothing more is sent.
     """
 
     def __init__(
@@ -41,8 +44,8 @@ class SocketWriter:
         all_sent: Callable[[], None],
         failed: Callable[[OSError], None],
     ) -> None:
-        """Raises OSError where there is no file descriptor left."""
-        # The loop watches the transport's own descriptor already, and one can be watched once only.
+        """Duplicate the transport's socket. Raises OSError if no file descriptor is available."""
+        # The loop already watches the transport's descriptor, and a descriptor can only be watched once.
         self._socket = socket.socket(fileno=os.dup(transport.get_extra_info("socket").fileno()))
         self._socket.setblocking(False)
         self._loop = loop
@@ -53,18 +56,18 @@ class SocketWriter:
         self.unsent = 0
 
     def get_write_buffer_size(self) -> int:
-        """As a transport."""
+        """Return the number of unsent bytes, like a transport."""
         return self.unsent
 
     def write(self, parts: Sequence[Sendable]) -> None:
-        """Send them behind what is unsent."""
+        """Send the parts after any unsent data."""
         self._parts.extend(part for part in parts if len(part))
         self.unsent += sum(map(len, parts))
         if not self._waits:
             self._send()
 
     def close(self) -> None:
-        """Send nothing more."""
+        """Discard unsent data and close the writer's descriptor."""
         if self._waits:
             self._waits = False
             self._loop.remove_writer(self._socket.fileno())
@@ -72,7 +75,7 @@ class SocketWriter:
         self._socket.close()
 
     def _send(self) -> None:
-        """As much as the client takes now."""
+        """Send as much as the socket accepts now."""
         try:
             while self._parts and self._send_some():
                 pass
@@ -91,7 +94,7 @@ class SocketWriter:
             self._all_sent()
 
     def _send_some(self) -> bool:
-        """One call; False where not all of it was taken."""
+        """Make one system call. Return False if it was a partial write."""
         parts = self._parts
         first = parts[0]
         if isinstance(first, FilePart):
