@@ -1,6 +1,7 @@
-"""Who a node's clients are, and what they may do: certificates, users, ACLs, as its settings say.
+"""Client authentication and authorization for one node: certificates, users and ACLs.
 
-Rule: all files are read before anything of the node is opened.  A node without such settings never imports this.
+Invariant: all security files are read before the node opens anything. A node without security settings never imports
+this module.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ from seatrial.server.transport.tls import TlsFiles
 if TYPE_CHECKING:
     from starlette.types import ASGIApp
 
-# What RFC 2253 calls the parts of a name, by OpenSSL's words for them.
+# Maps OpenSSL's attribute names to those of RFC 2253.
 _ATTRIBUTES: Final = {
     "commonName": "CN",
     "countryName": "C",
@@ -40,12 +41,12 @@ _ESCAPED: Final = frozenset(',+"\\<>;')
 
 
 class ClientSecurity:
-    """Of one node."""
+    """One node's client security settings."""
 
     def __init__(
         self, config: ServerConfig, files: Files, logger: Logger, metadata: Callable[[], MetadataMachine]
     ) -> None:
-        """metadata: where ACLs and users are once the node runs.  Raises StartError."""
+        """Load the security files. `metadata` returns the ACLs and users once the node runs. Raises StartError."""
         self._config = config
         self._metadata = metadata
         kafka = TlsFiles(
@@ -60,7 +61,7 @@ class ClientSecurity:
         self._sasl: SaslSettings | None = None
 
     def guard(self, listener: KafkaListener) -> dict[str, Any]:
-        """Have its clients say who they are; what the loop's `create_server` needs for that."""
+        """Enable authentication on the listener and return the arguments for the loop's `create_server`."""
         config = self._config
         listener.beside += [watched.look for watched in (self.users, self._tls, self._https) if watched is not None]
         listener.greet = self._greet
@@ -77,17 +78,17 @@ class ClientSecurity:
 
     @property
     def http_listening(self) -> dict[str, Any]:
-        """What the loop's `create_server` needs for the HTTP API."""
+        """The `create_server` arguments for the HTTP API."""
         return {} if self._https is None else self._https.listening
 
     def known_callers(self, app: ASGIApp) -> ASGIApp:
-        """The HTTP API for the same users."""
+        """Wrap the HTTP API so that it authenticates the same users."""
         from seatrial.server.http.auth import KnownCallers
 
         return KnownCallers(app, self._config.http_token, self.users, self.access)
 
     def access(self, principal: str, host: str) -> Access | None:
-        """What somebody may do; None: everything."""
+        """Return a principal's permissions, or None if everything is allowed."""
         if not self._config.acls:
             return None
         return Access(principal, host, self._metadata(), self._config.super_users)
@@ -104,7 +105,7 @@ class ClientSecurity:
 
 
 def distinguished_name(subject: Sequence[Sequence[tuple[str, str]]]) -> str:
-    """A certificate's subject as Kafka names its owner: the last part first (RFC 2253)."""
+    """Format a certificate's subject as Kafka does, with the last component first (RFC 2253)."""
     return ",".join(
         "+".join(f"{_ATTRIBUTES.get(name, name)}={_escaped(value)}" for name, value in part) for part in subject[::-1]
     )

@@ -1,4 +1,4 @@
-"""Which doors of a node are open to anybody who reaches them from another machine."""
+"""Detects listeners that other hosts can reach without authentication."""
 
 from __future__ import annotations
 
@@ -6,9 +6,9 @@ from seatrial.server.config import ServerConfig
 
 
 def open_doors(config: ServerConfig) -> tuple[str, ...]:
-    """A sentence each, with what would close it; none where all that listen beyond loopback know their callers.
+    """Return a warning, with its fix, for each unauthenticated listener on a non-loopback address.
 
-    HTTP is not among them: without a token a node refuses to listen there at all.
+    HTTP is not checked, because a node does not start with such an HTTP address and no token.
     """
     doors = []
     asks_who = config.kafka_tls_ca or config.kafka_sasl or config.acls

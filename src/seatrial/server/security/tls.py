@@ -1,7 +1,7 @@
-"""TLS of clients' connections: certificates that are checked when they are loaded, and read again when they change.
+"""TLS for client connections. Certificates are validated when loaded and reloaded when they change.
 
-Rule: half a pair is no pair, and what no client would accept is as good as none.  Connections that are open keep what
-they began with.
+Invariant: a mismatched certificate and key, or a certificate that no client would accept, is never used. Open
+connections keep the certificate that they started with.
 """
 
 from __future__ import annotations
@@ -18,19 +18,19 @@ from seatrial.server.security.watched_files import WatchedFiles
 from seatrial.server.transport.tls import BadCertificate, TlsFiles, listening_context
 from seatrial.server.transport_factory import read_whole
 
-HANDSHAKE_S: Final = 10.0  # a client that takes longer is hung up on
+HANDSHAKE_S: Final = 10.0  # a slower client is disconnected
 GOODBYE_S: Final = 2.0
 _USAGE_STATUS: Final = 64  # `process.EXIT_STATUS`
 
 
 class ClientTls:
-    """What the clients of one listener are shown, and what is demanded of them."""
+    """One listener's server certificate and its requirements for client certificates."""
 
     def __init__(self, files: TlsFiles, read_file: Callable[[str], bytes], logger: Logger) -> None:
-        """Raises BadCertificate, OSError."""
+        """Load the certificates. Raises BadCertificate or OSError."""
         self._files = files
         self._read_file = read_file
-        # Each handshake goes on with the newest context: the one that the listening socket has cannot be replaced.
+        # The listening socket's context cannot be replaced, so each handshake switches to the newest one.
         self._front = listening_context(files, read_file)
         self._front.sni_callback = self._choose
         paths = [path for path in (files.certificate, files.key, files.authority) if path]
@@ -44,12 +44,12 @@ class ClientTls:
 
     @property
     def listening(self) -> dict[str, Any]:
-        """For the loop's `create_server`."""
+        """The arguments for the loop's `create_server`."""
         return {"ssl": self._front, "ssl_handshake_timeout": HANDSHAKE_S, "ssl_shutdown_timeout": GOODBYE_S}
 
 
 def checked_context(files: TlsFiles, read_file: Callable[[str], bytes]) -> ssl.SSLContext:
-    """Raises BadCertificate, also for a certificate that no client would accept whatever it trusts."""
+    """Return a server context. Raises BadCertificate, also for a certificate that every client would reject."""
     context = listening_context(files, read_file)
     refusal = _refusal_by_clients(files)
     if refusal is not None:
@@ -58,7 +58,7 @@ def checked_context(files: TlsFiles, read_file: Callable[[str], bytes]) -> ssl.S
 
 
 def _refusal_by_clients(files: TlsFiles) -> str | None:
-    """What a client says that trusts this very certificate: it is out of date, say, or not for servers."""
+    """Return the error of a client that trusts this exact certificate, such as expiry or wrong usage, or None."""
     listening = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     listening.load_cert_chain(files.certificate, files.key)
     dialling = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -78,7 +78,10 @@ def _refusal_by_clients(files: TlsFiles) -> str | None:
 
 
 def client_tls(paths: TlsFiles, files: Files, logger: Logger) -> ClientTls | None:
-    """None where no certificate is named.  Raises StartError for files that cannot be used."""
+    """Load a listener's TLS files, or return None if there is no certificate.
+
+    Raises StartError if they are unusable.
+    """
     if not paths.certificate:
         return None
     try:

@@ -1,8 +1,9 @@
-"""The users of a node's clients: those of its users file, and those whose SCRAM credentials the cluster keeps.
+"""The users that clients log in as: those in the users file and those with SCRAM credentials in the cluster.
 
-Rule: a password is compared in constant time and never logged; what is costly by design runs in a thread of its own, so
-that whoever guesses passwords does not keep the node from its heartbeats.  A user of the file hides one of that name in
-the cluster.
+A user in the file takes precedence over a cluster user of the same name. Key derivation, which is slow by design, runs
+on a separate thread so that password guessing cannot delay the node's heartbeats.
+
+Invariant: passwords are compared in constant time and never logged.
 """
 
 from __future__ import annotations
@@ -26,11 +27,11 @@ _USAGE_STATUS: Final = 64  # `process.EXIT_STATUS`
 
 
 class BadUsersFile(ValueError):
-    """The message names no password."""
+    """The users file is invalid. The message never contains a password."""
 
 
 class Users:
-    """Answers whether a password is somebody's (`kafka.sasl.Users`)."""
+    """A password checker that implements `kafka.auth.sasl.Users`."""
 
     def __init__(
         self,
@@ -39,14 +40,14 @@ class Users:
         metadata: Callable[[], MetadataMachine],
         logger: Logger,
     ) -> None:
-        """path: of the users file; "" where there is none.  Raises BadUsersFile, OSError."""
+        """Load the users file at `path`, unless it is empty. Raises BadUsersFile or OSError."""
         self._files = files
         self._metadata = metadata
         self._passwords: Mapping[str, str] = {}
-        self._derived: dict[tuple[str, int], Credential] = {}  # of the file's users, who have logged in by SCRAM
+        self._derived: dict[tuple[str, int], Credential] = {}  # for file users who have logged in with SCRAM
         self._worker: Worker | None = None
         self._key = secret_bytes(32)
-        self._right: dict[Credential, bytes] = {}  # the password that was found to be right, under this node's key
+        self._right: dict[Credential, bytes] = {}  # HMAC of each verified password, under this node's key
         self.look: Callable[[float], None] = lambda now_s: None
         if path:
             self.look = WatchedFiles("users", [path], partial(read_whole, files), self._take, logger).look
@@ -92,12 +93,12 @@ class Users:
         return await future
 
     def _take(self, contents: Sequence[bytes]) -> None:
-        """The users file is there, or has changed.  Raises BadUsersFile."""
+        """Load new contents of the users file. Raises BadUsersFile."""
         from seatrial.inputs.files import toml_of
 
         try:
             table = toml_of(contents[0])
-        except ValueError:  # whose message may show a line of the file
+        except ValueError:  # its message may quote a line of the file
             table = {"": ""}
         if not all(name and isinstance(password, str) and password for name, password in table.items()):
             raise BadUsersFile('--users-file is no TOML file with a line for each user, such as alice = "password"')
@@ -110,7 +111,7 @@ class Users:
 
 
 def users_of(path: str, files: Files, metadata: Callable[[], MetadataMachine], logger: Logger) -> Users:
-    """Raises StartError for a file that cannot be used."""
+    """Load the users. Raises StartError if the file is unusable."""
     try:
         return Users(path, files, metadata, logger)
     except (BadUsersFile, OSError) as error:

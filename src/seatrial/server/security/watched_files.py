@@ -1,6 +1,6 @@
-"""Files that are read at the start, and again when they change while the node runs.
+"""Files that are loaded at startup and reloaded when they change.
 
-Rule: what cannot be used ends the start; later it is told in the log, once, and what was taken before stays in use.
+Unusable contents fail the startup. Later they are logged once, and the previous contents stay in use.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ LOOK_S: Final = 2.0
 
 
 class WatchedFiles:
-    """Some that belong together; `what` they hold names them in the log."""
+    """A set of related files. `what` names them in the log."""
 
     def __init__(
         self,
@@ -24,7 +24,10 @@ class WatchedFiles:
         take: Callable[[Sequence[bytes]], None],
         logger: Logger,
     ) -> None:
-        """take: given their contents, raises ValueError where they cannot be used; so does this, and OSError."""
+        """Read the files and pass their contents to `take`, which raises ValueError if they are unusable.
+
+        Raises that ValueError, or OSError.
+        """
         self._what = what
         self._paths = paths
         self._read_file = read_file
@@ -32,14 +35,14 @@ class WatchedFiles:
         self._logger = logger
         self._content = self._read()
         self._looked_s = 0.0
-        self._is_refused = False  # what is in the files now, and that has been told
+        self._is_refused = False  # the current contents are unusable and this has been logged
         take(self._content)
 
     def _read(self) -> list[bytes]:
         return [self._read_file(path) for path in self._paths]
 
     def look(self, now_s: float) -> None:
-        """Take them anew where they have changed; called often, looks now and then."""
+        """Reload the files if they have changed. Calls within LOOK_S of the last check do nothing."""
         if now_s - self._looked_s < LOOK_S:
             return
         self._looked_s = now_s
