@@ -1,9 +1,9 @@
-"""The HTTP API: what each Raft group is doing, the key-value store, health and metrics.
+"""The HTTP API: Raft group status, the key-value store, health and metrics.
 
-Rule: every error is JSON {"error", "definite", "leader_id"}; `definite` is true only when the operation surely was
-not and will not be applied.  Runs uvicorn's protocol on the node's own event loop and socket: no signal handlers, no
-thread, no tick.
-Knows nothing of Raft beyond what `broker` tells.
+It runs uvicorn's protocol on the node's own event loop and socket, without signal handlers, a thread or a tick.
+
+Invariant: every error is JSON {"error", "definite", "leader_id"}. `definite` is true only if the operation was not and
+will not be applied.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ KEY_BYTES_MAX = 1024
 
 
 class Status(Protocol):
-    """What the API tells of the node."""
+    """The node state that the API reports."""
 
     @property
     def key_value(self) -> KeyValueService: ...
@@ -65,17 +65,17 @@ class Status(Protocol):
     def replica_named(self, name: str) -> Replica | None: ...
 
     def is_ready(self) -> str | None:
-        """None when it is; otherwise what is still missing."""
+        """Return None if the node is ready, or else what it is waiting for."""
 
     def metrics_text(self) -> bytes: ...
 
     @property
     def hooks(self) -> TestHooks | None:
-        """None without --test-hooks."""
+        """The test hooks, or None without --test-hooks."""
 
 
 class AdminApi:
-    """The routes; each method is one."""
+    """The API's routes, with one method per route."""
 
     def __init__(
         self,
@@ -99,7 +99,7 @@ class AdminApi:
         self._warnings = warnings
         self._logger = logger
         group = "/api/v1/raft/groups/{name:path}"
-        # Routes are tried in this order, so the one that is asked most comes first.
+        # Routes are matched in order, so the most frequent one comes first.
         routes = [Route("/api/v1/kv/{key:path}", self._guarded(self.key_value), methods=["GET", "PUT", "DELETE"])]
         routes += members.routes(self._guarded) if members is not None else []
         routes += [
@@ -115,7 +115,7 @@ class AdminApi:
             routes += self._hook_routes(status.hooks)
         app = bounded_bodies(Starlette(routes=routes))
         if known_callers is None and token:
-            from seatrial.server.http.auth import KnownCallers  # only where not everybody may ask
+            from seatrial.server.http.auth import KnownCallers  # only if authentication is enabled
 
             known_callers = partial(KnownCallers, token=token)
         if known_callers is not None:
@@ -124,7 +124,7 @@ class AdminApi:
         self.app = same_site_only(app, loopback_only=on_loopback and not token)
 
     def _hook_routes(self, hooks: TestHooks) -> list[Route]:
-        """Without --test-hooks these do not exist: 404."""
+        """Return the test hook routes. Without --test-hooks, these paths give 404."""
 
         def number(request: Request) -> int:
             return int(request.path_params["number"])
@@ -153,7 +153,7 @@ class AdminApi:
         ]
 
     def _guarded(self, endpoint: Callable[[Request], Awaitable[Response]]) -> Callable[[Request], Awaitable[Response]]:
-        """Errors of the node as HTTP: 4xx the caller's, 503 nobody to ask, 504 out of time."""
+        """Map errors to HTTP statuses: 4xx for a bad request, 503 for unavailability and 504 for a timeout."""
 
         async def guarded(request: Request) -> Response:
             try:
@@ -170,7 +170,7 @@ class AdminApi:
                 return self._error(503, str(error), definite=False)
             except DeadlinePassed as error:
                 return self._error(504, str(error), definite=error.definite)
-            except Exception as error:  # a bug of ours: told, logged, and never passed off as definite
+            except Exception as error:  # a bug: log it, and never report it as definite
                 self._logger.error("http_request_failed", path=request.url.path, error=repr(error))
                 return self._error(500, f"internal error: {error!r}", definite=False)
 
@@ -188,11 +188,11 @@ class AdminApi:
         return json_response(200, self._status.info())
 
     async def raft_group(self, request: Request) -> Response:
-        """As in `raft_info`, with the last snapshot; of a leader also how far it has brought each other member."""
+        """Return a group's `raft_info` entry, its last snapshot and, on a leader, each peer's progress."""
         replica = self._replica(request)
         status = replica.status()
         more = {
-            "snapshot_index": status.snapshot_index,  # 0: there is none
+            "snapshot_index": status.snapshot_index,  # 0 if there is none
             "peers": {str(node_id): asdict(progress) for node_id, progress in status.peers.items()},
         }
         return json_response(200, {**self._status.group_info(replica), **more})
@@ -209,8 +209,10 @@ class AdminApi:
         return json_response(202, {"group": replica.name, "to": int(to)})
 
     async def snapshot(self, request: Request) -> Response:
-        """`?keep=N`: of the log behind it, keep N entries and no more; a follower that is further behind gets the
-        snapshot.  202 with `made` false where another one was being saved just now."""
+        """Take a snapshot. The response is 202, with `made` false if another snapshot was being saved.
+
+        `?keep=N` keeps only N log entries before it. A follower that is further behind receives the snapshot.
+        """
         replica = self._replica(request)
         keep = request.query_params.get("keep")
         if keep is not None and not (keep.isdigit() and len(keep) < 10):
@@ -288,7 +290,7 @@ class AdminApi:
 
 
 def _precondition(request: Request) -> Precondition:
-    """`If-Match: "7"` as 7, `If-None-Match: *` as 0 (must not exist), neither as None."""
+    """Parse `If-Match: "7"` as 7, `If-None-Match: *` as 0 (must not exist), and neither as None."""
     match, none_match = request.headers.get("if-match"), request.headers.get("if-none-match")
     if match is not None and none_match is not None:
         raise BadRequest("give If-Match or If-None-Match, not both")
@@ -315,7 +317,7 @@ def _session(request: Request) -> Session:
 
 
 class _ToLogger(logging.Handler):
-    """uvicorn's own warnings and errors, as events of ours."""
+    """A handler that forwards uvicorn's warnings and errors to the node's log."""
 
     def __init__(self, logger: Logger) -> None:
         super().__init__(logging.WARNING)
@@ -326,7 +328,7 @@ class _ToLogger(logging.Handler):
 
 
 class AdminServer:
-    """uvicorn's protocol for each connection (`http_connections`), on a socket of ours."""
+    """An HTTP server that runs uvicorn's protocol for each connection (see `connections`) on the node's socket."""
 
     def __init__(self, api: AdminApi, logger: Logger, connections: HttpConnections) -> None:
         self._config = uvicorn.Config(
@@ -337,7 +339,7 @@ class AdminServer:
             ws="none",
             date_header=False,
             server_header=False,
-            proxy_headers=False,  # nothing here asks where a request came from
+            proxy_headers=False,  # forwarded client addresses are not used
         )
         self._state = ServerState()
         self.connections = connections
@@ -347,7 +349,7 @@ class AdminServer:
         log.propagate = False
 
     async def start(self, address: Address, create: Callable[..., Awaitable[asyncio.Server]]) -> None:
-        """Listen; raises OSError where the address is in use or not ours."""
+        """Start listening. Raises OSError if the address is in use or is not local."""
         self._config.load()
         protocol: Any = self._config.http_protocol_class
 

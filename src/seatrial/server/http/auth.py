@@ -1,7 +1,7 @@
-"""Who may use the HTTP API: whoever has its token, and the users of Kafka's clients (`--http-users`).
+"""Authenticates HTTP API callers by the token, or as the users of Kafka clients (`--http-users`).
 
-Rule: health is for everybody, for probes have no password.  With ACLs, a key of the key-value store is a topic named
-`kv/KEY`, to be read or written; of the rest, looking takes the right to describe the cluster, and changing to alter it.
+The health routes are open, because probes have no password. With ACLs, a key of the key-value store is treated as a
+topic named `kv/KEY` that is read or written. Other reads need DESCRIBE on the cluster, and other changes need ALTER.
 """
 
 from __future__ import annotations
@@ -17,16 +17,18 @@ from seatrial.server.http.responses import json_response
 from seatrial.server.kafka.auth.acls import CLUSTER_NAME, Access, Operation, Resource
 
 if TYPE_CHECKING:
-    from seatrial.server.kafka.auth.sasl import Users  # only where clients have to log in
+    from seatrial.server.kafka.auth.sasl import Users  # imported only if clients must log in
 
 HEALTH_PATHS: Final = ("/healthz", "/readyz")
 KEYS: Final = "/api/v1/kv/"
 
 
 class KnownCallers:
-    """Passes on what is allowed.
+    """ASGI middleware that passes on authorized requests.
 
-    users: None where there is only the token.  access: what a principal from an address may do; None: everything.
+    Args:
+        users: The password checker, or None if only the token is accepted.
+        access: Returns the permissions of a principal from an address, or None if everything is allowed.
     """
 
     def __init__(
@@ -64,7 +66,7 @@ class KnownCallers:
         return bool(self._token) and scheme == b"bearer" and hmac.compare_digest(secret, self._token)
 
     async def _user(self, secret: bytes) -> str | None:
-        """Whose name and password these are."""
+        """Return the user name from Basic credentials if the password is correct, or None."""
         try:
             user, colon, password = b64decode(secret, validate=True).decode().partition(":")
         except ValueError:
@@ -81,7 +83,7 @@ class KnownCallers:
 
 
 def right_for(method: str, path: str) -> tuple[Operation, Resource, str]:
-    """What a request takes."""
+    """Return the permission that a request needs."""
     only_looks = method in ("GET", "HEAD")
     if path.startswith(KEYS):
         return Operation.READ if only_looks else Operation.WRITE, Resource.TOPIC, f"kv/{path.removeprefix(KEYS)}"

@@ -1,8 +1,7 @@
-"""One small HTTP request from node to node: JSON there, JSON back, a connection for each.
+"""A minimal JSON-over-HTTP client for requests between nodes, with one connection per request.
 
-Rule: every request has a deadline; what is no HTTP answer with a JSON object is an error like a refused connection.
-Written by hand because a client library would be half of a node's start time.
-Knows nothing of what is asked.
+It is written by hand because importing a client library would take half of a node's startup time. Every request has a
+deadline. Anything but an HTTP response with a JSON object is an error, like a refused connection.
 """
 
 from __future__ import annotations
@@ -17,14 +16,14 @@ ANSWER_BYTES_MAX: Final = 16 << 20
 
 
 class NoAnswer(Exception):
-    """The other side could not be reached, or did not answer as an HTTP API does."""
+    """The server was unreachable or did not return a valid response."""
 
 
 async def ask_json(method: str, url: str, body: object, *, token: str, timeout_s: float) -> tuple[int, dict[str, Any]]:
-    """(status, object) of `http://host:port/path`; for `https` the authorities of the system are trusted.
+    """Send a request and return (status, JSON object). For `https`, the system's CAs are trusted.
 
     Raises:
-        NoAnswer: nothing that can be read came back in time; whether the request was carried out is not known.
+        NoAnswer: No valid response arrived in time. The request may or may not have taken effect.
     """
     scheme, _, rest = url.partition("://")
     authority, slash, path = rest.partition("/")

@@ -1,9 +1,8 @@
-"""HTTP clients' connections, each around a protocol of uvicorn's: how many there are, and how long one is waited for.
+"""Wraps uvicorn's protocol to limit the number of HTTP connections and the time spent waiting for each.
 
-Rule: as for Kafka clients (`patience`): what has begun must end, an answer must be taken, and only what waits for its
-client counts; and a request's head is bounded, which uvicorn does not do by itself.  Whose patience ends, or who is
-one too many, is hung up on: that is the end of its own connection and of nothing else.
-Knows nothing of what is asked; a body's size is bounded where it is read (`http_answers.bounded_bodies`).
+The timeouts are those of Kafka clients (see `net.connection_limits`). The size of a request head is also limited, which
+uvicorn does not do itself. Exceeding a limit closes only that connection. The size of a body is limited where it is
+read (`responses.bounded_bodies`).
 """
 
 from __future__ import annotations
@@ -27,40 +26,40 @@ HEAD_TOO_LARGE: Final = (
 
 
 def without_upgrade(data: bytes) -> bytes:
-    """A request without its offer of another protocol.
+    """Remove the Upgrade header from a request.
 
-    Java's client offers HTTP/2 (h2c) with each; uvicorn's parser takes that for agreed, and drops the body.
+    Java's client offers HTTP/2 (h2c) on every request. uvicorn's parser treats that as accepted and drops the body.
     """
     head, end, body = data.partition(b"\r\n\r\n")
     return UPGRADE.sub(b"", head) + end + body if b"pgrade" in head else data
 
 
 class Cycle(Protocol):
-    """One request and its answer, as uvicorn keeps them."""
+    """uvicorn's state of one request and its response."""
 
-    more_body: bool  # is the rest of the body still to come?
+    more_body: bool  # whether more of the body is expected
     response_complete: bool
 
 
 class Inner(Protocol):
-    """What is used of uvicorn's protocol, beside what asyncio calls."""
+    """The part of uvicorn's protocol that is used here, apart from the asyncio callbacks."""
 
-    cycle: Cycle | None  # of the last request whose head is whole
+    cycle: Cycle | None  # the last request with a complete head
 
     def shutdown(self) -> None:
-        """Close, or when the answer under way is out."""
+        """Close the connection after any response in progress is sent."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HttpLimits:
-    """connections: at once; 0: no bound."""
+    """The HTTP listener's limits. `connections` is the maximum number of open connections, or 0 for no limit."""
 
     connections: int = 1000
     patience: PatienceLimits = field(default_factory=lambda: PatienceLimits(waiting_bytes=64 << 20))
 
 
 class HttpConnection(asyncio.Protocol):
-    """One client."""
+    """One client connection."""
 
     def __init__(self, connections: HttpConnections, inner: Any) -> None:
         self._connections = connections
@@ -68,8 +67,8 @@ class HttpConnection(asyncio.Protocol):
         self._transport: asyncio.Transport | None = None
         self._cycle: Cycle | None = None
         self._requests = 0
-        self._outside_bytes = 0  # since the last head was whole: of the next one, or of a body that nobody reads
-        self._moved = False  # since the last look
+        self._outside_bytes = 0  # since the last complete head: bytes of the next head or of an unread body
+        self._moved = False  # progress since the last check
         self._is_refused = False
         self._peer = "unknown"
         self.waiting = Waiting(connections.now())
@@ -93,7 +92,7 @@ class HttpConnection(asyncio.Protocol):
             return
         self._moved = True
         told = data if self._is_in_body or self._outside_bytes else without_upgrade(data)
-        # What comes is of the request whose body was not whole before it came, or of the next one's head.
+        # The data belongs to the previous request's incomplete body, or else to the next request's head.
         before = self._cycle
         of_body = before is not None and before.more_body
         is_read = self._is_in_body
@@ -104,7 +103,7 @@ class HttpConnection(asyncio.Protocol):
             self._requests += 1
         elif not is_read:
             self._outside_bytes += len(data)
-            # The rest of a body whose request is answered already is thrown away, and bounded as one that is read.
+            # The rest of a body whose response was already sent is discarded, but the same limit applies.
             if self._outside_bytes > (BODY_BYTES_MAX if of_body else HEAD_BYTES_MAX):
                 reached("an HTTP client sent a head without end")
                 self._refuse(f"a head of more than {HEAD_BYTES_MAX} bytes, or a body without end", HEAD_TOO_LARGE)
@@ -126,10 +125,10 @@ class HttpConnection(asyncio.Protocol):
         return self._cycle is not None and self._cycle.more_body and not self._cycle.response_complete
 
     def look(self, now_s: float) -> str | None:
-        """Why this client was waited for long enough, if so."""
+        """Return the reason to close the connection if the client has timed out, or None."""
         assert self._transport is not None
         unsent = self._transport.get_write_buffer_size()
-        # While its request is worked on, it is the client who waits: unless it does not take what it asked for before.
+        # While a request is in progress the client is waiting for the server, unless it has unread responses.
         served = self._cycle is not None and not self._cycle.response_complete and not self._cycle.more_body
         self.waiting.look(
             now_s,
@@ -153,7 +152,7 @@ class HttpConnection(asyncio.Protocol):
         self._transport.abort()
 
     def _refuse(self, reason: str, answer: bytes = b"") -> None:
-        """Say why in the log, and hang up; with an answer where none is under way."""
+        """Log the reason and close the connection. Send `answer` first unless a response is in progress."""
         assert self._transport is not None
         self._is_refused = True
         self._connections.refused += 1
@@ -164,7 +163,7 @@ class HttpConnection(asyncio.Protocol):
 
 
 class HttpConnections(Clients[HttpConnection]):
-    """All of one node.  To be looked at about once a second."""
+    """All HTTP connections of one node. Call `look` about once a second."""
 
     def __init__(self, limits: HttpLimits, logger: Logger, now: Callable[[], float]) -> None:
         super().__init__("http", limits.patience, logger, bound=limits.connections, option="--http-max-connections")

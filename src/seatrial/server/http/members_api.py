@@ -1,4 +1,4 @@
-"""The HTTP API of membership: of the cluster, and of each partition.
+"""The HTTP API for cluster and partition membership.
 
     GET    /api/v1/members                                   members, removed ids, and what changes wait for
     POST   /api/v1/members {"node_id", "raft_addr", …}       add one, as a learner that is promoted when caught up
@@ -8,11 +8,11 @@
     GET    /api/v1/raft/groups/{topic}/{partition}/members   as the Raft group and as the metadata have it
     POST   …/members {"add": […], "remove": […], "learners": […], "override": false}
 
-Any node takes them: what is decided is a command to the metadata group, which is passed on to its leader.  Answers come
-when the change is decided, not when it is carried out; GET tells what it waits for.
-Rule: a request that has been carried out already is answered as if it had just been; what a change is made from, and
-that something does not exist, is said only by what was decided before the request came, however far this node lags.
-Knows nothing of how changes are carried out (`membership`).
+Any node accepts these requests. A change is a command to the metadata group and is forwarded to its leader. The
+response is sent when the change is committed, not when it is complete. GET reports what it is waiting for.
+
+Invariant: repeating a request that has already taken effect gives the same response. A change, or a "not found" error,
+is based on everything committed before the request arrived, however far this node lags.
 """
 
 from __future__ import annotations
@@ -54,15 +54,15 @@ from seatrial.server.state.metadata import MemberCommand as Command
 Endpoint = Callable[[Request], Awaitable[Response]]
 Body = TypeVar("Body")
 DECISION_TIMEOUT_S: Final = 10.0
-ATTEMPT_S: Final = 1.0  # a command that was passed on is lost with the leader that it was passed to: send it again
+ATTEMPT_S: Final = 1.0  # retry interval, because a forwarded command is lost if its leader fails
 LOOK_AGAIN_S: Final = 0.1
 NOT_LEADER: Final = "NOT_LEADER"
-PASSED_ON: Final = "passed-on"  # of a request that one node asks another: it goes no further
+PASSED_ON: Final = "passed-on"  # marks a forwarded request, which is not forwarded again
 NOT_FOUND: Final = (MetadataError.UNKNOWN_NODE, MetadataError.UNKNOWN_TOPIC)
 
 
 class NewMember(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A node to add.  What is not given, it tells itself when it starts."""
+    """A node to add. The node registers any omitted fields itself when it starts."""
 
     node_id: int
     raft_addr: str = ""
@@ -75,7 +75,7 @@ class NewMember(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class PartitionChange(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Nodes to add as replicas, to remove, and to have as learners; `override`: also while another change goes on."""
+    """Nodes to add as replicas, to remove, and to make learners. `override` replaces a change in progress."""
 
     add: tuple[int, ...] = ()
     remove: tuple[int, ...] = ()
@@ -84,7 +84,7 @@ class PartitionChange(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class MembersApi:
-    """The routes; each method is one."""
+    """The membership routes, with one method per route."""
 
     def __init__(self, broker: Broker) -> None:
         self._broker = broker
@@ -158,7 +158,7 @@ class MembersApi:
         )
 
     async def promote(self, request: Request) -> Response:
-        """Passed on to the metadata's leader, which alone knows whether the learner has caught up."""
+        """Promote a learner. The request is forwarded to the metadata leader, which alone knows its progress."""
         broker, node_id = self._broker, _node_id(request)
         replica, loop = broker.metadata_replica, broker.multiraft.loop
         deadline = loop.time() + DECISION_TIMEOUT_S
@@ -186,7 +186,7 @@ class MembersApi:
     def _refuse_unless_caught_up(self, node_id: NodeId) -> None:
         node = self._broker.metadata.nodes.get(node_id)
         if node is None or node.state != NodeState.LEARNER:
-            return  # the metadata will say what is wrong with it
+            return  # the metadata group returns the error
         replica = self._broker.metadata_replica
         progress = replica.status().peers.get(node_id)
         if progress is None or not progress.caught_up:
@@ -212,7 +212,7 @@ class MembersApi:
         return json_response(202, {**self._told(), "message": result.message})
 
     async def _removal(self, node_id: NodeId, by: int = 0) -> RemoveNode:
-        """A founder that never came up is known by the configuration alone, in which it votes from the beginning."""
+        """Build the removal command. A founder that never started is known only as a voter in the configuration."""
         broker = self._broker
         if node_id not in broker.metadata.nodes and node_id not in broker.metadata.removed:
             await self._be_current()
@@ -258,7 +258,7 @@ class MembersApi:
         return found
 
     def _partition_told(self, topic: Topic, partition: Partition) -> dict[str, Any]:
-        """The group's own configuration only where it has a replica here."""
+        """Describe a partition's members. The Raft configuration is included only if this node has a replica."""
         hosted = self._broker.partition(topic.name, partition.index)
         name = f"{topic.name}/{partition.index}"
         told: dict[str, Any] = {
@@ -277,10 +277,10 @@ class MembersApi:
             told["learners"] = configuration.learners
         return told
 
-    # ---- deciding --------------------------------------------------------------------------------------------------
+    # ---- proposing -------------------------------------------------------------------------------------------------
 
     async def _be_current(self) -> None:
-        """Wait until this node has applied whatever the metadata had decided when this was called."""
+        """Wait until this node has applied all metadata that was committed before the call."""
         self._refuse_if_closed()
         await until_current(self._broker.metadata_replica, DECISION_TIMEOUT_S)
 
@@ -289,7 +289,7 @@ class MembersApi:
             raise NoLeader("this node is no member any more; ask another one")
 
     async def _decide(self, command: Command) -> MetadataResult:
-        """Have the metadata decide; what it refuses is the answer.  Each of these commands may be sent again."""
+        """Propose an idempotent command with retries. Raise RefusedRequest if the metadata group rejects it."""
         broker = self._broker
         self._refuse_if_closed()
         deadline, sent = broker.multiraft.loop.time() + DECISION_TIMEOUT_S, False

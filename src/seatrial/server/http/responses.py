@@ -1,6 +1,6 @@
-"""What the HTTP API's handlers have in common: answers in JSON, refusals with a status, bodies of bounded size.
+"""Helpers shared by the HTTP handlers: JSON responses, errors with a status, and body size limits.
 
-Rule: a refusal says what to do, and is definite.  Knows nothing of what is asked.
+Invariant: a rejection is definite, and its message says what to do.
 """
 
 from __future__ import annotations
@@ -14,11 +14,11 @@ from seatrial.server.http.connections import BODY_BYTES_MAX
 
 
 class BadRequest(Exception):
-    """The request itself is wrong; the message says how."""
+    """The request is malformed. The message says how."""
 
 
 class RefusedRequest(Exception):
-    """A request that is well formed and is not carried out; `code` tells programs why."""
+    """A well-formed request was rejected. `code` is the machine-readable reason."""
 
     def __init__(self, status: int, code: str, message: str) -> None:
         super().__init__(message)
@@ -48,7 +48,7 @@ def same_site_only(app: ASGIApp, *, loopback_only: bool) -> ASGIApp:
 
 
 def bounded_bodies(app: ASGIApp) -> ASGIApp:
-    """The same application, in which reading more than BODY_BYTES_MAX of a request's body raises RefusedRequest."""
+    """Wrap `app` so that reading more than BODY_BYTES_MAX of a request body raises RefusedRequest."""
 
     async def bounded(scope: Scope, receive: Receive, send: Send) -> None:
         read = 0

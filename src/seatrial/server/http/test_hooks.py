@@ -31,10 +31,14 @@ from seatrial.server.transport.filters.scope import Filter
 
 
 class FilterRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True, rename={"from_": "from"}):
-    """What to attach.
+    """A filter to attach.
 
-    rule, value: of `transport.filters.RULES`.  from_, to: node ids; empty means any.  messages: names of types, fewer
-    than the rule is for.  group: a Raft group's name as in /api/v1/raft/info; "" means all.  seed: of its stream.
+    Attributes:
+        rule, value: A rule from `transport.filters.RULES` and its parameter.
+        from_, to: Node IDs. Empty means any node.
+        messages: Message type names that narrow the rule.
+        group: A Raft group's name as in /api/v1/raft/info, or "" for all groups.
+        seed: The seed of the filter's random stream.
     """
 
     rule: str
@@ -67,9 +71,9 @@ def _parse(body: bytes) -> FilterRequest | RequestRule:
 
 
 class TestHooks:
-    """The filters that tests attached to this node, by id, from 1."""
+    """The filters that tests attached to this node, with IDs starting at 1."""
 
-    __test__ = False  # not a test, whatever its name says to pytest
+    __test__ = False  # stops pytest from collecting this class
 
     def __init__(
         self,
@@ -124,13 +128,13 @@ class TestHooks:
         return described.of_group(group)
 
     def release(self, number: int) -> dict[str, Any]:
-        """Let go what the filter holds.  Raises NoSuchFilter."""
+        """Deliver the messages that the filter holds. Raises NoSuchFilter."""
         active = self._find(number)
         active.release()
         return self._told(number)
 
     def detach(self, number: int, *, release: bool) -> dict[str, Any]:
-        """Take it away; its last counters.  Raises NoSuchFilter."""
+        """Detach the filter and return its final counters. Raises NoSuchFilter."""
         active = self._find(number)
         active.remove(release=release)
         told = self._told(number)
@@ -142,7 +146,7 @@ class TestHooks:
         return {"filters": [self.detach(number, release=release) for number in sorted(self._active)]}
 
     def told(self) -> dict[str, Any]:
-        """Everything that is attached, and the names of all rules with what their number means."""
+        """Return the attached filters, and every rule with the meaning of its value."""
         return {
             "filters": [self._told(number) for number in sorted(self._active)],
             "rules": {
