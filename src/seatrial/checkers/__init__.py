@@ -1,4 +1,4 @@
-"""Checkers: a run's records in, a verdict with evidence out."""
+"""Checkers, which take the records of a run and return a verdict with evidence."""
 
 from seatrial.checkers.base import Anomaly, Checker, Evidence, Validity, Verdict, merge, run_checkers
 from seatrial.checkers.registry import UnknownModel, by_model, models, names

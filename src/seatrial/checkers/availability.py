@@ -1,13 +1,12 @@
-"""The checker of progress: while a majority of nodes was up and connected, did clients' operations succeed?
+"""The availability checker: did operations succeed while a majority of nodes was up and connected?
 
-A service is one Raft group as clients see it: each partition log is one, all registers together are another, and each
-workload of a user's is one.  A gap is
-the time without an acknowledgement while a majority was connected, less the time in which nobody was trying.  Recovery
-is the time from a fault's injection or healing to the first acknowledgement of an operation that was begun after it.
+A service is one Raft group as clients see it. Each partition log is a service, all registers together are one, and so
+is each user workload. A gap is the time without an acknowledgement while a majority was connected, minus the time in
+which no client was trying. Recovery is the time from injecting or healing a fault to the first acknowledgement of an
+operation that started after that.
 
-Rule: gaps are figures; they make the verdict INVALID only where a limit is set.  Only the phase with faults counts.
-A gap that passes the limit only with the time in which the harness stood still is UNKNOWN.
-Knows nothing of what operations mean, except which of them need a majority.
+Only the fault phase counts. Gaps make the verdict INVALID only if a limit is set. A gap that exceeds the limit only
+because of time in which the harness was stalled gives UNKNOWN.
 """
 
 from __future__ import annotations
@@ -24,24 +23,24 @@ from seatrial.history import FaultEvent, History, Json, Op, OpType, Standstill
 
 REGISTERS: Final = "registers"
 _LOG_UPDATES: Final = frozenset({"append"})
-# Of the built-in workloads, what can succeed without a majority, as a poll does when there is nothing to fetch.
+# Operations of the built-in workloads that can succeed without a majority, such as a poll that fetches nothing.
 _TAKE_NO_MAJORITY: Final = frozenset(
     {"assign", "consume", "drain", "final-read", "late-commit", "offset-commit", "offset-fetch", "poll", "rejoin"}
     | {"stale-read", "tail"}
 )
 _REGISTER_OPERATIONS: Final = frozenset({"read", "write", "cas", "delete"})
 _NANOSECONDS: Final = 1_000_000_000
-# Clients pause between attempts that fail, and a pause no longer than this is part of trying.
+# Clients back off between failed attempts. A pause up to this long counts as trying.
 _PAUSE_NS_MAX: Final = 1_000_000_000
 
 
 class Gap(NamedTuple):
-    """A stretch of time without an acknowledgement, and how much of it nobody was trying in."""
+    """A period without an acknowledgement. `idle_ns` is the part in which no client was trying."""
 
     start_ns: int
     end_ns: int
     idle_ns: int
-    after: int | None  # the completion that it began with, where there was one
+    after: int | None  # the completion that started the gap, if any
 
     @property
     def seconds(self) -> float:
@@ -50,17 +49,18 @@ class Gap(NamedTuple):
 
 @dataclass(slots=True)
 class _Service:
-    """One group's operations in time."""
+    """The timeline of one group's operations."""
 
-    steps: list[tuple[int, int, Op | None]] = field(default_factory=list)  # time, +1 begun or -1 over, acknowledgement
-    acknowledged: list[tuple[int, int]] = field(default_factory=list)  # begun, over
+    # Time, +1 for a start or -1 for an end, acknowledgement.
+    steps: list[tuple[int, int, Op | None]] = field(default_factory=list)
+    acknowledged: list[tuple[int, int]] = field(default_factory=list)  # start, end
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Availability:
-    """Longest gap while a majority was connected, and recovery after each fault.
+    """A checker of the longest gap while a majority was connected, and of the recovery time after each fault.
 
-    `gap_max_s`: a longer gap is an anomaly (seconds; None: never).
+    A gap longer than `gap_max_s` is an anomaly. None means no limit.
     """
 
     gap_max_s: float | None = None
@@ -106,7 +106,7 @@ class Availability:
 
 
 def connected_windows(faults: Iterable[FaultEvent], end_ns: int) -> list[tuple[int, int]]:
-    """When a majority was up and fully connected, whoever it was, as [start, end) in nanoseconds of the run."""
+    """Return the periods in which some majority was up and fully connected, as [start, end) in ns of the run."""
     windows: list[tuple[int, int]] = []
     start: int | None = 0
     for fault in sorted((fault for fault in faults if fault.type != "skip"), key=lambda fault: fault.time_ns):
@@ -139,7 +139,7 @@ def _services(history: History, end_ns: int) -> dict[str, _Service]:
             continue
         if invoked is None or not _needs_majority(invoked):
             continue
-        # A mismatch took a majority to find out, like a success.
+        # Detecting a mismatch needs a majority, like a success.
         acknowledged = op.type is OpType.OK or op.error == "mismatch"
         service = services[_service_of(invoked)]
         service.steps.append((op.time_ns, -1, op if acknowledged else None))
@@ -173,7 +173,7 @@ def _all_gaps(service: _Service, windows: Sequence[tuple[int, int]]) -> Iterator
 
 
 def _gaps(service: _Service, window: tuple[int, int]) -> Iterator[Gap]:
-    """Stretches within the window from one acknowledgement to the next, or from and to the window's borders."""
+    """Yield the gaps between acknowledgements within the window, including those at its borders."""
     start_ns, end_ns = window
     steps = service.steps
     first = bisect_left(steps, start_ns, key=lambda step: step[0])
@@ -197,7 +197,7 @@ def _gaps(service: _Service, window: tuple[int, int]) -> Iterator[Gap]:
 
 
 def _recoveries(faults: Iterable[FaultEvent], services: dict[str, _Service]) -> list[dict[str, Json]]:
-    """Per fault event, the slowest service's time to its next acknowledgement; None where one never came back."""
+    """Return, per fault event, the slowest service's time to its next acknowledgement, or None if one had none."""
     rows: list[dict[str, Json]] = []
     for fault in faults:
         if fault.type == "skip":

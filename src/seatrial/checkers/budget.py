@@ -1,7 +1,7 @@
-"""Limits of time and memory for a whole check, reading included, kept wherever the work happens to be.
+"""Time and memory limits for a whole check, including reading the input.
 
-Rule: a timer looks at the clock and at the process's memory many times a second and interrupts the main thread with
-OutOfBudget.  Whoever catches it tells what is known so far, which must not take long.
+A timer checks the clock and the process's memory many times a second and raises OutOfBudget in the main thread. The
+code that catches it must quickly report what is known so far.
 """
 
 from __future__ import annotations
@@ -20,16 +20,16 @@ from types import FrameType
 from typing import Final
 
 _TICK_S: Final = 0.02
-_GRACE_S: Final = 0.5  # after an interruption, before the next
+_GRACE_S: Final = 0.5  # delay before interrupting again
 
 
 class OutOfBudget(BaseException):
-    """A limit is reached; says which.  Not an Exception, so that nobody takes it for a failure of the work."""
+    """A limit was reached. It is a BaseException so that it is not mistaken for a checker's failure."""
 
 
 @contextlib.contextmanager
 def budget(*, seconds: float | None = None, memory_bytes: int | None = None) -> Iterator[None]:
-    """Raise OutOfBudget in the main thread when a limit is passed; elsewhere, and without limits, do nothing."""
+    """Raise OutOfBudget when a limit is exceeded. Do nothing outside the main thread or without limits."""
     if (seconds is None and memory_bytes is None) or threading.current_thread() is not threading.main_thread():
         yield
         return
@@ -53,7 +53,7 @@ def budget(*, seconds: float | None = None, memory_bytes: int | None = None) -> 
     finally:
         signal.setitimer(signal.ITIMER_REAL, 0)
         signal.signal(signal.SIGALRM, handler)
-        if left:  # somebody else's timer goes on
+        if left:  # restore the previous timer
             signal.setitimer(signal.ITIMER_REAL, max(left - (time.monotonic() - begun), 0.001), interval)
 
 
@@ -88,7 +88,7 @@ def _resident_bytes() -> int:
 
 
 def _spent_s() -> float:
-    """How long this process has lived, where it is one of `seatrial check` alone: to start takes a while, too."""
+    """Return the age of this process if it runs `seatrial check`, so that startup counts toward the time limit."""
     if sys.argv[1:2] != ["check"]:
         return 0.0
     try:

@@ -1,7 +1,7 @@
-"""What a model says of a stored history, together with what the file leaves open.
+"""Checks a stored history against a model, accounting for what the file leaves undetermined.
 
-Rule: an operation whose name the model does not know, or an answer that cannot be paired, leaves its key undecided, so
-that the verdict is not VALID; a violation on any other key stands.
+Invariant: an operation that the model does not know, or a completion without an invocation, leaves its key undecided,
+so the verdict is not VALID. A violation on any other key still counts.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from seatrial.checkers.txn.checker import Transactional
 from seatrial.history import History, Json
 from seatrial.inputs.suggestions import nearest
 
-# What else the names are that people give to the operations.
+# Common synonyms of operation names, for suggestions.
 _ALSO_CALLED: Final[Mapping[str, str]] = {
     "get": "read",
     "put": "write",
@@ -46,7 +46,7 @@ _ALSO_CALLED: Final[Mapping[str, str]] = {
 }
 _SUGGESTED: Final = {name: model for name, model in MODELS.items() if name != "durability"}
 _LOG_FAMILY: Final = frozenset({"append", "put", "consume", "transform"})
-_STALE_READ: Final = "stale-read"  # promises nothing, and so says nothing
+_STALE_READ: Final = "stale-read"  # has no guarantee, so it is ignored
 
 
 def judge(
@@ -59,11 +59,11 @@ def judge(
     seconds_max: float | None = None,
     memory_bytes_max: int | None = None,
 ) -> Verdict:
-    """The verdict; its operations are numbered as in the file, and `detail["lines"]` says where they are.
+    """Return the verdict. Its operations are numbered as in the file, and `detail["lines"]` has their lines.
 
-    `consistency` is the level of transactions, and `initial` the value that objects start with. `durability` makes
-    lost writes a violation. A search for an order ends at the given limits, or else at its own.
-    Raises UnknownModel, and ValueError for an initial value that the model cannot take.
+    `consistency` is the isolation level for transactions, and `initial` is the initial value of objects. `durability`
+    makes lost writes a violation. The given limits replace the search's own. Raises UnknownModel, or ValueError for an
+    initial value that the model does not accept.
     """
     known = named(model)
     undecided, unusable = dict(stored.undecided), set(stored.unusable)
@@ -73,7 +73,7 @@ def judge(
     history = stored.history
     keys = {key for _, key in history.first_of()}
     if unusable and (not known.by_key or None in unusable):
-        unusable |= keys  # without a key it may have been any
+        unusable |= keys  # an operation without a key may have affected any key
     if unusable:
         history = history.select(lambda op: op.key not in unusable)
     checker = known.checker() if initial is None else starting_at(known.checker(), initial)
@@ -124,7 +124,7 @@ def _with_durability(verdict: Verdict, checker: Durability, history: History, *,
 
 
 def _fitting(history: History, known: Model) -> str:
-    """Where this model knows none of the operations: those that know them all."""
+    """Return a hint naming the models that know all operations, if this model knows none of them."""
     names = {f for f, _ in history.first_of()}
     fitting = [name for name, model in _SUGGESTED.items() if names and names <= model.operations]
     if not fitting or names & known.operations:
@@ -133,16 +133,16 @@ def _fitting(history: History, known: Model) -> str:
 
 
 def _unknown_operations(history: History, name: str, known: Model) -> dict[str | None, str]:
-    """By key, the first operation that the model does not know.
+    """Return, for each key, a message about the first operation that the model does not know.
 
-    One history can hold several workloads.  Registers and logs pass over each other's operations, unless they share a
-    key, and a log those of a log that say nothing to it.
+    A history can contain several workloads. Register and log models ignore each other's operations unless they share a
+    key. A log model also ignores the log operations that are irrelevant to it.
     """
     strange = {f for f, _ in history.first_of()} - known.operations - {_STALE_READ}
     if not strange or not known.operations:
         return {}
     of_registers = bool(known.operations & REGISTER_OPERATIONS)
-    elsewhere = frozenset[str]().union(*(model.operations for model in MODELS.values())) - {"get"}  # a read, misnamed
+    elsewhere = frozenset[str]().union(*(model.operations for model in MODELS.values())) - {"get"}  # a misnamed read
     of_others = {f for f in strange & elsewhere if (f in REGISTER_OPERATIONS) != of_registers}
     doubtful = strange if of_registers else strange - (elsewhere - of_others)
     if not of_registers and not known.operations & _LOG_FAMILY:  # no other workload shares a key with these
@@ -167,7 +167,7 @@ def _unknown(f: str, name: str, known: Model) -> str:
 
 
 def _located(anomaly: Anomaly, ops: Sequence[StoredOp]) -> Anomaly:
-    """The anomaly with the file's own numbers in place of ranks in time, and with its lines."""
+    """Return the anomaly with the file's operation numbers instead of time ranks, and with their lines."""
     detail = {**anomaly.detail, "lines": [ops[index].line for index in anomaly.ops]}
     if "core" in detail:
         detail["core"] = [

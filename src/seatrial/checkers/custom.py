@@ -1,4 +1,4 @@
-"""Checkers as functions: of a run, to the anomalies that it shows; and of a model, to a checker of linearizability."""
+"""Adapts user-written functions and classes to the checker interface."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from seatrial.inputs import plugins
 
 
 def as_checker(brought: Any) -> Checker:
-    """A checker from what a user wrote: a function `(run) -> anomalies`, a checker, or a class of checkers."""
+    """Return a checker for a function `(run) -> anomalies`, a checker, or a checker class."""
     if isinstance(brought, type):
         brought = brought()
     if hasattr(brought, "check"):

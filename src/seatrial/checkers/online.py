@@ -1,7 +1,7 @@
-"""A history judged while it grows: what is kept is what is open, and the latest events.
+"""Online checking of a growing history. It keeps only the open operations and the most recent events.
 
-Rule: a violation stays one whatever came before and comes later.  One that shows only beside operations of long ago is
-left to the verdict of the whole run.
+Invariant: a reported violation holds regardless of earlier and later events. A violation that needs much older
+operations is left to the check of the whole run.
 """
 
 from __future__ import annotations
@@ -24,20 +24,20 @@ from seatrial.checkers.watches import Watches
 from seatrial.history import History, Op, OpType
 
 KEPT: Final = 4_000  # events
-_ELEMENTS_AN_EVENT: Final = 25  # a long answer counts as several events,
-_ANSWERS_MIN: Final = 10  # but so many fit however long they are
+_ELEMENTS_AN_EVENT: Final = 25  # a long response counts as several events
+_ANSWERS_MIN: Final = 10  # at least this many responses are kept, however long they are
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _Forgetting:
-    """What it does to a checker when older operations are left out."""
+    """The effect on a checker of dropping older operations."""
 
-    doubtful: Collection[str] = ()  # anomalies that one of them may explain
-    stays: Callable[[Op], bool] = lambda completion: False  # operations that it cannot do without
+    doubtful: Collection[str] = ()  # anomalies that a dropped operation may explain
+    stays: Callable[[Op], bool] = lambda completion: False  # operations that must be kept
 
 
 def recent_of(checker: Checker, kept: int = KEPT) -> Recent | RecentRegisters | None:
-    """What stands in for a checker while a run goes on; None where it may count on the last reads, as users' own do."""
+    """Return the online version of a checker, or None if it may depend on the final reads, as user checkers may."""
     match checker:
         case Linearizability(initial=None):
             return RecentRegisters()
@@ -65,28 +65,28 @@ def recent_of(checker: Checker, kept: int = KEPT) -> Recent | RecentRegisters | 
 
 
 class Recent:
-    """The latest events of a history, and the checker that judges them."""
+    """A window of the most recent events, and the checker for them."""
 
     def __init__(self, checker: Checker, forgetting: _Forgetting, kept: int) -> None:
         self._checker = checker
         self._forgetting = forgetting
         self._kept = kept
-        self._older: list[Op] = []  # what is still needed of the events before the latest
+        self._older: list[Op] = []  # older events that are still needed
         self._latest: list[Op] = []
-        self._begin = 0  # from this index on no event is missing
+        self._begin = 0  # no event is missing from this index on
         self._is_judged = True
 
     def __len__(self) -> int:
-        """How many events are kept."""
+        """Return the number of events kept."""
         return len(self._older) + len(self._latest)
 
     def add(self, op: Op) -> None:
-        """Take in the next event."""
+        """Add the next event."""
         self._latest.append(op)
         self._is_judged = False
 
     def violation(self) -> str:
-        """The first among what is kept, where events have come since the last call; else empty."""
+        """Return the first violation in the window, or an empty string if there is none or no event is new."""
         if self._is_judged:
             return ""
         self._is_judged = True
@@ -98,7 +98,7 @@ class Recent:
         return found
 
     def _stands(self, anomaly: Anomaly, history: History) -> bool:
-        """Whether nothing that is forgotten can explain it, as it may any operation that was under way beside it."""
+        """Return whether no dropped operation can explain the anomaly, as one that was concurrent with it might."""
         if not self._begin:
             return True
         if anomaly.name in self._forgetting.doubtful:

@@ -1,11 +1,11 @@
-"""The checkers of queues: does what went in come out, once, and in order where that is promised?
+"""Queue checkers: is every enqueued element dequeued, exactly once and in order where that is guaranteed?
 
-`total-queue` has Jepsen's name and rules: nothing acknowledged is lost, and nothing comes out that did not go in; what
-comes out twice is only counted.  `queue` takes each element to come out once and at one moment, and "empty" to be true;
-`fifo-queue` has an order as well.
+`total-queue` follows Jepsen: no acknowledged element is lost, and no element is dequeued that was not enqueued. It only
+counts duplicates. `queue` also requires that each element is dequeued once and atomically, and that an "empty" response
+is true. `fifo-queue` also requires order. Apart from sorting, the time is linear in the history's length.
 
-Rule: INVALID only for what no sound queue could show.  Each dequeue that nobody answered may have taken one element,
-and each such drain any number.  Sorting aside, time grows with the length of the history.
+Invariant: INVALID only for histories that no correct queue could produce. A dequeue with an unknown outcome may have
+taken one element, and such a drain any number.
 """
 
 from __future__ import annotations
@@ -24,19 +24,19 @@ ENQUEUE: Final = "enqueue"
 DEQUEUE: Final = "dequeue"
 DRAIN: Final = "drain"
 QUEUE_OPERATIONS: Final = frozenset({ENQUEUE, DEQUEUE, DRAIN})
-_SHOWN_MAX: Final = 5  # anomalies of one name in one queue
+_SHOWN_MAX: Final = 5  # per anomaly name and queue
 _NEVER: Final = 1 << 60
 
 
 @dataclass(slots=True)
 class _Element:
-    """A value, with when it surely and possibly went in, and when it came out: as indexes of the history."""
+    """A value and the history indexes at which it was enqueued and dequeued."""
 
     value: Json
     tried: int = 0
-    answers: list[int] = field(default_factory=list)  # that it is in
-    begin: int = _NEVER  # of the first request to put it in that may have been done
-    refused: int | None = None  # the answer that it surely was not put in
+    answers: list[int] = field(default_factory=list)  # completions of its acknowledged enqueues
+    begin: int = _NEVER  # the first enqueue that may have taken effect
+    refused: int | None = None  # the completion of an enqueue that definitely failed
     taken: list[tuple[int, int]] = field(default_factory=list)  # begin and end
 
     @property
@@ -45,7 +45,7 @@ class _Element:
 
     @property
     def end(self) -> int:
-        """When it surely was in for the first time."""
+        """The index of the first acknowledged enqueue."""
         return min(self.answers, default=_NEVER)
 
     @property
@@ -55,12 +55,12 @@ class _Element:
 
 @dataclass(slots=True)
 class _Contents:
-    """All that happened to one queue."""
+    """All operations on one queue."""
 
     key: str | None
     elements: dict[Identity, _Element] = field(default_factory=dict)
-    empty: list[tuple[int, int]] = field(default_factory=list)  # when somebody was told that there is nothing
-    drained: int = -1  # the begin of the last drain that was answered
+    empty: list[tuple[int, int]] = field(default_factory=list)  # dequeues that returned "empty"
+    drained: int = -1  # the invocation of the last successful drain
     unanswered: list[int] = field(default_factory=list)  # dequeues that may have taken an element
     cut_off: list[int] = field(default_factory=list)  # drains that may have taken any number
 
@@ -70,7 +70,7 @@ class _Contents:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Queue:
-    """once: each element comes out once, at one moment.  ordered: the first in is the first out."""
+    """A queue checker. `once` requires that each element is dequeued once and atomically. `ordered` requires FIFO."""
 
     name: str = "total-queue"
     once: bool = False
@@ -117,7 +117,7 @@ class Queue:
 
 
 def _queues(history: History) -> dict[str | None, _Contents]:
-    """By key.  Raises ValueError for an answer that has another shape than its operation's."""
+    """Group the operations by key. Raises ValueError for a response of the wrong shape."""
     queues: dict[str | None, _Contents] = {}
     for begun, ended in history.pairs():
         if begun.f not in QUEUE_OPERATIONS:
@@ -160,7 +160,7 @@ class _Judged:
     def __init__(self, queue: _Contents, history: History) -> None:
         self.queue, self.history = queue, history
         self.elements = list(queue.elements.values())
-        # Of elements that went in once it is known when they were there.
+        # For an element that was enqueued once, the time that it spent in the queue is known.
         self.single = [element for element in self.elements if element.tried == 1 and len(element.taken) < 2]
 
     def _anomaly(self, name: str, message: str, ops: Sequence[int]) -> Anomaly:
@@ -169,7 +169,7 @@ class _Judged:
         return Anomaly(name=name, message=message, ops=shown_ops, key=self.queue.key, time_ns=time_ns)
 
     def unexpected(self) -> Iterator[Anomaly]:
-        """What comes out went in before."""
+        """Yield the elements that were dequeued without having been enqueued before."""
         for element in self.elements:
             if not element.taken or element.begin < element.taken[0][1]:
                 continue
@@ -183,7 +183,7 @@ class _Judged:
             yield self._anomaly("unexpected", f"{shown(element.value)} came out, {why}", [begin, end, *ops])
 
     def missing(self) -> list[_Element]:
-        """What was acknowledged before the last drain, and never came out."""
+        """Return the elements that were acknowledged before the last drain and never dequeued."""
         drained = self.queue.drained
         return [one for one in self.elements if len(one.taken) < sum(answer < drained for answer in one.answers)]
 
@@ -208,7 +208,7 @@ class _Judged:
                 yield self._anomaly("duplicated", message, [end for _, end in element.taken])
 
     def _surely_in(self) -> list[tuple[int, int, _Element]]:
-        """From when to when each element surely was in the queue."""
+        """Return the interval in which each element was definitely in the queue."""
         took_any = self.queue.unanswered or self.queue.cut_off
         return sorted(
             (
@@ -220,10 +220,10 @@ class _Judged:
         )
 
     def not_empty(self) -> Iterator[Anomaly]:
-        """Who was told that there is nothing asked at a time with a moment at which that was so."""
-        begins: list[int] = []  # of the stretches without such a moment
+        """Yield the "empty" responses during which the queue was never empty."""
+        begins: list[int] = []  # starts of the periods in which the queue was never empty
         ends: list[int] = []
-        filled: list[list[_Element]] = []  # by whom
+        filled: list[list[_Element]] = []  # the elements that cover each period
         for begin, end, element in self._surely_in():
             if not ends or begin > ends[-1]:
                 begins.append(begin)
@@ -242,7 +242,7 @@ class _Judged:
             yield self._anomaly("not-empty", message, [asked, told, *(element.end for element in there[:_SHOWN_MAX])])
 
     def out_of_order(self) -> Iterator[Anomaly]:
-        """What surely went in first does not surely come out last."""
+        """Yield the pairs where the element that was definitely enqueued first was definitely dequeued last."""
         took_any = self.queue.unanswered or self.queue.cut_off
         known = [element for element in self.single if element.taken or not took_any]
         by_end = sorted((element for element in known if element.end < _NEVER), key=lambda element: element.end)
@@ -262,7 +262,7 @@ class _Judged:
         where = "" if queue.key is None else f" of {queue.key}"
         left = [element for element in self.elements if len(element.taken) < element.acknowledged]
         if once:
-            pass  # what is missing may still be in the queue, and that is no fault
+            pass  # a missing element may still be in the queue
         elif any(max(element.answers) > queue.drained for element in left):
             yield f"nobody drained the queue{where} after the last enqueue: what is missing may still be in it"
         elif queue.cut_off and left:

@@ -1,14 +1,14 @@
-"""The checker of Raft's own promises, over what the nodes said of themselves while the run went on.
+"""Checks Raft's invariants against the statuses that nodes reported during a run.
 
-Election safety (Raft §5.2): one leader a term.  Terms never fall, not even across a restart (§5.1: durable before
-used). Within one run of a process, commit index and applied index never fall (§5.3); across a restart they may,
-because neither is durable.  Applied <= committed <= last (figure 2).  A leader's log only grows in its term (leader
-append-only, §5.3), and holds all that was committed in earlier terms (leader completeness, §5.4).
+- Election safety: there is one leader per term (Raft §5.2).
+- Terms never decrease, even across a restart, because they are persisted before use (§5.1).
+- The commit and applied indexes never decrease within one incarnation (§5.3). Neither is persisted, so they may after
+  a restart.
+- Applied <= committed <= last (figure 2).
+- A leader only appends to its log (§5.3) and has everything committed in earlier terms (§5.4).
 
-Rule: only samples that are what one node held at one instant can show two leaders, or an index beyond another; where a
-system reads its leader, term and indexes one after the other (etcd does), `atomic=False` leaves those promises out, and
-only what must never go back is checked.  A node that was wiped begins anew.
-Knows nothing of operations and of clients.
+Only atomic samples can show two leaders or one index beyond another. If a system reads its leader, term and indexes
+separately, as etcd does, `atomic=False` checks only that values do not decrease. A wiped node starts from scratch.
 """
 
 from __future__ import annotations
@@ -27,9 +27,9 @@ _SHOWN_MAX: Final = 5
 
 @dataclass(frozen=True, slots=True)
 class RaftInvariants:
-    """Raft's invariants over the status trace, for every group.
+    """A checker of Raft's invariants over the status trace of every group.
 
-    `atomic`: whether each status was what its node held at one instant.
+    `atomic` says whether each status is a snapshot of its node at one instant.
     """
 
     atomic: bool = True
@@ -118,7 +118,7 @@ def _wrong_order_within(sample: StatusSample) -> Iterator[Anomaly]:
 
 @dataclass(slots=True)
 class _Node:
-    """What one node last said of one group."""
+    """One node's last reported state for one group."""
 
     incarnation: int | None = None
     before: StatusSample | None = None
@@ -136,7 +136,7 @@ def _went_back(samples: Sequence[StatusSample], faults: Iterable[FaultEvent]) ->
             continue
         node = nodes.setdefault((event.node, event.group), _Node())
         if event.role is None:
-            # Nobody answered.  Without a count of starts this may have been another process's birth.
+            # The node did not respond. Without an incarnation number, it may have restarted.
             if node.incarnation is None:
                 _forget_volatile(node)
             continue
@@ -155,7 +155,7 @@ def _touched(node: _Node, fault: FaultEvent) -> None:
 
 
 def _forget_volatile(node: _Node) -> None:
-    """A process that starts knows its term and its log, and learns the rest anew."""
+    """Forget what a restart loses. A new process knows only its term and its log."""
     node.highest.pop("commit_index", None)
     node.highest.pop("last_applied", None)
     node.before = None
@@ -201,7 +201,7 @@ def _leader_lacks_committed(samples: Sequence[StatusSample]) -> Iterator[Anomaly
             known = furthest.get(sample.term)
             if known is None or (known.commit_index or 0) < sample.commit_index:
                 furthest[sample.term] = sample
-    # From term to term, the furthest commit of any term so far.
+    # For each term, find the highest commit index seen in it or in an earlier term.
     for furthest in committed.values():
         best: StatusSample | None = None
         for term in sorted(furthest):

@@ -43,12 +43,12 @@ from seatrial.inputs.suggestions import unknown
 
 @dataclass(frozen=True, slots=True)
 class Model:
-    """What a stored history can be judged against."""
+    """A model that a stored history can be checked against."""
 
     summary: str
     checker: Callable[[], Checker]
-    operations: frozenset[str]  # the names that it knows; none: whatever there is
-    by_key: bool = True  # each key is judged on its own
+    operations: frozenset[str]  # the operation names that it knows; empty accepts any
+    by_key: bool = True  # each key is checked independently
     needs_invocations: bool = True  # False if a history of completions alone can be checked
 
 
@@ -184,7 +184,7 @@ ALIASES: Final[Mapping[str, str]] = {
     "txn-rw-register": "rw-register",
 }
 
-# What an operation's value is, in its request and, where it is another, in its ok.
+# The value of each operation in its invocation and, if it differs, in its `ok` completion.
 OPERATIONS: Final[Mapping[str, str]] = {
     "read": "ok: what was read; nothing, or null, where the key has no value; of a set `[element, …]`",
     "write": "the new value",
@@ -235,16 +235,16 @@ _OVER_THE_RUN: Final[Mapping[str, str]] = {
 
 
 class UnknownModel(ValueError):
-    """No checker of a history has this name; the message lists those that exist."""
+    """No history checker has this name. The message lists the valid names."""
 
 
 def by_model(name: str) -> Checker:
-    """The checker of a stored history against a model, or a user's (`file.py:Name`).  Raises UnknownModel."""
+    """Return the checker for a built-in model or a user's (`file.py:Name`). Raises UnknownModel."""
     return model(name).checker()
 
 
 def model(name: str) -> Model:
-    """The model of this name, or a user's.  Raises UnknownModel."""
+    """Return the built-in or user model with this name. Raises UnknownModel."""
     if plugins.is_reference(name):
         brought = as_checker(plugins.find(name))
         return Model(name, lambda: brought, frozenset(), by_key=False)
@@ -300,10 +300,10 @@ def _operations_by_type() -> dict[type, frozenset[str]]:
 
 
 def models() -> tuple[str, ...]:
-    """What `by_model` takes."""
+    """Return the names that `by_model` accepts."""
     return tuple(MODELS)
 
 
 def names() -> dict[str, str]:
-    """Every checker's name with one line on what it checks; models first."""
+    """Return every checker's name with a one-line summary, models first."""
     return {name: model.summary for name, model in MODELS.items()} | dict(_OVER_THE_RUN)

@@ -1,15 +1,13 @@
-"""The checker of replicas' states: the same applied index means the same state, and in the end all are at the same
-index.
+"""Checks that replicas have equal states at equal applied indexes and that they converge by the end.
 
-State machine safety (Raft §5.4.3) is judged over the whole trace: wherever two samples of a group have the same
-`last_applied`, their digests must be equal.  Convergence is judged on each node's last sample.
+State machine safety (Raft §5.4.3) is checked over the whole trace: two samples of a group with the same `last_applied`
+must have equal digests. Convergence is checked on each node's last sample.
 
-A node holds the groups that it reports: a partition has its replicas on some nodes only.  One that never reported
-anything is missed in all of them.
+A node is assumed to host only the groups that it reports, since a partition has replicas on only some nodes. A node
+that never reported anything counts as missing from all groups.
 
-Rule: different states are INVALID; a replica that has not caught up by the end is UNKNOWN and named, because no
-finite run shows that it never would.
-Knows nothing of what a digest is made of.
+Invariant: different states are INVALID. A replica that has not caught up is named in an UNKNOWN verdict, because a
+finite run cannot show that it never would.
 """
 
 from __future__ import annotations
@@ -28,7 +26,7 @@ _SHOWN_MAX: Final = 5
 
 @dataclass(frozen=True, slots=True)
 class ReplicaEquality:
-    """Equal digests at equal applied indexes, and the same index everywhere at the end."""
+    """A checker for equal digests at equal applied indexes, and for equal indexes at the end."""
 
     @property
     def name(self) -> str:
@@ -55,12 +53,12 @@ class ReplicaEquality:
 
 
 def _held_twice(samples: Iterable[StatusSample]) -> bool:
-    """Whether any group has a second replica, to be compared with the first."""
+    """Return whether any group has two replicas to compare."""
     return len({(sample.group, sample.node) for sample in samples}) > len({sample.group for sample in samples})
 
 
 def _divergences(samples: Iterable[StatusSample]) -> tuple[list[Anomaly], int]:
-    """One anomaly for each two nodes of a group, at the first index where they differ; and how many digests agreed."""
+    """Return one anomaly per group and node pair, at their first differing index, and the number of equal digests."""
     digests: dict[tuple[str, int], dict[int, str]] = defaultdict(dict)
     agreed = 0
     first: dict[tuple[str, int, int], tuple[int, StatusSample]] = {}

@@ -1,6 +1,7 @@
-"""Whether the value of an operation is what its checker takes it for; histories may be anybody's.
+"""Validates the shapes of operation values, because histories can come from any tool.
 
-Rule: what does not fit is told with its place, and is not judged: an offset as text would be another offset.
+Invariant: a malformed value is reported with its location and is not checked. For example, an offset given as a string
+would compare as a different offset.
 """
 
 from __future__ import annotations
@@ -17,13 +18,13 @@ _SHOWN_MAX: Final = 80  # characters of a value
 
 
 class Shape(NamedTuple):
-    """A type as msgspec takes them, and how the reference writes it."""
+    """A msgspec type and its notation in the reference."""
 
     kind: Any
     written: str
 
     def misfit(self, op: Op) -> str:
-        """What is wrong with its value; empty where nothing is."""
+        """Return what is wrong with the operation's value, or an empty string."""
         try:
             msgspec.convert(op.value, self.kind)
         except msgspec.ValidationError as error:
@@ -39,6 +40,6 @@ APPENDED: Final = Shape(tuple[int | None, Any], "[offset, value]")
 
 
 def first_misfit(history: History, answers: Mapping[str, Shape]) -> str:
-    """Of the first `ok` that has not the shape of its operation; empty where there is none."""
+    """Describe the first `ok` whose value has the wrong shape, or return an empty string."""
     misfits = (answers[op.f].misfit(op) for op in history if op.type is OpType.OK and op.f in answers)
     return next(filter(None, misfits), "")

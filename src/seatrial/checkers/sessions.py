@@ -1,11 +1,10 @@
-"""The checker of session guarantees: what one client may rely on even where reads are allowed to be stale.
+"""Checks session guarantees, which hold for one client even if reads may be stale (Terry et al., PDIS 1994).
 
-Monotonic reads: what a client has read never makes way for something older.  Read your writes: a client never reads
-what is older than its own acknowledged write.  (Terry et al., PDIS 1994.)  One value is older than another when its
-write was over before the other's began, or when the other was swapped in for it.
+Monotonic reads: a client never reads a value older than one it has read before. Read your writes: a client never reads
+a value older than its own acknowledged write. A value is older than another if its write completed before the other's
+began, or if a compare-and-set replaced it with the other.
 
-Rule: needs written values that are all different per key; otherwise the verdict is UNKNOWN.
-Knows nothing of consistency across clients: that is linearizability.
+The values written to a key must be unique. Otherwise the verdict is UNKNOWN.
 """
 
 from __future__ import annotations
@@ -32,7 +31,7 @@ from seatrial.history import History
 
 @dataclass(frozen=True, slots=True)
 class Sessions:
-    """Monotonic reads and read-your-writes, per client and key."""
+    """A checker of monotonic reads and read-your-writes, per client and key."""
 
     @property
     def name(self) -> str:
@@ -66,7 +65,7 @@ class Sessions:
 
 
 def _writers(columns: Columns) -> dict[int, Row] | None:
-    """Who wrote each value; None where some value was written twice."""
+    """Return the write of each value, or None if a value was written twice."""
     writers: dict[int, Row] = {}
     for row in columns.rows():
         if row.new >= 0 and row.status != FAIL:
@@ -77,7 +76,7 @@ def _writers(columns: Columns) -> dict[int, Row] | None:
 
 
 def _older(value: int, than: int, writers: dict[int, Row]) -> bool:
-    """Whether `value` had surely been overwritten by the time `than` was there."""
+    """Return whether `value` was definitely overwritten by the time `than` was written."""
     newer = writers.get(than)
     if newer is None or value == than:
         return False
@@ -88,7 +87,7 @@ def _older(value: int, than: int, writers: dict[int, Row]) -> bool:
 
 
 def _regressions(columns: Columns, writers: dict[int, Row], history: History) -> Iterator[Anomaly]:
-    seen: dict[int, Row] = {}  # by client: its last operation with a value that it can rely on
+    seen: dict[int, Row] = {}  # per client: the last operation that established a value
     for row in sorted((row for row in columns.rows() if row.status == OK), key=lambda row: row.end):
         client = history[row.start].client
         before = seen.get(client)

@@ -1,8 +1,9 @@
-"""The checkers of sets and counters that things are added to: is there one order of all operations that explains what
-was read?
+"""Checkers of grow-only sets and counters: does one order of all operations explain the reads?
 
-Rule: INVALID only for what no sound set or counter could show.  Of a set, to which each element is added once, VALID is
-exact too; of a counter it says that no read was out of bounds.  Time grows with what was added and read.
+The time is proportional to the amount of data added and read.
+
+Invariant: INVALID only for histories that no correct set or counter could produce. For a set whose elements are each
+added once, VALID is exact too. For a counter, VALID only means that no read was out of bounds.
 """
 
 from __future__ import annotations
@@ -21,13 +22,13 @@ from seatrial.history import History, Json, OpType
 ADD: Final = "add"
 READ: Final = "read"
 ADDING_OPERATIONS: Final = frozenset({ADD, READ})
-_SHOWN_MAX: Final = 5  # anomalies of one name and key
+_SHOWN_MAX: Final = 5  # per anomaly name and key
 _NEVER: Final = 1 << 60
 
 
 @dataclass(frozen=True, slots=True)
 class _Operation:
-    """An addition, or a read that was answered; `end` is _NEVER where nobody knows whether it was done."""
+    """An addition or a successful read. `end` is _NEVER if the outcome is unknown."""
 
     f: str
     begin: int
@@ -37,7 +38,7 @@ class _Operation:
 
 @dataclass(slots=True)
 class _Added:
-    """What was done to one key; `refused` was surely not added."""
+    """The operations on one key. `refused` holds the additions that definitely failed."""
 
     adds: list[_Operation] = field(default_factory=list)
     reads: list[_Operation] = field(default_factory=list)
@@ -49,16 +50,16 @@ _Found: TypeAlias = tuple[str, str, Sequence[_Operation]]  # a name, a message, 
 
 
 class BadValue(ValueError):
-    """A value that no set or counter has."""
+    """A value is invalid for a set or a counter."""
 
 
 @dataclass(frozen=True, slots=True)
 class Adding:
-    """Judges each key by a rule."""
+    """A checker that applies a rule to each key."""
 
     name: str
     rule: Callable[[_Added], Iterator[_Found]]
-    initial: int = 0  # of a counter
+    initial: int = 0  # for counters
 
     def check(self, evidence: Evidence) -> Verdict:
         added = _by_key(evidence.history)
@@ -110,7 +111,7 @@ def _by_key(history: History) -> dict[str | None, _Added]:
 
 
 def of_set(here: _Added) -> Iterator[_Found]:
-    """Reads have more and more, and each element was added between the last that lacks it and the first that has it."""
+    """Check that the reads form a chain of growing sets, with each element added between two of its steps."""
     adds: dict[Identity, _Operation] = {}
     for one in here.adds:
         if adds.setdefault(identity(one.value), one) is not one:
@@ -142,8 +143,8 @@ def of_set(here: _Added) -> Iterator[_Found]:
 def _in_order(
     adds: dict[Identity, _Operation], sets: Sequence[tuple[frozenset[Identity], list[_Operation]]]
 ) -> Iterator[_Found]:
-    """Additions and reads by what was read; nothing that comes later there was over before something earlier began."""
-    latest: _Operation | None = None  # of the earlier ones, the one that began last
+    """Order additions and reads by the sets read, and report any that contradict real-time order."""
+    latest: _Operation | None = None  # the last to begin among the earlier steps
     had: frozenset[Identity] = frozenset()
     steps: list[list[_Operation]] = []
     for elements, reads in sets:
@@ -158,7 +159,7 @@ def _in_order(
 
 
 def _misplaced(earlier: _Operation, later: _Operation) -> _Found:
-    """By what was read, `earlier` was done first; it began when `later` was over."""
+    """Describe a conflict: the reads order `earlier` first, but it began after `later` completed."""
     if earlier.f == READ:
         what = (
             f"{shown(later.value)} had been added" if later.f == ADD else "another read had more elements, and was over"
@@ -176,7 +177,7 @@ def _text(elements: frozenset[Identity] | set[Identity]) -> str:
 
 
 def of_counter(here: _Added) -> Iterator[_Found]:
-    """A read has all that surely was added before, and nothing that was added only afterwards."""
+    """Check that each read includes all additions completed before it and none that began after it."""
     for one in (*here.adds, *here.reads):
         if type(one.value) not in ((int,) if one.f == ADD else (int, type(None))):
             raise BadValue(f"{shown(one.value)[:80]} is no number that a counter has")
@@ -191,7 +192,7 @@ def of_counter(here: _Added) -> Iterator[_Found]:
 
 
 class _Sums:
-    """What additions of one sign come to, by time."""
+    """Prefix sums over time of the additions of one sign."""
 
     def __init__(self, adds: Sequence[_Operation]) -> None:
         self._begins = [one.begin for one in adds]
@@ -201,11 +202,11 @@ class _Sums:
         self._ended = [0, *accumulate(value for _, value in ended)]
 
     def surely(self, read: _Operation) -> int:
-        """Of those that were over when it began."""
+        """Return the sum of the additions that completed before the read began."""
         total: int = self._ended[bisect_left(self._ends, read.begin)]
         return total
 
     def possibly(self, read: _Operation) -> int:
-        """Of those that had begun when it ended."""
+        """Return the sum of the additions that began before the read completed."""
         total: int = self._begun[bisect_left(self._begins, read.end)]
         return total

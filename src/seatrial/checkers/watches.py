@@ -1,16 +1,16 @@
-"""The checker of watches: streams that tell every change of a store from a revision on, as etcd promises them.
+"""Checks watches, the streams of every change to a store from a given revision, against etcd's guarantees.
 
-Operations: `change`, one transaction, and `watch`, what came of a stream meanwhile.  Each anomaly is a broken promise:
+A `change` operation is one transaction. A `watch` operation holds the events that a stream delivered. The anomalies:
 
-    early-event        a change from before the revision that the watch began at
-    unordered-event    a change behind a later one
-    repeated-event     a change that this watch had told before
-    torn-revision      one transaction's changes in two answers
-    missing-event      a change between two others that were told, and that somebody else was told or had acknowledged
-    differing-event    the same key at the same revision, with another value than somebody else was told
-    invented-event     a value that nobody wrote, or whose write surely failed
+    early-event        a change from before the watch's start revision
+    unordered-event    a change delivered after a later one
+    repeated-event     a change that this watch had already delivered
+    torn-revision      one transaction's changes split across two responses
+    missing-event      a skipped change that was acknowledged or delivered to another watch
+    differing-event    a key and revision with a different value than another client saw
+    invented-event     a value that was never written, or whose write definitely failed
 
-Rule: what a watch has not told yet is no anomaly: it may be slow.  PURE: knows nothing of etcd's protocol.
+A change that has not been delivered yet is not an anomaly, because the watch may be slow.
 """
 
 from __future__ import annotations
@@ -25,23 +25,24 @@ from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
 from seatrial.history import History, Json, Op, OpType
 
 WATCH_OPERATIONS: Final = frozenset({"change", "watch", "compact"})
-SHOWN_MAX: Final = 10  # of one kind
+SHOWN_MAX: Final = 10  # per anomaly name
 
 Place: TypeAlias = tuple[int, str]  # revision and key
 
 
 @dataclass(slots=True)
 class _Known:
-    """What all of them say together."""
+    """The combined observations of all operations."""
 
-    changes: dict[Place, tuple[Json, Op]] = field(default_factory=dict)  # the value, and who told it first
-    written: dict[tuple[str, str], Op | None] = field(default_factory=dict)  # how the write of key and value ended
+    # The value, and the first operation that reported it.
+    changes: dict[Place, tuple[Json, Op]] = field(default_factory=dict)
+    written: dict[tuple[str, str], Op | None] = field(default_factory=dict)  # the completion of each (key, value) write
     watches: list[tuple[Op, int, list[list[tuple[int, str, Json]]]]] = field(default_factory=list)
 
 
 @dataclass(frozen=True, slots=True)
 class Watches:
-    """Every change once, whole and in order."""
+    """A checker that every change is delivered once, atomically and in order."""
 
     @property
     def name(self) -> str:
@@ -75,7 +76,7 @@ class Watches:
 
 
 def _known(history: History) -> _Known:
-    """Raises ValueError for values that are not as they should be."""
+    """Collect the observations. Raises ValueError for a malformed value."""
     known = _Known()
     for request, ended in history.pairs():
         try:
@@ -103,7 +104,7 @@ def _learn(known: _Known, request: Op, ended: Op | None) -> None:
 
 
 def _text(value: Json) -> str | None:
-    """None: the key was deleted."""
+    """Convert a value to a string. None means that the key was deleted."""
     return None if value is None else str(value)
 
 
@@ -112,7 +113,7 @@ def _wrong(
 ) -> Iterator[Anomaly]:
     where = "" if op.node is None else f" of node {op.node}"
     met: set[Place] = set()
-    last = before = 0  # the latest revision, and that of the answers before this one
+    last = before = 0  # the latest revision overall, and in earlier responses
     for answer in answers:
         for revision, key, value in answer:
             text = f"a watch{where} from revision {start} on told {key} = {value!r} at revision {revision}"
@@ -138,7 +139,7 @@ def _wrong(
 
 
 def _false(anomaly: partial[Anomaly], text: str, place: Place, value: Json, known: _Known) -> Iterator[Anomaly]:
-    """What contradicts what others say of the same change."""
+    """Yield the anomalies of an event that contradicts other observations of the same change."""
     agreed, teller = known.changes[place]
     if agreed != value:
         yield anomaly("differing-event", f"{text}, where others have {agreed!r}", teller)

@@ -1,7 +1,7 @@
-"""A history as a table with a header, as spreadsheets and databases export it: one row for each event.
+"""Reads a history from a table with a header and one row per event, as spreadsheets and databases export it.
 
-Cells are numbers, arrays or constants where they are written as in JSON or EDN, and text where not; an empty one is no
-value.
+A cell in JSON or EDN syntax is parsed as a number, array or constant. Any other cell is a string, and an empty cell has
+no value.
 """
 
 from __future__ import annotations
@@ -16,13 +16,13 @@ from seatrial.history import Json
 
 _DELIMITERS: Final = ",;\t|"
 _NEEDED: Final = frozenset({"type", "f"})
-_ABOVE_MAX: Final = 10  # lines above the header, such as a title
+_ABOVE_MAX: Final = 10  # lines allowed above the header, such as a title
 
 
 def rows(text: str) -> Iterator[tuple[int, dict[str, Json]]] | None:
-    """Each row by the names of its columns, with the number of its line; None where there is no header.
+    """Return (line number, row by column name) for each row, or None if there is no header.
 
-    A row has only the cells that are there.
+    A short row contains only the cells that are present.
     """
     lines = text.split("\n")
     for number, line in enumerate(lines[:_ABOVE_MAX], 1):
@@ -34,7 +34,7 @@ def rows(text: str) -> Iterator[tuple[int, dict[str, Json]]] | None:
 
 
 def _name(title: str) -> str:
-    """A column's, `Time (ns)` as `time`."""
+    """Normalize a column title, for example `Time (ns)` to `time`."""
     return title.partition("(")[0].strip().removeprefix(":").replace(" ", "_").lower()
 
 

@@ -1,8 +1,7 @@
-"""A stored history's text as UTF-8, however people saved it: compressed or not, in UTF-8, UTF-16 or UTF-32.
+"""Decodes a stored history to UTF-8. The file may be compressed and may be in UTF-8, UTF-16 or UTF-32.
 
-Rule: what a file marks is followed (magic numbers, byte-order marks); nothing is guessed from its name.  A compressed
-file that breaks off gives what was whole, and says so.
-Knows nothing of records.
+The format is detected from magic numbers and byte-order marks, never from the file name. A truncated compressed file
+yields its intact part and is marked as torn.
 """
 
 from __future__ import annotations
@@ -27,7 +26,7 @@ TOO_DEEP: Final = f"brackets are nested too deep (the limit is {DEPTH_MAX} level
 
 
 class UnreadableHistory(ValueError):
-    """A file that holds no history which could be judged; says why, and on which line."""
+    """A file does not contain a history that can be checked. The message gives the reason and the line."""
 
     def __init__(self, why: str, line: int | str | None = None) -> None:
         super().__init__(why if line is None else f"line {line}: {why}")
@@ -35,7 +34,7 @@ class UnreadableHistory(ValueError):
 
 
 class StoredText:
-    """`blocks()` gives the text once; `torn` says afterwards whether the file broke off inside its compression."""
+    """The text of a file. Call `blocks()` once. Afterwards, `torn` says whether its compressed data was truncated."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -83,7 +82,7 @@ class StoredText:
         except EOFError:
             self.torn = True
             return b""
-        except Exception as error:  # each kind of compression raises its own
+        except Exception as error:  # each compression library has its own exception
             if isinstance(error, OSError) and error.errno is not None:
                 raise
             raise UnreadableHistory(f"its compressed data is damaged: {error}") from error

@@ -1,6 +1,6 @@
-"""EDN, in which Jepsen writes histories, read as the values that JSON would have.
+"""Parses EDN, the format of Jepsen histories, into JSON values.
 
-Keywords, symbols and characters become text; lists and sets become arrays; tags and metadata are passed over.
+Keywords, symbols and characters become strings. Lists and sets become arrays. Tags and metadata are skipped.
 """
 
 from __future__ import annotations
@@ -34,21 +34,21 @@ _CLOSED_BY: Final = {"{": "}", "#{": "}", "[": "]", "(": ")"}
 _CONSTANTS: Final = {"nil": None, "null": None, "true": True, "false": False}
 _WHOLE: Final = re.compile(r"([-+]?(?:0|[1-9]\d*))N?")
 _REAL: Final = re.compile(r"([-+]?\d+(?=[.eEM])(?:\.\d*)?(?:[eE][-+]?\d+)?)M?")
-# Nearly all of a long history: a map without maps, text, comments or tags in it.
+# A map without nested maps, strings, comments or tags. Nearly all records of a long history have this form.
 _PLAIN: Final = re.compile(r"""\{([^{}"\\;#/\n]*)\}""")
 _KEYWORD: Final = re.compile(r":([^,\[\]]+)")
-_DROPPED: Final = object()  # the next value does not count
+_DROPPED: Final = object()  # the next value is discarded
 _TRUNCATED: Final = "its end is missing"
 
 
 def is_edn(text: str) -> bool:
-    """Whether the first thing in it is a map with a keyword as its key."""
+    """Return whether the text starts with a map whose first key is a keyword."""
     begin = BETWEEN.match(text)
     return begin is not None and _FIRST_KEY.match(text, begin.end()) is not None
 
 
 def is_truncated(text: str) -> bool:
-    """Whether the value that it begins with, in EDN or JSON, lacks only its end."""
+    """Return whether the first EDN or JSON value in the text is valid except that its end is missing."""
     try:
         decode(text)
     except json.JSONDecodeError as error:
@@ -57,7 +57,7 @@ def is_truncated(text: str) -> bool:
 
 
 def decode(text: str, position: int = 0) -> tuple[Json, int]:
-    """The value that begins there, and where it ends.  Raises json.JSONDecodeError."""
+    """Return the value at `position` and the position after it. Raises json.JSONDecodeError."""
     if (plain := _PLAIN.match(text, position)) and (record := _as_json(plain[1])) is not None:
         return record, plain.end()
     values: list[Any] = []
@@ -94,7 +94,10 @@ def decode(text: str, position: int = 0) -> tuple[Json, int]:
 
 
 def _as_json(inside: str) -> Json:
-    """A plain map, several times sooner than token by token; None where it takes more than other punctuation."""
+    """Parse a plain map by converting its punctuation to JSON, which is several times faster.
+
+    Return None on failure.
+    """
     listed = inside.replace(", ", " ").replace(" nil", " null").replace(" ", ",")
     try:
         values = msgspec.json.decode(f"[{_KEYWORD.sub(_quoted, listed)}]")

@@ -1,10 +1,10 @@
-"""Long histories as runs record them, read without keeping an object for each line.
+"""Reads long histories in Seatrial's own format without keeping an object for each line.
 
-A file is plain if it has one JSON object a line in the order of time, with numbers as clients and each answer to its
-client's latest request.  Whoever judges it is given one operation after the other, and keeps what it needs of them; a
-record that a message names is read again.
+A file is plain if it has one JSON object per line in time order, its clients are numbers, and each completion belongs
+to its client's latest invocation. The checker receives one operation at a time and keeps what it needs. A record that a
+message refers to is read again from the file.
 
-Rule: what is not plain raises NotPlain and is read by `stored_records`; both ways lead to the same verdict.
+Invariant: any other file raises NotPlain and is read by `records`. Both readers lead to the same verdict.
 """
 
 from __future__ import annotations
@@ -23,20 +23,20 @@ from seatrial.checkers.formats.records import StoredOp
 from seatrial.checkers.linear.columns import NEVER
 from seatrial.history import OpType
 
-BLOCK_BYTES: Final = 1 << 15  # its events fit into a processor's cache
+BLOCK_BYTES: Final = 1 << 15  # small enough for its events to fit in the CPU cache
 _SAME_TIME_BYTES_MAX: Final = 1 << 24
-_REPEATED: Final = frozenset({"write", "cas", "delete"})  # whose answer has the value of the request, or none
-_TRANSLATED: Final = frozenset({"acquire", "lock", "release", "unlock", "txn"})  # by `stored_values`
+_REPEATED: Final = frozenset({"write", "cas", "delete"})  # the completion repeats the invocation's value or has none
+_TRANSLATED: Final = frozenset({"acquire", "lock", "release", "unlock", "txn"})  # by `normalize`
 
 Scalar: TypeAlias = int | str | None
 
 
 class NotPlain(Exception):
-    """The file has something that takes more than its lines in their order."""
+    """The file needs the general reader."""
 
 
 class PlainOp(msgspec.Struct, gc=False):
-    """What `history.Op` is, of fewer types; its `index` becomes its place in time."""
+    """A `history.Op` with narrower types. Its `index` is replaced by its position in time order."""
 
     type: OpType
     f: str
@@ -50,32 +50,32 @@ class PlainOp(msgspec.Struct, gc=False):
 
 
 class _Block(NamedTuple):
-    """Whole lines of the file; equal times are in one block."""
+    """Whole lines of the file. Events with equal times are in the same block."""
 
-    first: int  # how many records come before it
+    first: int  # the number of records before it
     position: int  # in bytes
     length: int
 
 
 class PlainOps(Sequence[StoredOp]):
-    """The events of a plain file in the order of time, each read again when it is asked for."""
+    """The events of a plain file in time order. Each is read from the file again on access."""
 
     def __init__(self, path: Path) -> None:
-        self.first_of: dict[tuple[str, str | None], int] = {}  # by operation and key, the first request
-        self.requests = array("q")  # by answer, its request; -1 for a request
+        self.first_of: dict[tuple[str, str | None], int] = {}  # the first invocation of each (operation, key)
+        self.requests = array("q")  # the invocation of each completion; -1 for an invocation
         self._path = path
         self._blocks: list[_Block] = []
         self._is_numbered = True
         self._read_again: tuple[int, list[StoredOp]] = (-1, [])
 
     def operations(self) -> Iterator[tuple[PlainOp, PlainOp | None]]:
-        """Each request with its answer, once that is read; to be called once.  Raises OSError, NotPlain."""
+        """Yield each invocation with its completion as it is read. Call only once. Raises OSError or NotPlain."""
         invoke, requests, first_of = OpType.INVOKE, self.requests, self.first_of
         under_way: dict[int, PlainOp] = {}
         for ops in self._read():
             for op in ops:
                 if op.type is invoke:
-                    if op.client in under_way:  # it gave that one up
+                    if op.client in under_way:  # the client abandoned its previous operation
                         yield under_way[op.client], None
                     under_way[op.client] = op
                     if first_of.get((op.f, op.key), NEVER) > op.index:  # type: ignore[operator]
@@ -96,12 +96,12 @@ class PlainOps(Sequence[StoredOp]):
         self.first_of = dict(sorted(first_of.items(), key=itemgetter(1)))
 
     def _read(self) -> Iterator[list[PlainOp]]:
-        """The events in the order of lines, with their places in time."""
+        """Yield blocks of events in line order, with `index` set to their position in time order."""
         decoder = msgspec.json.Decoder(PlainOp)
         position, latest, text = 0, -1, b""
         with self._path.open("rb") as file:
             while True:
-                more = file.read(max(BLOCK_BYTES, len(text)))  # doubling, where a line or one time fills blocks
+                more = file.read(max(BLOCK_BYTES, len(text)))  # doubles if a line or one timestamp spans blocks
                 text += more
                 lines = text[: text.rfind(b"\n") + 1] if more else text
                 if not lines:
@@ -170,14 +170,14 @@ class PlainOps(Sequence[StoredOp]):
 
 
 def _is_answer(op: PlainOp, asked: PlainOp) -> bool:
-    """Whether it can have another value than its request."""
+    """Return whether the completion's value may differ from the invocation's in this way."""
     if op.f == "append":
         return type(op.value) is list and len(op.value) == 2 and op.value[1] == asked.value
     return op.f not in _REPEATED
 
 
 def _before_the_last_time(lines: bytes, ops: list[PlainOp]) -> int:
-    """Leave out those at the end that the next block may go on with; the length of the lines before them."""
+    """Remove the events with the last timestamp, which may continue in the next block. Return the remaining length."""
     last, length = ops[-1].time_ns, len(lines)
     while ops and ops[-1].time_ns == last:
         ops.pop()
@@ -186,7 +186,7 @@ def _before_the_last_time(lines: bytes, ops: list[PlainOp]) -> int:
 
 
 def _in_order(ops: list[PlainOp]) -> list[PlainOp]:
-    """The events as `separate_equal_times` has them.  Raises NotPlain where they are not in the order of time."""
+    """Order the events as `separate_equal_times` does. Raises NotPlain if they are not sorted by time."""
     times = [op.time_ns for op in ops]
     if all(map(lt, times, times[1:])):
         return ops
@@ -195,5 +195,5 @@ def _in_order(ops: list[PlainOp]) -> list[PlainOp]:
     if len({(op.time_ns, op.index) for op in ops}) != len(ops):
         whole = {(op.time_ns, op.index, op.type, op.f, op.client, op.key, repr(op.value)) for op in ops}
         if len(whole) != len(ops):
-            raise NotPlain  # a record may stand there twice
+            raise NotPlain  # a record may be duplicated
     return cast(list[PlainOp], separate_equal_times(cast(list[StoredOp], ops), ()))

@@ -1,8 +1,8 @@
-"""A history as Jepsen logs it, a line for each event: `jepsen.log`, `history.txt`, and Porcupine's test data.
+"""Reads Jepsen's log format, with one line per event: `jepsen.log`, `history.txt` and Porcupine's test data.
 
     INFO  jepsen.util - 3   :ok   :cas   [3 0]
 
-Other lines of a log are passed over.  A line that begins as an event and does not go on so is damage.
+Other log lines are skipped. A line that starts like an event but cannot be parsed is an error.
 """
 
 from __future__ import annotations
@@ -21,12 +21,12 @@ _FIELDS: Final = re.compile(r"(invoke|ok|fail|info)\s+:(\S+)\s+(\S.*)")
 
 
 def is_log(text: str) -> bool:
-    """Whether some line of it is an event."""
+    """Return whether any line of the text is an event."""
     return any(_FIELDS.match(event[2]) for event in _EVENT.finditer(text))
 
 
 def events(text: str, warnings: list[str]) -> Iterator[tuple[int, dict[str, Json]]]:
-    """Each event of a client, with the number of its line.  Raises UnreadableHistory."""
+    """Yield (line number, record) for each client event. Raises UnreadableHistory."""
     lines = text.split("\n")
     for number, line in enumerate(lines, 1):
         if event := _EVENT.search(line):

@@ -98,13 +98,13 @@ from seatrial.checkers.linear.columns import (
 from seatrial.checkers.txn.ops import TRANSACTION
 from seatrial.history import History, Json, Op, OpType
 
-LOG_BYTES_MIN: Final = 1 << 20  # of a file with logs, from which importing NumPy pays
+LOG_BYTES_MIN: Final = 1 << 20  # minimum size of a log history for which importing NumPy pays off
 HISTORY_NAMES: Final = ("history.jsonl", "history.edn", "history.txt", "jepsen.log")  # the most exact first
 
 
 @dataclass(frozen=True, slots=True)
 class StoredHistory:
-    """A history with what its file leaves open: see `Pairs` for `undecided` and `unusable`."""
+    """A history and what its file leaves undetermined. See `Pairs` for `undecided` and `unusable`."""
 
     history: History
     ops: Sequence[StoredOp]  # the same events: `ops[i].index` is i
@@ -115,7 +115,7 @@ class StoredHistory:
 
 
 def history_in(path: Path) -> Path:
-    """The file itself, or the history that a directory stands for.  Raises OSError, UnreadableHistory."""
+    """Return the path itself, or the history file in a directory. Raises OSError or UnreadableHistory."""
     if not path.is_dir():
         return path
     for directory in (path, path / "latest"):
@@ -156,7 +156,7 @@ def _load_any(path: Path, operations: Collection[str], *, needs_invocations: boo
     ranked, requests = _ranked(ops, pairs)
     if is_kafka:
         ranked, requests = jepsen_kafka.expand(ranked, requests)
-    # `StoredOp` has all that an `Op` has, and is made several times sooner.
+    # `StoredOp` has all the attributes of `Op` and is several times faster to create.
     history = History.paired(cast(list[Op], ranked), requests)
     return StoredHistory(history, ranked, records.warnings, pairs.undecided, pairs.unusable, has_invocations)
 
@@ -189,7 +189,7 @@ def _with_invocations(completions: Sequence[StoredOp]) -> list[StoredOp]:
 
 
 def _load_plain(path: Path, operations: Collection[str]) -> StoredHistory:
-    """Raises OSError, NotPlain."""
+    """Load a plain file into columns. Raises OSError or NotPlain."""
     ops = PlainOps(path)
     pairs = cast(Iterator[tuple[Op, Op | None]], ops.operations())
     history: History
@@ -218,16 +218,16 @@ def _columns(pairs: Iterator[tuple[Op, Op | None]]) -> dict[str | None, Columns]
 
 
 def _ranked(ops: list[StoredOp], pairs: Pairs) -> tuple[list[StoredOp], Sequence[int]]:
-    """The events with their ranks as `index`, so that one precedes another exactly when it surely came first."""
+    """Set each event's `index` to its rank, so that operations are ordered only if one definitely came first."""
     for place, op in enumerate(ops):
         op.index = place
-    # Some requests may have been given an earlier time.
+    # Pairing may have moved some invocations to an earlier time.
     by_time = sorted(ops, key=lambda op: op.time_ns) if pairs.undecided else ops
     ranked = separate_equal_times(by_time, pairs.several)
     if all(map(is_, ranked, ops)):
         return ranked, pairs.requests
     rank = [0] * (len(ops) + 1)
-    rank[-1] = -1  # where -1 leads: an answer without a request
+    rank[-1] = -1  # keeps -1, a completion without an invocation
     for number, op in enumerate(ranked):
         rank[op.index] = number
     requests = [rank[pairs.requests[op.index]] for op in ranked]

@@ -1,6 +1,6 @@
-"""What the values of others' records mean, where they are written otherwise than ours.
+"""Converts other tools' conventions for keys and values to Seatrial's.
 
-Rule: only what can be meant in one way alone is changed, and in the whole history alike.
+Invariant: only unambiguous forms are converted, and they are converted consistently across the history.
 """
 
 from __future__ import annotations
@@ -63,7 +63,7 @@ def _take_elements_from_text(ops: Sequence[StoredOp]) -> None:
 
 
 def _take_keys_from_values(ops: Sequence[StoredOp]) -> None:
-    """Jepsen's `independent` workloads write `[key, value]` as the value, and `[key, null]` where a read asks."""
+    """Extract the keys of Jepsen's `independent` workloads, whose values are `[key, value]` or `[key, null]`."""
     asked = [op.value for op in ops if op.f == "read" and op.type is OpType.INVOKE]
     if asked and all(_is_pair(value) and value[1] is None for value in asked):
         for op in ops:
@@ -72,7 +72,7 @@ def _take_keys_from_values(ops: Sequence[StoredOp]) -> None:
 
 
 def _take_swaps(ops: Sequence[StoredOp]) -> None:
-    """A lock is a register that is taken from nothing and given back; and a swap's two values may have names."""
+    """Convert lock operations, and compare-and-sets with named values, to `cas` with `[old, new]`."""
     for op in ops:
         if op.f in _LOCKS and op.value is None:
             op.f, op.value = "cas", _LOCKS[op.f]
@@ -83,7 +83,7 @@ def _take_swaps(ops: Sequence[StoredOp]) -> None:
 
 
 def _take_values_from_text(ops: Sequence[StoredOp]) -> None:
-    """Stores that know text alone give back "3" for 3, and "" or "nil" where there is nothing."""
+    """Convert the reads of string-only stores, which return "3" for 3 and "" or "nil" for a missing value."""
     answers = [op for op in ops if op.f == "read" and op.type is not OpType.INVOKE and op.value is not None]
     if not any(type(op.value) is str for op in answers):
         return

@@ -1,8 +1,7 @@
-"""The events of a stored history in the order of time, whatever the order of its lines.
+"""Sorts the events of a stored history by time, regardless of the order of its lines.
 
-Rule: equal times are concurrent.  Without any times, the file's own `index` is the order where every record has one of
-its own, and the order of the lines where not.
-Knows nothing of what operations mean.
+Events with equal times are concurrent. If there are no times, the file's `index` gives the order if every record has a
+distinct one. Otherwise the line order is used.
 """
 
 from __future__ import annotations
@@ -27,7 +26,7 @@ _FRACTION: Final = re.compile(r"[.,](\d+)")
 
 
 def put_in_order(ops: list[StoredOp]) -> list[StoredOp]:
-    """The same events by time, each with a whole number as its `time_ns`; those of equal times in the order of lines.
+    """Return the events sorted by time, each with an integer `time_ns`. Ties keep their line order.
 
     Raises UnreadableHistory.
     """
@@ -43,15 +42,15 @@ def put_in_order(ops: list[StoredOp]) -> list[StoredOp]:
     if all(map(le, times, times[1:])):
         return ops
     if all(map(ge, times, times[1:])):
-        ops = ops[::-1]  # the newest first, as log stores export
+        ops = ops[::-1]  # newest first, as log stores export
     return sorted(ops, key=lambda op: op.time_ns)
 
 
 def separate_equal_times(ops: Sequence[StoredOp], several: Collection[Json]) -> list[StoredOp]:
-    """The events as one sequence in which an operation precedes another only if it surely ended before that began.
+    """Return the events in an order in which an operation precedes another only if it definitely completed first.
 
-    Of equal times, what begins comes before what ends.  Only one client's own order can be kept there: it is that of
-    the first who ended one operation and began the next, and is not among those with several under way.
+    Among equal times, invocations come before completions. Only one client's own order can be preserved there. It is
+    the first client that completed an operation and invoked the next, and is not in `several`.
     """
     arranged = list(ops)
     times = [op.time_ns for op in ops]
@@ -80,7 +79,7 @@ def _arranged(together: Sequence[StoredOp], several: Collection[Json]) -> Iterat
 
 
 def _times(ops: Sequence[StoredOp]) -> list[int] | None:
-    """Nanoseconds, or None where no record has a time."""
+    """Return the times in nanoseconds, or None if no record has a time."""
     given: list[Json] = [op.time if op.time_ns is None else op.time_ns for op in ops]
     if None in given:
         given = [op.timestamp if time is None else time for op, time in zip(ops, given, strict=True)]
@@ -94,7 +93,7 @@ def _times(ops: Sequence[StoredOp]) -> list[int] | None:
     numbers = [_time(op, time) for op, time in zip(ops, given, strict=True)]
     if all(number == int(number) for number in numbers):
         return list(map(int, numbers))
-    return [round(number * _NANOSECONDS) for number in numbers]  # fractions: these are seconds
+    return [round(number * _NANOSECONDS) for number in numbers]  # fractional times are in seconds
 
 
 def _time(op: StoredOp, time: Json) -> int | Decimal:
@@ -107,7 +106,7 @@ def _time(op: StoredOp, time: Json) -> int | Decimal:
         number = Decimal(text)
         if number.is_finite():
             return number
-    fraction = _FRACTION.search(text)  # datetime keeps six digits of it
+    fraction = _FRACTION.search(text)  # datetime would keep only six digits
     try:
         date = datetime.fromisoformat(_FRACTION.sub("", text))
     except ValueError:
@@ -117,7 +116,7 @@ def _time(op: StoredOp, time: Json) -> int | Decimal:
 
 
 def _own_indexes(ops: Sequence[StoredOp]) -> list[int] | None:
-    """The file's own `index` of each record; None where some have none, or something else than a number."""
+    """Return the file's own `index` of each record, or None if any is missing or not a number."""
     column = [op.index for op in ops]
     kinds = {type(index) for index in column}
     if kinds <= {int}:

@@ -1,11 +1,11 @@
-"""Which request each answer of a stored history belongs to.
+"""Matches each completion in a stored history with its invocation.
 
-By client; where a client has several requests under way, by f, key and value as well.  Values count only where the
-file's answers repeat those of their requests: others write down what the server said.  Requests that are equal in all
-of these and were answered alike need not be told apart: the first answer goes to the first of them, which allows
-whatever any other way would.
+Events are matched by client. If a client has several operations in flight, `f`, key and value are used too. Values
+count only if the file's completions repeat their invocations' values, since other tools record the server's reply
+instead. Invocations that are equal in all these fields and have equal results need not be distinguished: matching them
+in order allows every outcome that another matching would.
 
-Rule: nothing is guessed.  What cannot be paired makes its key undecided, for a reason that names the line.
+Invariant: nothing is guessed. An event that cannot be matched makes its key undecided, with its line in the reason.
 """
 
 from __future__ import annotations
@@ -19,41 +19,41 @@ from seatrial.checkers.formats.decoding import UnreadableHistory
 from seatrial.checkers.formats.records import StoredOp
 from seatrial.history import Json, OpType
 
-_REPEATED: Final = frozenset({"write", "cas", "delete", "append"})  # whose answer has the value of the request
+_REPEATED: Final = frozenset({"write", "cas", "delete", "append"})  # the completion repeats the invocation's value
 
 
 @dataclass(slots=True)
 class Pairs:
-    """`requests[i]` is the place of the request that event i answers, or -1."""
+    """The result of pairing. `requests[i]` is the position of the invocation that event i completes, or -1."""
 
     requests: list[int]
-    repeats: bool = True  # whether answers repeat the values of their requests
-    several: set[Json] = field(default_factory=set)  # clients with more than one operation under way
-    # By key, why it cannot be called valid.  Of those in `unusable` not even a violation would prove anything.
+    repeats: bool = True  # whether completions repeat their invocations' values
+    several: set[Json] = field(default_factory=set)  # clients with more than one operation in flight
+    # For each key, the reason why it cannot be VALID. For a key in `unusable`, not even a violation is reliable.
     undecided: dict[str | None, str] = field(default_factory=dict)
     unusable: set[str | None] = field(default_factory=set)
 
 
 @dataclass(slots=True)
 class _Equals:
-    """Requests of one client that are equal in f, key and value, since one of them was last alone."""
+    """One client's overlapping invocations that are equal in `f`, key and value."""
 
     open: deque[int] = field(default_factory=deque)
     requests: list[int] = field(default_factory=list)
     answers: list[int] = field(default_factory=list)
-    mixed: bool = False  # an answer came while more than one was under way
+    mixed: bool = False  # a completion arrived while more than one was in flight
 
 
 def pair(ops: Sequence[StoredOp]) -> Pairs:
-    """Pair events that are in the order of time.
+    """Pair events that are sorted by time.
 
-    Requests that cannot be told apart are given the earliest time that each could have: a violation stands even so.
-    Raises UnreadableHistory.
+    Indistinguishable invocations are moved to the earliest time that any of them could have, so a violation that is
+    found is still real. Raises UnreadableHistory.
     """
     pairs = Pairs([-1] * len(ops))
     requests, invoke = pairs.requests, OpType.INVOKE
     latest: dict[Json, int] = {}
-    went_on: set[Json] = set()  # clients that asked again before an answer, for all we know because they gave up
+    went_on: set[Json] = set()  # clients that invoked again before a completion, perhaps after giving up
     repeated = 0
     differing: list[int] = []
     for place, op in enumerate(ops):
@@ -77,7 +77,7 @@ def pair(ops: Sequence[StoredOp]) -> Pairs:
         if pairs.repeats:
             pairs.several.update(ops[place].client for place in differing)
     if pairs.several and _pair_several(ops, pairs, pairs.several):
-        # Some client did not give up, so that others may not have either.
+        # One client has concurrent operations, so the others may not have given up either.
         others = went_on - pairs.several
         pairs.several |= others
         _pair_several(ops, pairs, others)
@@ -85,7 +85,7 @@ def pair(ops: Sequence[StoredOp]) -> Pairs:
 
 
 def _pair_several(ops: Sequence[StoredOp], pairs: Pairs, clients: Collection[Json]) -> bool:
-    """Pair the events of these clients; whether one surely had several operations under way."""
+    """Pair the events of these clients. Return whether one definitely had several operations in flight."""
     events: dict[Json, list[int]] = defaultdict(list)
     for place, op in enumerate(ops):
         if op.client in clients:
@@ -95,9 +95,9 @@ def _pair_several(ops: Sequence[StoredOp], pairs: Pairs, clients: Collection[Jso
 
 
 def _repeats(ops: Sequence[StoredOp], differing: Sequence[StoredOp], repeated: int) -> bool:
-    """Whether answers have the values of requests, although some differ from that of their client's latest.
+    """Return whether completions repeat invocation values, although some differ from their client's latest one.
 
-    Raises UnreadableHistory where the values of writes stand in their answers alone.
+    Raises UnreadableHistory if written values appear only in the completions.
     """
     requests = [op for op in ops if op.type is OpType.INVOKE]
     writes = [op for op in requests if op.f == "write"]
@@ -114,7 +114,7 @@ def _is_alike(answer: StoredOp, request: StoredOp) -> bool:
 
 
 def _told(answer: StoredOp) -> Json:
-    """What an answer says of its request's value."""
+    """Return the invocation's value as a completion repeats it."""
     value = answer.value
     if answer.f == "append" and isinstance(value, list) and len(value) == 2:
         return value[1]
@@ -122,24 +122,24 @@ def _told(answer: StoredOp) -> Json:
 
 
 def _is_same(one: Json, other: Json) -> bool:
-    """In JSON, 1 is 1.0 and not true."""
+    """Compare with JSON equality: 1 equals 1.0 but not true."""
     if type(one) is list and type(other) is list:
         return len(one) == len(other) and all(map(_is_same, one, other))
     return bool(one == other) and isinstance(one, bool) is isinstance(other, bool)
 
 
 class _Several:
-    """Pairs one client's events where it had several operations under way."""
+    """The pairing state of one client that had several operations in flight."""
 
     def __init__(self, ops: Sequence[StoredOp], pairs: Pairs) -> None:
         self.ops, self.pairs = ops, pairs
-        # By f, then by key and value: only what is under way.
+        # The operations in flight, by `f` and then by key and value.
         self.under_way: dict[str, dict[tuple[str | None, str], _Equals]] = defaultdict(dict)
 
     def pair(self, places: Sequence[int]) -> bool:
-        """Whether an answer was to another request than the latest."""
+        """Pair the events. Return whether a completion belonged to an invocation other than the latest."""
         latest, is_several = -1, False
-        ahead: set[int] = set()  # requests of the same time whose lines stand below those of their answers
+        ahead: set[int] = set()  # invocations that follow their completion in the file but have the same time
         for number, place in enumerate(places):
             op = self.ops[place]
             if op.type is OpType.INVOKE:
@@ -160,7 +160,7 @@ class _Several:
         return is_several
 
     def _requests_below(self, places: Sequence[int], number: int) -> Iterator[int]:
-        """Those of the same time."""
+        """Yield the later invocations that have the same time as this event."""
         time_ns = self.ops[places[number]].time_ns
         for below in range(number + 1, len(places)):
             op = self.ops[places[below]]
@@ -191,14 +191,14 @@ class _Several:
         return request
 
     def _requests_of(self, answer: StoredOp) -> list[tuple[str | None, str]]:
-        """What is under way that it can be an answer to, by key and value."""
+        """Return the (key, value) of each operation in flight that this completion could belong to."""
         same_name = self.under_way[answer.f]
         exact = (answer.key, repr(_told(answer)))
         if exact in same_name:
             return [exact]
         asked_nothing = (answer.key, repr(None))
         if answer.f not in _REPEATED and asked_nothing in same_name:
-            return [asked_nothing]  # a read, as nearly always
+            return [asked_nothing]  # a read, which is the usual case
         return [known for known, equals in same_name.items() if self._may_answer(answer, self.ops[equals.open[0]])]
 
     def _may_answer(self, answer: StoredOp, request: StoredOp) -> bool:
@@ -217,10 +217,12 @@ class _Several:
             self.pairs.unusable.add(key)
 
     def _settle(self, equals: _Equals) -> None:
-        """Equal requests that were under way together and answered differently began, for all we know, at once."""
+        """Give overlapping equal invocations the same start time if their results differ, and mark the key
+        undecided.
+        """
         ops = self.ops
         answers = {(ops[place].type, repr(ops[place].value)) for place in equals.answers}
-        # Had one of them no answer, it matters whose a failure was: the other may have been done.
+        # If one has no completion, it matters which one failed, because the other may have taken effect.
         alike = len(answers) == 1 and not (equals.open and ops[equals.answers[0]].type is OpType.FAIL)
         if not equals.mixed or alike:
             return

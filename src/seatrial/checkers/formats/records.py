@@ -1,8 +1,7 @@
-"""The records of a stored history, each with its line: as JSON, as EDN, as a table, or as Jepsen's log.
+"""Reads the records of a stored history, with their line numbers, from JSON, EDN, a table or Jepsen's log.
 
-Rule: a record that the end of the file cut off is dropped with a warning that names its line; any other damage is an
-error that names it.
-Knows nothing of order in time, nor of which answer belongs to which request.
+Invariant: a record that is cut off by the end of the file is dropped with a warning. Any other damage is an error. Both
+name the line.
 """
 
 from __future__ import annotations
@@ -22,22 +21,22 @@ from seatrial.checkers.formats.decoding import DEPTH_MAX, TOO_DEEP, StoredText, 
 from seatrial.checkers.formats.transaction_values import TransactionValues, is_transaction
 from seatrial.history import Json, OpType
 
-_BLANK: Final = b" \t\r\n\0"  # a power cut leaves zeros where the last lines were
-_NOT_CLIENTS: Final = ("nemesis", ":nemesis")  # Jepsen writes down its faults between the operations
-_Decode: TypeAlias = Callable[[str, int], tuple[Json, int]]  # text and position: the value there, and where it ends
+_BLANK: Final = b" \t\r\n\0"  # a power loss leaves zeros in place of the last lines
+_NOT_CLIENTS: Final = ("nemesis", ":nemesis")  # Jepsen records its faults among the operations
+_Decode: TypeAlias = Callable[[str, int], tuple[Json, int]]  # (text, position) -> (value, end position)
 _NOT_BRACKETS: Final = bytes(set(range(256)) - set(b"[]{}"))
 _AS_SQUARE: Final = bytes.maketrans(b"{}", b"[]")
 _BETWEEN: Final = re.compile(r"[\s,\[\]]*")
 
 
 class StoredOp(msgspec.Struct, gc=False):
-    """What `history.Op` is, as others write it: `process` and `time` are Jepsen's names, and keys may be lists."""
+    """A `history.Op` as other tools write it. `process` and `time` are Jepsen's names, and keys may be lists."""
 
     type: OpType
     f: str = ""  # Elle does not require it of a transaction
     client: Json = None
     time_ns: Json = None
-    index: Json = None  # the file's own; its place in time once that is known
+    index: Json = None  # the file's own index, later replaced by the position in time order
     key: Json = None
     value: Json = None
     error: Json = None
@@ -46,28 +45,28 @@ class StoredOp(msgspec.Struct, gc=False):
     time: Json = None
     timestamp: Json = None
     final: Json = msgspec.field(default=None, name="final?")  # Maelstrom's mark on a read after recovery
-    line: Json = None  # where it stands in the file, whatever the file says of it
-    number: Json = None  # by which reports name it: the file's own index, or how many records come before it
+    line: Json = None  # the line in the file; a `line` field in the record is overwritten
+    number: Json = None  # its number in reports: the file's own index, or else its position
 
     @property
     def place(self) -> str:
-        """How a message names this record."""
+        """The record's location, for messages."""
         return f"line {self.line}"
 
 
 @dataclass(slots=True)
 class StoredRecords:
-    """Operations' events in the order of the file; `warnings` say what was left out."""
+    """The events in file order. `warnings` describe what was skipped."""
 
     ops: list[StoredOp] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
-    fields: tuple[str, ...] = ()  # of the first record
+    fields: tuple[str, ...] = ()  # field names of the first record
     _names: dict[str, str] = field(default_factory=dict)
     _keys: dict[str, str] = field(default_factory=dict)
     _transactions: TransactionValues = field(default_factory=TransactionValues)
 
     def add(self, ops: Iterable[StoredOp], lines: Iterable[int | str]) -> None:
-        """Append events, with equal names and keys held once, and other writers' names for things made ours."""
+        """Append events, interning names and keys and converting other tools' field names."""
         names, keys, normalize = self._names, self._keys, self._transactions.normalize
         for op, line in zip(ops, lines, strict=True):
             op.line = line
@@ -85,15 +84,16 @@ class StoredRecords:
                 self.ops.append(op)
 
     def drop_repeats(self) -> None:
-        """Count a record once that stands in the file twice, as where exports overlap or a log was shipped again.
+        """Remove duplicated records, which occur if exports overlap or a log is shipped twice.
 
-        Only where index or time tell all other records apart: with a coarse clock they may be two operations.
+        This is done only if index or time distinguish all other records. With a coarse clock, equal records may be
+        separate operations.
         """
         if all(type(op.index) is int for op in self.ops) and len({op.index for op in self.ops}) == len(self.ops):
             return
         try:
             stamps = {_stamp(op) for op in self.ops}
-        except TypeError:  # no numbers or text: whoever needs them says so
+        except TypeError:  # unhashable values are reported where they are used
             return
         if len(stamps) == len(self.ops):
             return
@@ -110,7 +110,7 @@ def _stamp(op: StoredOp) -> tuple[Json, ...]:
 
 
 def key_text(key: Json) -> str:
-    """JSON has one kind of number: 1.0 is 1."""
+    """Convert a key to a string. JSON has one number type, so 1.0 becomes "1"."""
     if type(key) is str:
         return key
     whole = int(key) if type(key) is float and key.is_integer() else key
@@ -118,13 +118,13 @@ def key_text(key: Json) -> str:
 
 
 def read_records(path: Path) -> StoredRecords:
-    """Read a whole file.  Raises OSError, UnreadableHistory."""
+    """Read a whole file. Raises OSError or UnreadableHistory."""
     records = StoredRecords()
     text = StoredText(path)
     decoder = msgspec.json.Decoder(StoredOp)
     blocks = text.blocks()
     line = 1
-    rest: list[bytes] = []  # what was read of the line that the next block goes on with
+    rest: list[bytes] = []  # the incomplete line that the next block continues
     for block in blocks:
         ended, newline, after = block.rpartition(b"\n")
         if not newline:
@@ -141,7 +141,7 @@ def read_records(path: Path) -> StoredRecords:
         count = whole.count(b"\n")
         lines = range(line, line + count) if len(ops) == count else _lines_with_text(whole, line)
         if len(ops) != len(lines) or not all(op.f or is_transaction(op.value) for op in ops):
-            # An array, objects over several lines, or damage: slower, and exact about where.
+            # An array, multi-line objects or damage. Use the slower parser, which reports exact lines.
             rest = [whole, after, *blocks]
             break
         if _may_be_deep(whole):
@@ -178,7 +178,7 @@ def _require_shallow(values: Iterable[Json], line: int) -> None:
 
 
 def _unknown_fields(records: StoredRecords) -> str:
-    """What may be the keys or times under another name, where there are none."""
+    """Return a warning that lists the unknown fields if keys or times are missing, since they may be misnamed."""
     unknown = [name for name in records.fields if name and name not in StoredOp.__struct_encode_fields__]
     if not unknown:
         return ""
@@ -198,7 +198,7 @@ def _lines_with_text(text: bytes, first: int) -> Sequence[int]:
 
 
 def _scan(text: bytes, line: int, records: StoredRecords) -> None:
-    """Append the records of a text that begins on this line, whatever is around them and however they are written."""
+    """Append the records of a text in any supported format. The text starts on `line`."""
     before, may_be_deep = 0, _may_be_deep(text)
     for count, (number, value) in enumerate(_values(text, line, records), 1):
         if isinstance(value, dict):
@@ -249,7 +249,7 @@ def _decoded(text: bytes, line: int) -> str:
 def _objects(
     text: str, line: int, records: StoredRecords, between: re.Pattern[str], decode: _Decode
 ) -> Iterator[tuple[int, Json]]:
-    """Each object with its line; between them may be white space, commas and the brackets of an array."""
+    """Yield (line, object) pairs. Objects may be separated by white space, commas and array brackets."""
     position = counted = 0
     while (found := between.match(text, position)) and (position := found.end()) < len(text):
         line += text.count("\n", counted, position)
@@ -266,7 +266,7 @@ def _objects(
 
 
 def _is_torn(text: str, decode: _Decode) -> bool:
-    """Whether a damaged record only lacks its end, and is the file's last: no whole one follows."""
+    """Return whether a damaged record is only truncated and no complete record follows it."""
     if not edn.is_truncated(text):
         return False
     _, _, later = text.partition("\n")

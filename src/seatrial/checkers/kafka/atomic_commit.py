@@ -1,14 +1,15 @@
-"""Atomic commit: a transaction's records and its offset count together, once, and as its producer was told.
+"""Checks that a transaction's records and offset commit atomically, once, and as reported to its producer.
 
-Needs, under the key of a producer:
-    transact      {"number", "writes": [partition, …], "offsets", "end": "commit", "abort" or "none"}.  Its records are
-                  "number.0", "number.1", …; with "offsets" it commits its number, which rises, for the producer's
-                  group.  One that was refused for good ends with {"refused", "may_be_fenced"}.
+Operations under a producer's key:
+    transact      {"number", "writes": [partition, …], "offsets", "end": "commit", "abort" or "none"}. Its records are
+                  "number.0", "number.1", and so on. With "offsets", it commits its increasing number as the offset of
+                  the producer's group. A fatal error completes with {"refused", "may_be_fenced"}.
     read-offset   ok: the group's stable offset, or -1; `fence` likewise
-and under the key of a partition:
+Operations under a partition's key:
     read          ok: {"from", "to", "records": [[offset, text], …], "stable", "high_watermark"} of one fetch
     final-read    ok: all committed records
-Rule: a transaction of which nobody heard the outcome may count or not, but whole.  Knows nothing of clients.
+
+A transaction with an unknown outcome may commit or not, but only as a whole.
 """
 
 from __future__ import annotations
@@ -26,12 +27,12 @@ ANOMALIES_MAX: Final = 20
 
 class _Transaction(NamedTuple):
     begun: Op
-    commits: bool | None  # None: nobody heard how it ended
-    acknowledged: int | None  # index of the answer, if it was ok
+    commits: bool | None  # None if the outcome is unknown
+    acknowledged: int | None  # index of the `ok` completion, if any
 
 
 class AtomicCommit:
-    """A `Checker`."""
+    """The atomic commit checker."""
 
     name = "atomic-commit"
 
@@ -102,7 +103,7 @@ def _effects(transactions: Mapping[int, _Transaction], there: Counter[str]) -> I
 
 
 def _reads(reads: Sequence[Op], finals: Mapping[int, Op]) -> Iterator[Anomaly]:
-    """A fetch shows of its offsets just what is there in the end, and calls nothing stable that is not there yet."""
+    """Check that each fetch matches the final log and that its stable offset is within the high watermark."""
     for read in reads:
         first, end, stable = read.value["from"], read.value["to"], read.value["stable"]
         if stable > read.value["high_watermark"]:
@@ -120,7 +121,7 @@ def _reads(reads: Sequence[Op], finals: Mapping[int, Op]) -> Iterator[Anomaly]:
 def _offset(
     transactions: Mapping[int, _Transaction], there: Counter[str] | None, asked: Op, read: Op
 ) -> Iterator[Anomaly]:
-    """A stable offset is that of the last transaction that counts; where nobody heard, its records tell."""
+    """Check that a stable offset is the last committed transaction's. Records decide unknown outcomes."""
     may_be = {-1}
     for number, (begun, commits, acknowledged) in transactions.items():
         if begun.key != read.key or not begun.value["offsets"] or begun.index > read.index:
@@ -142,7 +143,7 @@ def _offset(
 
 
 def _refusals(failed: Sequence[Op]) -> Iterator[Anomaly]:
-    """Only a successor or a timeout stops a producer: neither a zombie does, nor its own repeated request."""
+    """Check that a producer is rejected only after a successor or a timeout, not by a zombie or its own retry."""
     for over in failed:
         if over.value and over.value["refused"] and not over.value["may_be_fenced"]:
             message = f"{over.key} had no successor and no timeout, and {over.error}"

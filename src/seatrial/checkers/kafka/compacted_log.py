@@ -1,11 +1,12 @@
-"""Compacted topics: of each key the last record stays, in its place, and a deleted key does not come back.
+"""Checks compacted topics: the last record of each key stays at its offset, and a deleted key stays deleted.
 
-Needs: `put`s, {"key", "value"} with a number of its own for each value, or null to delete the key (ok: [offset, …]; of
-one with "aborts" the transaction never commits), and `scan`s of a whole partition, [[offset, key, value], …], in the
-end `final-scan`s.
-Rule: a record may be gone only where a later one of its key may be there.  A scan may end early, where a leader was cut
-off; a final one may not.  Only final ones tell of deleted keys: before, the tombstone may go while somebody reads.
-Knows nothing of when anything is compacted.
+A `put` has the value {"key", "value"}, where the value is a unique number or null to delete the key. Its `ok` has
+[offset, …]. A put with "aborts" is in a transaction that never commits. A `scan` returns a whole partition as [[offset,
+key, value], …], and so does a `final-scan` at the end.
+
+A record may be missing only if a later record of its key may exist. A scan may end early if a leader is isolated, but a
+final scan may not. Deleted keys are checked only in final scans, because a tombstone can be removed during an earlier
+scan.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from seatrial.checkers.schemas import Shape, first_misfit
 from seatrial.history import History, Json, OpType
 
 COMPACTED_OPERATIONS: Final = frozenset({"put", "scan", "final-scan"})
-ANOMALIES_MAX: Final = 20  # of each kind; more would say the same
+ANOMALIES_MAX: Final = 20  # per anomaly name
 
 
 _Value: TypeAlias = int | float | str | bool | None
@@ -40,7 +41,7 @@ _SCANNED: Final = Shape(list[tuple[int, Any, _Value]], "[[offset, key, value], �
 
 
 class _Put(NamedTuple):
-    """Of one key.  `offset`: where it was acknowledged; -1 where nobody knows whether it is there at all."""
+    """One put of a key. `offset` is the acknowledged offset, or -1 if the outcome is unknown."""
 
     value: Json
     offset: int
@@ -49,7 +50,7 @@ class _Put(NamedTuple):
 
 
 class _Scan(NamedTuple):
-    """`records`: (offset, key, value) in the order in which they were read."""
+    """One scan. `records` holds (offset, key, value) in the order read."""
 
     records: tuple[tuple[int, str, Json], ...]
     begun: int
@@ -61,14 +62,14 @@ class _Scan(NamedTuple):
 @dataclass(slots=True)
 class _Partition:
     key: str
-    puts: dict[str, list[_Put]] = field(default_factory=dict)  # by key; without those that surely were not committed
+    puts: dict[str, list[_Put]] = field(default_factory=dict)  # by key, excluding puts that definitely did not commit
     uncommitted: set[Json] = field(default_factory=set)
     refused: set[Json] = field(default_factory=set)
     scans: list[_Scan] = field(default_factory=list)
 
 
 class CompactedLog:
-    """A `Checker`."""
+    """The compacted log checker."""
 
     name = "compacted-log"
 
@@ -104,7 +105,7 @@ class CompactedLog:
 
 
 def _partitions(history: History) -> list[_Partition] | str:
-    """What each partition's operations say; or the first that has not the shape that is asked for."""
+    """Group the operations by partition, or return a message about the first malformed one."""
     if misfit := first_misfit(history, {"scan": _SCANNED, "final-scan": _SCANNED}):
         return misfit
     found: dict[str, _Partition] = {}
@@ -136,7 +137,7 @@ def _final(partition: _Partition) -> Iterator[_Scan]:
 
 
 def _compacted(partition: _Partition) -> int:
-    """How many acknowledged records the last scan does not have."""
+    """Return the number of acknowledged records that the last final scan does not contain."""
     finals = list(_final(partition))
     if not finals:
         return 0
@@ -163,7 +164,7 @@ def _last_of_key(
     puts: Iterable[_Put],
     shown: tuple[int, Json] | None,
 ) -> Iterator[Anomaly]:
-    """Whether a scan shows a key's last record, or a later one."""
+    """Check that a scan contains the key's last acknowledged record or a later one."""
     reached = scan.records[-1][0] if scan.records else -1
     acknowledged = [
         put for put in puts if put.offset >= 0 and put.over < scan.begun and (scan.is_final or put.offset <= reached)
@@ -173,7 +174,7 @@ def _last_of_key(
     last = max(acknowledged, key=lambda put: put.offset)
     if shown is not None and shown[0] >= last.offset:
         return
-    for put in puts:  # of which the scan may have missed the record, and whose record may have displaced the last one
+    for put in puts:  # a put that the scan missed may have superseded the last record
         if put.begun < scan.over and (put.offset > last.offset or put.offset < 0):
             return
     instead = "nothing" if shown is None else f"{shown[1]!r} at offset {shown[0]}"
@@ -200,7 +201,7 @@ def _order(partition: _Partition) -> Iterator[Anomaly]:
 
 
 def _places(partition: _Partition) -> Iterator[Anomaly]:
-    """Each offset holds one record for good, each value stands at one offset, and somebody has written it."""
+    """Check that each offset has one record, each value has one offset, and every value was written."""
     at: dict[int, tuple[str, Json, int]] = {}
     places: dict[Json, int] = {}
     written = {(key, put.value): put for key, puts in partition.puts.items() for put in puts}

@@ -1,11 +1,14 @@
-"""Exactly once: each input has its effect, all of it, and none twice; nothing of an aborted transaction is read.
+"""Checks exactly-once processing: each input has its whole effect once, and no aborted output is read.
 
-A transaction takes some records of an input topic, writes each to two partitions of an output topic, with its own name
-beside the value ("7:name"), and commits how far it has read.
-Needs: appends (ok [offset, value]), transactions (`transform`: {"name", "inputs", "commits"}, ok: committed or aborted
-as asked; fail: surely not committed), what `read_committed` consumers were given meanwhile (poll), and one `finish`:
-all inputs were processed, and this is the whole output ({partition: [[offset, "value:name"], …]}).
-Rule: a transaction of which nobody heard the outcome may be there or not, but whole.  Knows nothing of clients.
+A transaction consumes records from an input topic, writes each to two partitions of an output topic with the
+transaction's name attached ("7:name"), and commits its input offsets. The operations are:
+
+    append      ok: [offset, value]
+    transform   {"name", "inputs", "commits"}; ok: committed or aborted as requested; fail: not committed
+    poll        the records that a `read_committed` consumer received
+    finish      ok: the whole output after all inputs were processed, {partition: [[offset, "value:name"], …]}
+
+A transaction with an unknown outcome may be present or not, but only as a whole.
 """
 
 from __future__ import annotations
@@ -19,8 +22,8 @@ from seatrial.checkers.schemas import APPENDED, RECORDS, RECORDS_BY_PARTITION, S
 from seatrial.history import History, Json, OpType
 
 TRANSACTION_OPERATIONS: Final = frozenset({"append", "transform", "poll", "assign", "finish"})
-COPIES: Final = 2  # of each input, in as many partitions
-ANOMALIES_MAX: Final = 20  # of each kind; more would say the same
+COPIES: Final = 2  # outputs per input, each in a different partition
+ANOMALIES_MAX: Final = 20  # per anomaly name
 
 
 class _Transform(TypedDict):
@@ -35,7 +38,7 @@ _ANSWERS: Final = {"append": APPENDED, "poll": RECORDS, "finish": RECORDS_BY_PAR
 
 
 class _Seen(NamedTuple):
-    """An output record, as an operation found it."""
+    """An output record and the operation that observed it."""
 
     partition: str
     offset: int
@@ -46,12 +49,12 @@ class _Seen(NamedTuple):
 
 class _Transaction(NamedTuple):
     inputs: tuple[str, ...]
-    commits: bool | None  # None: nobody heard how it ended
+    commits: bool | None  # None if the outcome is unknown
     op: int
 
 
 class ExactlyOnce:
-    """A `Checker`."""
+    """The exactly-once checker."""
 
     name = "exactly-once"
 
@@ -88,7 +91,7 @@ def _first_of_each(anomalies: Iterable[Anomaly]) -> Iterator[Anomaly]:
 
 
 def _misfit_transform(history: History) -> str:
-    """The first that has not its shape, however it ended; or nothing."""
+    """Describe the first malformed `transform`, whatever its outcome, or return an empty string."""
     for begun, over in history.pairs():
         if begun.f == "transform":
             told = begun if over is None or over.value is None else over
@@ -110,7 +113,7 @@ def _transactions(history: History) -> Mapping[str, _Transaction]:
 
 
 def _outputs(history: History) -> tuple[list[_Seen], list[_Seen] | None]:
-    """What consumers were given meanwhile, and the whole output; None: it was never read."""
+    """Return the polled records and the whole output. The latter is None if it was never read."""
     polled: list[_Seen] = []
     finished: list[_Seen] | None = None
     for begun, over in history.pairs():
@@ -146,7 +149,7 @@ def _uncommitted(transactions: Mapping[str, _Transaction], seen: Iterable[_Seen]
 
 
 def _gone(polled: Iterable[_Seen], finished: Iterable[_Seen]) -> Iterator[Anomaly]:
-    """Whatever was read as committed is there for good."""
+    """Check that every record that was read as committed is in the final output."""
     there = {(one.partition, one.offset): one for one in finished}
     for one in polled:
         last = there.get((one.partition, one.offset))
@@ -160,7 +163,7 @@ def _gone(polled: Iterable[_Seen], finished: Iterable[_Seen]) -> Iterator[Anomal
 
 
 def _effects(history: History, finished: Iterable[_Seen]) -> Iterator[Anomaly]:
-    """Each acknowledged input is there once in each of its partitions."""
+    """Check that each acknowledged input appears exactly once in each of its output partitions."""
     there: dict[str, list[_Seen]] = {}
     for one in finished:
         there.setdefault(one.value, []).append(one)
@@ -178,7 +181,7 @@ def _effects(history: History, finished: Iterable[_Seen]) -> Iterator[Anomaly]:
 
 
 def _torn(transactions: Mapping[str, _Transaction], finished: Iterable[_Seen]) -> Iterator[Anomaly]:
-    """Of each transaction there is all or nothing."""
+    """Check that each transaction's output is either complete or absent."""
     there: dict[str, dict[str, set[str]]] = {}
     for one in finished:
         there.setdefault(one.transaction, {}).setdefault(one.value, set()).add(one.partition)

@@ -1,11 +1,14 @@
-"""Consumer groups: every acknowledged record reaches the group, and a committed offset never goes back.
+"""Checks consumer groups: every acknowledged record reaches the group, and committed offsets never decrease.
 
-Needs: appends (ok [offset, value]), what members consumed (ok {partition: [[offset, value], …]}), their commits
-(ok {partition: next offset}; late-commit: of one that had left, with nothing where it was refused), what was committed
-as others saw it (offset-fetch), and one drain at the end, from the committed offsets to the ends of the partitions.
-Rule: members commit only what they were given and still hold, so a record behind the committed offset that nobody was
-given is lost to the group, by whoever's fault.  Records may be given twice: that is what a group promises.
-Knows nothing of clients.
+    append          ok: [offset, value]
+    consume         ok: what a member received, {partition: [[offset, value], …]}
+    offset-commit   ok: {partition: next offset}
+    late-commit     the same from a member that had left; empty if it was rejected
+    offset-fetch    ok: the committed offsets as another client sees them
+    drain           one final read from the committed offsets to the ends of the partitions
+
+Members commit only records that they received and still own. A record below the committed offset that no member
+received is therefore lost to the group, whatever the cause. Delivery is at least once, so duplicates are allowed.
 """
 
 from __future__ import annotations
@@ -21,7 +24,7 @@ from seatrial.history import History, Json, Op, OpType
 GROUP_OPERATIONS: Final = frozenset(
     {"append", "consume", "drain", "offset-commit", "late-commit", "offset-fetch", "rejoin"}
 )
-ANOMALIES_MAX: Final = 20  # of each kind; more would say the same
+ANOMALIES_MAX: Final = 20  # per anomaly name
 
 
 class _Drained(TypedDict):
@@ -38,7 +41,7 @@ _ANSWERS: Final = {
 
 
 class _Seen(NamedTuple):
-    """A committed offset, as an operation that lasted from `begun_ns` to `ended_ns` set or saw it."""
+    """A committed offset that an operation set or observed between `begun_ns` and `ended_ns`."""
 
     begun_ns: int
     ended_ns: int
@@ -47,7 +50,7 @@ class _Seen(NamedTuple):
 
 
 class GroupOffsets:
-    """A `Checker`."""
+    """The consumer group checker."""
 
     name = "group-offsets"
 
@@ -81,14 +84,14 @@ class GroupOffsets:
 
 
 def _done(history: History) -> Iterator[tuple[Op, Op]]:
-    """(invocation, completion) of what ended well."""
+    """Yield (invocation, completion) for each successful operation."""
     for begun, over in history.pairs():
         if over is not None and over.type is OpType.OK:
             yield begun, over
 
 
 def _given(history: History) -> Mapping[tuple[str, int], list[tuple[int, Json]]]:
-    """(partition, offset) -> (operation, value) of each time that the record was given to somebody."""
+    """Map (partition, offset) to the (operation, value) of each delivery of that record."""
     found: dict[tuple[str, int], list[tuple[int, Json]]] = {}
     for begun, over in _done(history):
         if begun.f not in ("consume", "drain"):
@@ -106,7 +109,7 @@ def _never_given(history: History, given: Mapping[tuple[str, int], Sequence[tupl
             continue
         partition = (begun.key or "").rpartition("/")[2]
         offset, value = over.value
-        if offset is None or offset < 0:  # its producer was not told
+        if offset is None or offset < 0:  # the producer received no offset
             offset = offsets.get((partition, str(value)), offset)
         times = given.get((partition, offset), ())
         if not times:
@@ -120,7 +123,7 @@ def _never_given(history: History, given: Mapping[tuple[str, int], Sequence[tupl
 
 
 def _offsets(history: History) -> tuple[dict[str, list[_Seen]], dict[str, list[_Seen]]]:
-    """Of each partition: acknowledged commits, and what was seen as committed."""
+    """Return the acknowledged commits and the observed committed offsets, each by partition."""
     commits: dict[str, list[_Seen]] = {}
     views: dict[str, list[_Seen]] = {}
     for begun, over in _done(history):
@@ -133,7 +136,7 @@ def _offsets(history: History) -> tuple[dict[str, list[_Seen]], dict[str, list[_
 
 
 def _gone_back(commits: Mapping[str, list[_Seen]], views: Mapping[str, list[_Seen]]) -> Iterator[Anomaly]:
-    """What was seen is at least everything that was acknowledged, or seen, before anybody looked."""
+    """Check that an observed offset is at least as high as every one acknowledged or observed before it."""
     for partition in sorted(views):
         known = sorted([*commits.get(partition, ()), *views[partition]], key=lambda seen: seen.ended_ns)
         highest: _Seen | None = None

@@ -1,6 +1,6 @@
-"""A history's appends and reads as columns of integers, one set for each partition: what long logs are judged by.
+"""Stores appends and reads as integer columns per partition, for checking long logs.
 
-Rule: what does not fit into them makes its partition `odd`, and `log_records` has it instead.
+A partition with data that does not fit the columns is marked `odd` and is handled by `log_records` instead.
 """
 
 from __future__ import annotations
@@ -14,13 +14,13 @@ from seatrial.checkers.kafka.log_records import LOG_OPERATIONS
 from seatrial.checkers.linear.columns import FAIL, INFO, NEVER, OK
 from seatrial.history import History, Op, OpType
 
-NOWHERE: Final = -1  # an offset that is not known
+NOWHERE: Final = -1  # an unknown offset
 APPEND_FIELDS: Final = ("value", "client", "start", "end", "status", "offset")
 READ_FIELDS: Final = ("start", "end", "length", "previous", "complete")
 
-_OK: Final = OpType.OK  # looking up an enum's member takes longer than all else that is done with an event
+_OK: Final = OpType.OK  # an enum lookup would dominate the cost per event
 _INFO: Final = OpType.INFO
-_DOES_NOT_FIT: Final = (TypeError, ValueError, OverflowError)  # no integer, no pair, more than 64 bits
+_DOES_NOT_FIT: Final = (TypeError, ValueError, OverflowError)  # not an integer, not a pair, or over 64 bits
 
 
 def _integers() -> array[int]:
@@ -29,13 +29,13 @@ def _integers() -> array[int]:
 
 @dataclass(slots=True)
 class LogColumns:
-    """One partition; `appends` and `reads` hold the fields named above, row after row."""
+    """One partition. `appends` and `reads` hold rows of APPEND_FIELDS and READ_FIELDS."""
 
     appends: array[int] = field(default_factory=_integers)
     reads: array[int] = field(default_factory=_integers)
     pairs: array[int] = field(default_factory=_integers)  # of all reads: offset, value, offset, value, …
-    positions: dict[int, int] = field(default_factory=dict)  # by client, the offset where its next poll goes on
-    unread: set[int | None] = field(default_factory=set)  # nodes without a final read that was complete
+    positions: dict[int, int] = field(default_factory=dict)  # by client: the last offset that it polled
+    unread: set[int | None] = field(default_factory=set)  # nodes without a complete final read
     odd: bool = False
 
     @property
@@ -44,7 +44,7 @@ class LogColumns:
 
     @property
     def answered(self) -> int:
-        """How many reads were."""
+        """The number of successful reads."""
         return len(self.reads) // len(READ_FIELDS)
 
     @property
@@ -52,7 +52,7 @@ class LogColumns:
         return self.appends[APPEND_FIELDS.index("status") :: len(APPEND_FIELDS)].count(OK)
 
     def add(self, invoked: Op, completed: Op | None) -> None:
-        """Enter one operation that is no append.  Raises one of `_DOES_NOT_FIT`."""
+        """Add an operation other than an append. Raises one of `_DOES_NOT_FIT`."""
         if invoked.f == "assign":
             self.positions.pop(invoked.client, None)
         elif invoked.f in ("poll", "final-read"):
@@ -87,7 +87,7 @@ class LogColumns:
 
 
 class LogHistory(History):
-    """A history whose logs were put in columns as it was read."""
+    """A history whose logs were converted to columns while it was read."""
 
     __slots__ = ("logs",)
 
@@ -95,7 +95,7 @@ class LogHistory(History):
 
 
 def logs_of(operations: Iterable[tuple[Op, Op | None]]) -> dict[str, LogColumns]:
-    """The columns of each partition, from each operation as it ends."""
+    """Build the columns of each partition from operations in completion order."""
     found: dict[str, LogColumns] = {}
     for invoked, completed in operations:
         f = invoked.f
@@ -105,7 +105,7 @@ def logs_of(operations: Iterable[tuple[Op, Op | None]]) -> dict[str, LogColumns]
                 continue
             log = found[invoked.key] = LogColumns()
         try:
-            # Appends are entered here, and by `fromlist`: a call for each, or `extend`, takes longer than all else.
+            # Appends are inlined and use `fromlist`, because a method call or `extend` would dominate the cost.
             if f != "append":
                 if f in LOG_OPERATIONS:
                     log.add(invoked, completed)

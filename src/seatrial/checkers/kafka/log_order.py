@@ -1,8 +1,6 @@
-"""The order of one partition's records, as acknowledgements and reads together tell it.
+"""The version order of one partition, inferred from acknowledgements and reads.
 
-Rule: it takes in contradictions (two values at an offset, two offsets of a value) and leaves the judgement to the
-rules.
-Knows nothing of anomalies.
+It records contradictions, such as two values at one offset or two offsets for one value, for the checker to report.
 """
 
 from __future__ import annotations
@@ -16,15 +14,15 @@ from seatrial.history import OpType
 
 @dataclass(slots=True)
 class VersionOrder:
-    """Where each value stands; the numbers in the mappings are operations that first said so."""
+    """The offsets of each value. The innermost numbers are the operations that first reported each pair."""
 
     by_offset: dict[Offset, dict[Value, int]] = field(default_factory=dict)
     by_value: dict[Value, dict[Offset, int]] = field(default_factory=dict)
-    rank: dict[Offset, int] = field(default_factory=dict)  # offsets without the gaps
+    rank: dict[Offset, int] = field(default_factory=dict)  # each offset's index among the known offsets
 
     @classmethod
     def of(cls, records: PartitionRecords) -> Self:
-        """All that is known: appends that were acknowledged with an offset, and every read."""
+        """Build the order from the appends that were acknowledged with an offset and from all reads."""
         order = cls()
         for append in records.appends.values():
             if append.outcome is OpType.OK and append.offset is not None:
@@ -40,22 +38,22 @@ class VersionOrder:
         self.by_value.setdefault(value, {}).setdefault(offset, op)
 
     def delta(self, before: Offset | None, after: Offset | None) -> int:
-        """How many known records further `after` is: 1 is the next one.  Both must be known offsets."""
+        """Return the distance between two known offsets in records, where 1 means adjacent."""
         assert before is not None and after is not None, "an offset that was never told has no place in the order"
         return self.rank[after] - self.rank[before]
 
     def first_index(self, value: Value) -> int | None:
-        """The lowest index at which the value stands, or None where that is not known."""
+        """Return the value's lowest index, or None if unknown."""
         offsets = self.by_value.get(value)
         return None if not offsets else self.rank[min(offsets)]
 
     def last_index(self, value: Value) -> int | None:
-        """The highest index at which the value stands, or None where that is not known."""
+        """Return the value's highest index, or None if unknown."""
         offsets = self.by_value.get(value)
         return None if not offsets else self.rank[max(offsets)]
 
     def in_offset_order(self, records: PartitionRecords) -> list[Append]:
-        """The appends whose place is known, by their lowest offset; of failed ones there should be none."""
+        """Return the appends with a known offset, sorted by their lowest offset and excluding failed ones."""
         placed = [(min(offsets), value) for value, offsets in self.by_value.items() if value in records.appends]
         appends = (records.appends[value] for _, value in sorted(placed, key=lambda pair: pair[0]))
         return [append for append in appends if append.outcome is not OpType.FAIL]

@@ -1,13 +1,13 @@
-"""A history's operations on partition logs: who appended what, who read what where, per partition.
+"""Groups a history's log operations by partition. Keys have the form "topic/partition".
 
-Operations: f="append" (value v, all different; ok value [offset, v], offset null where the client was not told),
-"poll" (ok value: the [offset, v] pairs that the consumer was given), "final-read" (ok value: all pairs on the node;
-an `error` says that it is incomplete), "assign" (the consumer's position was set anew, for its key or, without one,
-for all); "delete-records" (value: the offset up to which; ok value: where the log starts now) and "log-start" (ok
-value: where it starts).  Keys are "topic/partition".
+    append           a unique value v; ok: [offset, v], with a null offset if the client received none
+    poll             ok: the [offset, v] pairs that the consumer received
+    final-read       ok: all pairs on the node; an `error` means that the read is incomplete
+    assign           the consumer's position was reset for its key, or for all keys if there is none
+    delete-records   the offset to delete up to; ok: the new log start offset
+    log-start        ok: the log start offset
 
-Rule: nothing is judged here; times are positions in the history, so a record leads back to its operations.
-Knows nothing of anomalies.
+Times are positions in the history, so each record identifies its operations.
 """
 
 from __future__ import annotations
@@ -26,18 +26,18 @@ Value: TypeAlias = int | str
 
 
 class Append(NamedTuple):
-    """One record sent; `offset` is known where it was acknowledged with one."""
+    """One sent record. `offset` is set if the acknowledgement had one."""
 
     value: Value
     client: int
-    start: int  # x was over before y began exactly when x.end < y.start
-    end: int  # NEVER where the outcome is unknown
+    start: int  # x completed before y began exactly when x.end < y.start
+    end: int  # NEVER if the outcome is unknown
     outcome: OpType
     offset: Offset | None
 
 
 class Read(NamedTuple):
-    """One answer to a poll or final read."""
+    """The response to a poll or final read."""
 
     client: int
     node: int | None
@@ -45,27 +45,25 @@ class Read(NamedTuple):
     end: int
     pairs: tuple[tuple[Offset, Value], ...]
     final: bool
-    complete: bool  # of a final read: it returned all that the node has
-    continues: bool  # of a poll: the consumer's position has not been set anew since its last one
+    complete: bool  # for a final read: it returned everything on the node
+    continues: bool  # for a poll: the consumer's position was not reset since its last poll
 
 
 @dataclass(slots=True)
 class PartitionRecords:
-    """All that happened to one partition, reads in the order of their answers."""
+    """All operations on one partition. Reads are in completion order."""
 
     key: str
     appends: dict[Value, Append] = field(default_factory=dict)
     reads: list[Read] = field(default_factory=list)
-    unread_nodes: dict[int, int] = field(
-        default_factory=dict
-    )  # node -> op of a final read that brought no whole answer
-    log_start: Offset = 0  # the furthest that anybody was told: what is before it may be gone
-    log_start_op: int | None = None  # who was told
-    asked_start: Offset = 0  # the furthest up to which anybody asked for records to be deleted
+    unread_nodes: dict[int, int] = field(default_factory=dict)  # node -> its incomplete final read
+    log_start: Offset = 0  # the highest reported log start; earlier records may be deleted
+    log_start_op: int | None = None  # the operation that reported it
+    asked_start: Offset = 0  # the highest offset up to which deletion was requested
 
 
 def partitions(ops: Iterable[Op]) -> tuple[dict[str, PartitionRecords], dict[str | None, str]]:
-    """The records of each partition, and why others cannot be judged."""
+    """Return the records of each well-formed partition, and the error of each malformed one."""
     collector = _Collector()
     collector.collect(ops)
     return {key: it for key, it in collector.found.items() if key not in collector.malformed}, collector.malformed
@@ -74,7 +72,7 @@ def partitions(ops: Iterable[Op]) -> tuple[dict[str, PartitionRecords], dict[str
 class _Collector:
     def __init__(self) -> None:
         self.found: dict[str, PartitionRecords] = {}
-        self.malformed: dict[str | None, str] = {}  # by key, the first operation that is
+        self.malformed: dict[str | None, str] = {}  # by key: the error of its first malformed operation
         self.positioned: set[tuple[int, str]] = set()  # (client, key) of consumers with a position
 
     def collect(self, ops: Iterable[Op]) -> None:
@@ -170,7 +168,7 @@ def _acknowledged_offset(completed: Op) -> Offset | None:
     answer = completed.value
     if not isinstance(answer, list | tuple) or len(answer) != 2 or not isinstance(answer[0], int | None):
         raise MalformedHistory(f"{completed.place}: an acknowledged append needs [offset, value], not {answer!r}")
-    # Clients say -1 where the broker told them no offset (acks=0).
+    # Clients report -1 if the broker returned no offset (acks=0).
     return answer[0] if answer[0] is not None and answer[0] >= 0 else None
 
 

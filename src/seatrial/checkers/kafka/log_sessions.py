@@ -1,14 +1,13 @@
-"""The checker of what readers are told of a partition's end: sessions, and what everybody was told before.
+"""Checks the end offsets that readers observe against session guarantees and earlier acknowledgements.
 
-Operation: f="tail" (ok value: the offset behind the last record that the reader was told of), beside appends
-(`log_records`).  Three promises, of which a follower that serves without asking its leader breaks each:
+Besides appends (see `log_records`), it uses `tail`, whose `ok` value is the offset after the last record visible to the
+reader. A follower that serves reads without asking its leader can violate all three guarantees:
 
-    monotonic-tail       the end never goes back for one client, whichever nodes it asks
-    read-your-writes     the end is behind every record whose append was acknowledged to this client before
-    stale-tail           the same of every client's appends: the read is linearizable
+    monotonic-tail       the end never decreases for one client, whichever nodes it asks
+    read-your-writes     the end is after every record that was acknowledged to this client earlier
+    stale-tail           the same for all clients' records, which makes the read linearizable
 
-Rule: INVALID only for what no linearizable read could show; times are positions in the history.
-Knows nothing of which node answered, but to name it.
+Invariant: INVALID only for results that no linearizable read could return. Times are positions in the history.
 """
 
 from __future__ import annotations
@@ -27,7 +26,7 @@ _SHOWN_MAX: Final = 10
 
 @dataclass(slots=True)
 class _Known:
-    """Of one partition, as the history goes on: the furthest offset that was acknowledged, and by which operation."""
+    """The highest acknowledged offset of a partition so far, and its operation."""
 
     offset: int = -1
     op: Op | None = None
@@ -39,7 +38,7 @@ class _Known:
 
 @dataclass(frozen=True, slots=True)
 class LogSessions:
-    """Monotonic ends, read-your-writes, and ends that are not stale."""
+    """A checker of monotonic, read-your-writes and non-stale end offsets."""
 
     @property
     def name(self) -> str:
@@ -63,11 +62,11 @@ class LogSessions:
 
 
 def _judged(history: History, malformed: dict[str | None, str]) -> tuple[int, list[Anomaly]]:
-    """How many ends were told, and what is wrong with them; `malformed` gets the keys that cannot be judged."""
+    """Return the number of tails and their anomalies. Keys that cannot be checked are added to `malformed`."""
     everybody: dict[str, _Known] = {}
     own: dict[tuple[int, str], _Known] = {}
     last: dict[tuple[int, str], tuple[int, Op]] = {}
-    under_way: dict[int, tuple[Op, _Known, _Known]] = {}  # by invocation: what was acknowledged when a tail began
+    under_way: dict[int, tuple[Op, _Known, _Known]] = {}  # by invocation: what was acknowledged when it began
     found: list[Anomaly] = []
     tails = 0
     for op, request in history.answered():

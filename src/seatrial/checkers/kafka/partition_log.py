@@ -1,11 +1,11 @@
-"""The checker of partition logs, such as Kafka's: did the log keep what it acknowledged, in one order, for everybody?
+"""Checks partition logs such as Kafka's: every acknowledged record is kept, in one order for all readers.
 
-Anomalies have the names of jepsen.tests.kafka.  Per partition the version order comes from acknowledged offsets and
-all reads; an index is an offset's rank among the known offsets, because logs may legally have gaps.
+Anomalies are named as in jepsen.tests.kafka. A partition's version order comes from acknowledged offsets and all reads.
+An index is an offset's rank among the known offsets, because a correct log may have gaps. Apart from sorting offsets,
+the time is linear in the data sent and read.
 
-Rule: INVALID only for what no correct log could show whatever its clients met with; records that nobody came to read
-make the verdict UNKNOWN.  Linear in what was sent and read, but for sorting offsets.
-Knows nothing of Kafka's protocol.
+Invariant: INVALID only for histories that no correct log could produce under any faults. Records that were never read
+make the verdict UNKNOWN.
 """
 
 from __future__ import annotations
@@ -22,15 +22,15 @@ from seatrial.checkers.kafka.log_order import VersionOrder
 from seatrial.checkers.kafka.log_records import Append, PartitionRecords, Read, Value, partitions
 from seatrial.history import History, Json, OpType
 
-_SHOWN_MAX: Final = 5  # anomalies of one name in one partition; the rest are only counted
+_SHOWN_MAX: Final = 5  # per anomaly name and partition; the rest are only counted
 
 
 @dataclass(frozen=True, slots=True)
 class PartitionLog:
-    """Kafka-log anomalies over all partitions of a history.
+    """A checker of Kafka log anomalies over all partitions of a history.
 
-    asked_only: records are deleted where clients ask for it, and nowhere else; not so with a retention time or size.
-    What was deleted is not asked after, and nothing else is forgiven.
+    `asked_only` means that records are deleted only on request, which is false with time or size retention. Deleted
+    records are exempt from the checks, and nothing else is.
     """
 
     asked_only: bool = True
@@ -81,11 +81,11 @@ class PartitionLog:
 
 
 def _without_sound_logs(history: History) -> tuple[list[LogColumns], History]:
-    """The partitions that need no closer look, and what was done with the others."""
+    """Return the partitions that pass the vectorized check, and the history of the others."""
     if not isinstance(history, LogHistory):
         return [], history
     from seatrial.checkers.kafka.partition_log_numpy import (
-        is_sound,  # importing NumPy costs more than most histories do
+        is_sound,  # importing NumPy takes longer than checking most histories
     )
 
     sound = {key: log for key, log in history.logs.items() if is_sound(log)}
@@ -169,7 +169,7 @@ class _Partition:
         )
 
     def _furthest_read(self) -> tuple[int, Read | None]:
-        """The highest index whose record anybody was given (at its first place), and who was."""
+        """Return the highest index that any read returned, counting each value's first index, and that read."""
         best, witness = -1, None
         for read in self.records.reads:
             for _, value in read.pairs:
@@ -244,7 +244,7 @@ class _Partition:
             last[append.client] = append
 
     def _order_across_clients(self) -> Iterator[Anomaly]:
-        """Offsets are the order of the log: walking up, nothing may have ended before something lower began."""
+        """Check that no append completed before one at a lower offset began."""
         latest: Append | None = None
         for append in self.order.in_offset_order(self.records):
             if latest is not None and append.end < latest.start and append.client != latest.client:
@@ -293,7 +293,7 @@ class _Partition:
         return f"{teller} by client {record.client}" if record.node is None else f"{teller} at node {record.node}"
 
     def unseen(self) -> Iterator[Anomaly]:
-        """Acknowledged records that nobody came to read; not wrong, but not checked either."""
+        """Report acknowledged records that were never read. They are unchecked, not violations."""
         missed = [
             a
             for a in self.records.appends.values()
@@ -308,7 +308,7 @@ class _Partition:
             )
 
     def unread_nodes(self) -> Iterator[Anomaly]:
-        """Nodes that were asked for all that they have, and never gave it."""
+        """Report nodes that never returned a complete final read."""
         for node, op in sorted(self.records.unread_nodes.items()):
             message = f"no final read of {self.key} on node {node} was complete"
             yield self._anomaly("unread-node", message, op, node=node)

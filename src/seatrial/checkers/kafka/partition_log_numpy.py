@@ -1,7 +1,9 @@
-"""The rules of `partition_log`, vectorised: whether a long log is beyond reproach.
+"""A vectorized version of the `partition_log` rules that quickly clears long logs.
 
-Rule: True only where `partition_log` finds nothing at all, be it wrong or unchecked; it says what is the matter with
-the others.  Importing it without NumPy raises ImportError.
+Importing it without NumPy raises ImportError.
+
+Invariant: the result is True only if `partition_log` would find nothing wrong and nothing unchecked. All other logs go
+to `partition_log` for a diagnosis.
 """
 
 from __future__ import annotations
@@ -18,7 +20,7 @@ Ints: TypeAlias = NDArray[np.int64]
 
 
 def is_sound(log: LogColumns) -> bool:
-    """Whether everything that was acknowledged was read by somebody, at one place and in order, and nothing else."""
+    """Return whether every acknowledged record was read at one offset and in order, and nothing unsent was read."""
     if log.odd or log.unread:
         return False
     value, client, start, end, status, offset = _columns(log.appends, len(APPEND_FIELDS))
@@ -28,7 +30,7 @@ def is_sound(log: LogColumns) -> bool:
     values = value[by_value]
     if (values[1:] == values[:-1]).any() or (len(at) and at.min() < 0):
         return False
-    # Every record that was read: who sent it.
+    # Find the append of every record that was read.
     place = np.searchsorted(values, what)
     if (place == len(values)).any() or (values[place] != what).any():
         return False
@@ -40,7 +42,7 @@ def is_sound(log: LogColumns) -> bool:
     seen[sent] = True
     if not seen[status == OK].all():
         return False
-    # One offset a record, and one record an offset.
+    # Each record has one offset, and each offset has one record.
     told = np.flatnonzero(offset != NOWHERE)
     offsets, owner = np.concatenate((offset[told], at)), np.concatenate((told, sent))
     order = np.lexsort((owner, offsets))
@@ -54,7 +56,7 @@ def is_sound(log: LogColumns) -> bool:
         return False
     return (
         _sent_in_order(told, client, start, offset)
-        # Walking up the log, nothing had ended before something lower began.
+        # No append completed before one at a lower offset began.
         and not (end[owner][1:] < np.maximum.accumulate(start[owner])[:-1]).any()
         and _read_in_order(offsets, at, length, previous)
         and _final_reads_have_all(np.flatnonzero(complete), read_start, length, sent, end, status == OK)
@@ -66,14 +68,14 @@ def _columns(rows: object, count: int) -> Ints:
 
 
 def _sent_in_order(told: Ints, client: Ints, start: Ints, offset: Ints) -> bool:
-    """Whether each client's records stand in the order in which it sent them."""
+    """Return whether each client's records are in the order in which it sent them."""
     order = told[np.lexsort((start[told], client[told]))]
     same = client[order][1:] == client[order][:-1]
     return not (offset[order][1:] <= offset[order][:-1])[same].any()
 
 
 def _read_in_order(offsets: Ints, at: Ints, length: Ints, previous: Ints) -> bool:
-    """Whether each read goes on with the next record that is known."""
+    """Return whether each read continues with the next known record."""
     if not len(at):
         return True
     rank = np.searchsorted(offsets, at)

@@ -1,12 +1,12 @@
-"""The checker of registers and key-value stores: is there one order of all operations that explains every answer?
+"""The linearizability checker for registers and key-value stores.
 
-Each key is decided alone (linearizability is local: Herlihy and Wing, TOPLAS 12(3), 1990).  Keys whose written values
-are all different take the near-linear zone check, others the windowed search, in rounds: no key is searched for long
-before each was searched a little.
+Each key is checked independently, because linearizability is local (Herlihy and Wing, TOPLAS 12(3), 1990). Keys with
+unique written values use the near-linear zone check. Other keys use the windowed search in rounds, so that every key
+gets a short search before any gets a long one. A compare-and-set that failed for any reason other than "mismatch"
+counts as not having happened.
 
-Rule: VALID and INVALID are exact; what time or memory did not suffice for is UNKNOWN, and hides no other key's
-violation.  INVALID carries, per key, the least set of operations that is impossible by itself, proved by the search.
-A compare-and-set that was refused for any reason but "mismatch" counts as never having happened.
+Invariant: VALID and INVALID are exact. A key that exceeds the time or memory limit is UNKNOWN and does not hide another
+key's violation. INVALID includes, per key, a minimal set of operations that the search proved impossible.
 """
 
 from __future__ import annotations
@@ -38,15 +38,15 @@ from seatrial.checkers.linear.weakening import ANY_STATE, cut_left, refuted, rel
 from seatrial.history import History, Json
 
 _EXPLAINED_KEYS_MAX: Final = 10
-_NUMPY_FROM: Final = 4_000  # operations on one key from which the arrays repay their making
-_PROOF_SECONDS: Final = 10.0  # to minimise one key's violation, on top of the limit for deciding
-CONFIGURATION_BYTES: Final = 300  # that a search remembers, about
-_ROUNDS: Final = (30_000, 1_000_000)  # configurations for each key, before one gets all that the limit allows
+_NUMPY_FROM: Final = 4_000  # operations on one key from which NumPy pays off
+_PROOF_SECONDS: Final = 10.0  # for minimizing one key's violation, in addition to the time limit
+CONFIGURATION_BYTES: Final = 300  # approximate memory per stored configuration
+_ROUNDS: Final = (30_000, 1_000_000)  # configuration limits per key in the rounds before the full limit
 
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """One key's decision.  `linearizable` None: gave up, for `reason`."""
+    """The result for one key. If `linearizable` is None, the check gave up for `reason`."""
 
     linearizable: bool | None
     core: Core | None = None
@@ -60,17 +60,17 @@ _LATE: Final = Finding(None, reason="out of time before this key's turn", method
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Linearizability:
-    """Linearizability of every key of a register, compare-and-set register or key-value store.
+    """A linearizability checker for every key of a register, compare-and-set register or key-value store.
 
-    `initial` is the value that every key has before its first write, or a mapping from key to it.
-    `seconds_max` and `configurations_max` (of CONFIGURATION_BYTES each) bound all keys together, and each key.
+    `initial` is the value of every key before its first write, or a mapping from key to that value. `seconds_max`
+    limits all keys together. `configurations_max` limits each key, at CONFIGURATION_BYTES per configuration.
     """
 
     operations: frozenset[str] = REGISTER_OPERATIONS
     initial: Json = None
     seconds_max: float = 60.0
     configurations_max: int = 2_000_000
-    numpy_from: int | None = _NUMPY_FROM  # None: never
+    numpy_from: int | None = _NUMPY_FROM  # None disables NumPy
     clock: Callable[[], float] = time.monotonic
 
     @property
@@ -78,7 +78,7 @@ class Linearizability:
         return "linearizability"
 
     def within(self, seconds: float | None, memory_bytes: int | None) -> Linearizability:
-        """The same with limits of the caller's own; None keeps that limit as it is."""
+        """Return a copy with these limits. None leaves a limit unchanged."""
         return replace(
             self,
             seconds_max=self.seconds_max if seconds is None else seconds,
@@ -123,12 +123,12 @@ class Linearizability:
         return verdict(validity=Validity.UNKNOWN if undecided else Validity.VALID, reason=reason, stats=stats)
 
     def decide(self, columns: Columns, deadline: float) -> Finding:
-        """One key's verdict, with its core where it is False; `deadline` is on `clock`."""
+        """Decide one key, with a core if it is not linearizable. `deadline` is on `clock`."""
         finding = self.by_zones(columns) or self.searched(columns, self.limits(deadline))
         return finding if finding.linearizable is not False else self.proved(columns, finding)
 
     def by_zones(self, columns: Columns) -> Finding | None:
-        """What the zones say; None where only the search can decide."""
+        """Return the result of the zone check, or None if only the search can decide."""
         try:
             violation = self._violation(columns)
         except ReusedValue:
@@ -148,26 +148,26 @@ class Linearizability:
         return Limits(configurations=self.configurations_max, deadline=deadline, clock=self.clock)
 
     def searched(self, columns: Columns, limits: Limits) -> Finding:
-        """What the search says; a False comes with a core that is not minimal yet."""
+        """Return the result of the search. The core of a violation is not yet minimal."""
         decision = decide(columns.rows(), INITIAL, limits)
         core = Core(decision.core, decision.core_initial) if decision.linearizable is False else None
         return Finding(decision.linearizable, core=core, reason=decision.reason, method="search")
 
     def proved(self, columns: Columns, finding: Finding) -> Finding:
-        """A violation with the fewest operations that show it.  Raises AssertionError where zones and search differ."""
+        """Minimize a violation's core. Raises AssertionError if the zone check and the search disagree."""
         limits = self.limits(self.clock() + _PROOF_SECONDS)
         if finding.violation is not None:
             return replace(finding, core=self._core(columns, finding.violation, limits))
         assert finding.core is not None
-        # Without time to minimise, what the decision rests on is the proof.
+        # If minimizing runs out of time, the original core is the proof.
         return replace(finding, core=minimise(finding.core.rows, finding.core.initial, limits) or finding.core)
 
     def _core(self, columns: Columns, violation: Violation, limits: Limits) -> Core:
-        """The operations that the zones point at, proved impossible by the search and made fewer."""
+        """Prove with the search that the operations from the zone check are impossible, and minimize them."""
         rows = relevant(columns.rows())
         shown = evidence_rows(rows, violation.starts, violation.ends)
         first = min((row.start for row in shown if row.status == OK), default=0)
-        # Long chains of compare-and-sets before the violation only cost time where it shows without them.
+        # Skip long chains of compare-and-sets before the violation if it can be shown without them.
         recent = cut_left(shown, first)
         if refuted(recent, ANY_STATE, limits):
             core = minimise(recent, ANY_STATE, limits)
@@ -182,7 +182,7 @@ class Linearizability:
 
 @dataclass(slots=True)
 class _Judged:
-    """What is known of each key so far: it stands whenever time or memory runs out."""
+    """The findings for each key so far, which remain valid if time or memory runs out."""
 
     checker: Linearizability
     history: History
@@ -206,7 +206,7 @@ class _Judged:
             self._give_up(tuple(by_key), reached)
 
     def _by_zones(self, by_key: Mapping[str | None, Columns], deadline: float) -> list[str | None]:
-        """Decide what takes no search; returns the other keys."""
+        """Decide the keys that need no search, and return the others."""
         waiting: list[str | None] = []
         for key, columns in by_key.items():
             if self.checker.clock() > deadline:
@@ -218,7 +218,7 @@ class _Judged:
         return waiting
 
     def _search(self, keys: Sequence[str | None], configurations: int, deadline: float) -> list[str | None]:
-        """Search each key with this many configurations at most; returns those that are still undecided."""
+        """Search each key with at most this many configurations, and return the keys that are still undecided."""
         undecided: list[str | None] = []
         for place, key in enumerate(keys):
             now = self.checker.clock()
@@ -237,7 +237,7 @@ class _Judged:
         return undecided
 
     def _give_up(self, keys: Iterable[str | None], reason: str) -> None:
-        """What is undecided stays so, for this reason and not for that of an earlier round."""
+        """Set the reason of the undecided keys, replacing that of an earlier round."""
         for key in keys:
             found = self.findings.get(key, Finding(None, method="none"))
             if found.linearizable is None and (found.method == "search" or not found.reason):
@@ -249,7 +249,7 @@ class _Judged:
             self.anomalies[key] = _unexplained(self.by_key[key], finding)
 
     def _guarded(self, columns: Columns, decide: Callable[[Columns], Finding | None]) -> Finding | None:
-        """A crash on one key leaves that key undecided, and no other."""
+        """Call `decide`. A crash leaves only this key undecided."""
         try:
             return decide(columns)
         except Exception:
@@ -267,7 +267,7 @@ class _Judged:
 
 
 def _surely_linearizable(columns: Columns) -> bool:
-    """Whether NumPy is there and says so: importing it costs more than most histories do, so only large ones ask."""
+    """Return True if NumPy is available and its check passes. The import is slow, so use it only for large keys."""
     try:
         from seatrial.checkers.linear.unique_values_numpy import is_linearizable
     except ImportError:
@@ -276,7 +276,7 @@ def _surely_linearizable(columns: Columns) -> bool:
 
 
 def _unexplained(columns: Columns, finding: Finding) -> Anomaly:
-    """What can be said at once: for when there is no time to say it well."""
+    """Return a basic anomaly, which is reported if there is no time to minimize and explain it."""
     shown: set[int] = set()
     if finding.violation is not None:
         shown = {time for time in (*finding.violation.starts, *finding.violation.ends) if 0 <= time < NEVER}

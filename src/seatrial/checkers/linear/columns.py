@@ -1,9 +1,9 @@
-"""A history's register operations as columns of integers, one set per key: what the register checks work on.
+"""Stores register operations as integer columns per key, which the register checks work on.
 
-Rule: nothing that constrains the verdict is lost, and nothing else is kept.  Reads that failed or whose answer is
-unknown constrain nothing and are dropped; a compare-and-set that was answered "mismatch" did observe the register and
-is kept.  Times are positions in the history (`Op.index`), so they are distinct, and a row leads back to its records.
-Knows nothing of how a verdict is reached.
+Times are positions in the history (`Op.index`), so they are distinct and each row identifies its records.
+
+Invariant: exactly the information that constrains the verdict is kept. Reads that failed or have an unknown result are
+dropped. A compare-and-set that returned "mismatch" observed the register and is kept.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ WRITE: Final = 1  # produced the value `new`
 CAS: Final = 2  # observed `old` and produced `new` in one step
 MISMATCH: Final = 3  # a compare-and-set that changed nothing because the value was not `old`
 
-# How certain it is that it took effect.
+# Whether the operation took effect.
 OK: Final = 0  # it did, between start and end
 FAIL: Final = 1  # it did not, and never will
 INFO: Final = 2  # at any time after its start, or never; its end is NEVER
@@ -33,7 +33,7 @@ NEVER: Final = 1 << 60  # the end of an operation that may still take effect
 NO_VALUE: Final = -1
 INITIAL: Final = 0  # the id of the value that a register has before the first write
 
-# Held here because looking up an enum's member takes longer than all else that is done with an event.
+# Cached, because an enum lookup would dominate the cost per event.
 _OK: Final = OpType.OK
 _INFO: Final = OpType.INFO
 
@@ -41,7 +41,7 @@ REGISTER_OPERATIONS: Final = frozenset({"read", "write", "cas", "delete"})
 
 
 class MalformedHistory(ValueError):
-    """An operation's value has not the shape that its `f` asks for."""
+    """An operation's value does not have the shape that its `f` requires."""
 
 
 class Row(NamedTuple):
@@ -75,12 +75,12 @@ class Columns:
         return len(self.kind)
 
     def rows(self) -> list[Row]:
-        """The same operations as rows, for the searches, which jump around in them."""
+        """Return the operations as rows, for searches that need random access."""
         self.put_in_order()
         return list(starmap(Row, zip(self.kind, self.old, self.new, self.start, self.end, self.status, strict=True)))
 
     def put_in_order(self) -> None:
-        """Sort what was entered as it ended by starts, with ids in the order in which their values come up."""
+        """Sort the operations by start, and renumber the values in order of first appearance."""
         if all(map(lt, self.start, self.start[1:])):
             return
         order = sorted(range(len(self)), key=self.start.__getitem__)
@@ -95,7 +95,7 @@ class Columns:
 
 
 class ColumnHistory(History):
-    """A history whose register operations were put in columns as it was read, from the initial value null."""
+    """A history whose register operations were converted to columns while it was read, with null as initial value."""
 
     __slots__ = ("columns",)
 
@@ -103,7 +103,7 @@ class ColumnHistory(History):
 
 
 class _Builder:
-    """Columns under construction, with the ids of the values met so far."""
+    """Columns under construction, and the IDs of the values seen so far."""
 
     __slots__ = ("add_row", "ids", "key", "rows", "values")
 
@@ -111,7 +111,7 @@ class _Builder:
         self.key = key
         self.values: list[Json] = []
         self.ids: dict[object, int] = {}
-        self.rows = array("q")  # row after row: taken apart at the end, which is faster than six columns that grow
+        self.rows = array("q")  # split into columns at the end, which is faster than growing six arrays
         self.add_row = self.rows.fromlist
         self.identify(initial)
 
@@ -119,8 +119,8 @@ class _Builder:
         return Columns(self.key, self.values, *(self.rows[place::6] for place in range(6)))
 
     def identify(self, value: Json) -> int:
-        # JSON's 1 and true differ (1 and 1.0 do not), and its lists and objects cannot be hashed; only plain integers
-        # and strings, by far the most frequent, are their own identity.
+        # In JSON, 1 and true differ, 1 and 1.0 do not, and lists and objects are unhashable. Only integers and strings,
+        # the most common values, are their own identity.
         kind = type(value)
         if kind is float and value.is_integer():
             value, kind = int(value), int
@@ -132,7 +132,7 @@ class _Builder:
         return known
 
     def add(self, invoked: Op, completed: Op | None) -> None:
-        """Enter one operation; `completed` is None where nothing was recorded."""
+        """Add one operation. `completed` is None if no completion was recorded."""
         outcome = _INFO if completed is None else completed.type
         f = invoked.f
         if f == "read":
@@ -160,7 +160,7 @@ class _Builder:
         elif old != new:
             self.add_row([CAS, old, new, invoked.index, end, status])
         elif status == OK:
-            # It left the register as it was: all that it says is that it saw `old`.
+            # It left the register unchanged, so it is equivalent to a read of `old`.
             self.add_row([READ, old, NO_VALUE, invoked.index, end, OK])
 
 
@@ -171,11 +171,11 @@ def columns_by_key(
     operations: Collection[str] = REGISTER_OPERATIONS,
     malformed: dict[str | None, str] | None = None,
 ) -> Mapping[str | None, Columns]:
-    """The register operations of a history, apart for each key; operations of other kinds are passed over.
+    """Return the register operations of a history by key. Other operations are skipped.
 
-    `initial` is the value of every register before its first write, or a mapping from key to it (None for keys not in
-    it).  `malformed` gets the keys that cannot be judged, with the reason; without it, the first raises
-    MalformedHistory.
+    `initial` is the value of every register before its first write, or a mapping from key to that value, with None for
+    missing keys. Keys that cannot be checked are added to `malformed` with the reason. Without `malformed`, the first
+    one raises MalformedHistory.
     """
     if isinstance(ops, ColumnHistory) and initial is None:
         names = {f for f, _ in ops.first_of()}
@@ -200,7 +200,7 @@ def columns_by_key(
 
 
 def columns_as_they_end(operations: Iterable[tuple[Op, Op | None]]) -> dict[str | None, Columns]:
-    """The same of operations in any order, each with its answer.  Raises MalformedHistory."""
+    """Like `columns_by_key`, for (invocation, completion) pairs in any order. Raises MalformedHistory."""
     builders: dict[str | None, _Builder] = {}
     for invoked, completed in operations:
         f = invoked.f
@@ -209,7 +209,7 @@ def columns_as_they_end(operations: Iterable[tuple[Op, Op | None]]) -> dict[str 
         builder = builders.get(invoked.key)
         if builder is None:
             builder = builders[invoked.key] = _Builder(invoked.key, None)
-        # The most frequent ones are entered here: to call for each would take longer than all else.
+        # The most common cases are inlined, because a call for each would dominate the cost.
         if completed is not None and completed.type is _OK:
             if f == "write" and type(value := invoked.value) is int:
                 known = builder.ids.get(value)

@@ -1,8 +1,7 @@
-"""A minimal core in words: who answered what, and what had happened before that makes it impossible.
+"""Explains a minimal core: which response is impossible, and which earlier operations make it so.
 
-Rule: the sentence claims only what the core and the history show; where no known pattern fits, it lists the
+Invariant: the explanation claims only what the core and the history show. If no known pattern fits, it lists the
 operations.
-Knows nothing of how the core was found.
 """
 
 from __future__ import annotations
@@ -20,7 +19,7 @@ _LISTED_MAX: Final = 8
 
 @dataclass(frozen=True, slots=True)
 class Account:
-    """What a core shows: a short name for the pattern, one sentence, and the operation that should not be."""
+    """The explanation of a core: the pattern's name, one sentence, and the offending operation."""
 
     kind: str
     sentence: str
@@ -28,16 +27,16 @@ class Account:
 
 
 def tell(core: Core, columns: Columns, history: History) -> Account:
-    """Put a core of one register into words."""
+    """Explain a core of one register."""
     return _Teller(core, columns, history).account()
 
 
 def describe(core: Core, columns: Columns, history: History) -> list[dict[str, Json]]:
-    """The core's operations for a report, in the order of their invocations; `certain` as the proof needs it."""
+    """Return the core's operations for a report, in invocation order. `certain` is as the proof uses it."""
     described: list[dict[str, Json]] = []
     originals = {row.start: row for row in columns.rows()}
     for row in core.rows:
-        # A cut on the left moves no start, so the invocation is found under it; the proof may have doubted the end.
+        # Weakening never moves a start, so it identifies the original row. The end may have been made uncertain.
         original = originals[row.start]
         invoked = history[row.start]
         completed = history[original.end] if original.status == OK else None
@@ -58,7 +57,7 @@ def describe(core: Core, columns: Columns, history: History) -> list[dict[str, J
 
 
 def show(value: Json) -> str:
-    """A value as the sentences write it."""
+    """Format a value for a message."""
     return "no value" if value is None else repr(value)
 
 
@@ -94,7 +93,7 @@ class _Teller:
         return self.history[row.start].node if node is None else node
 
     def _deed(self, row: Row) -> str:
-        """What the accused did, as the beginning of a sentence."""
+        """Describe the offending operation as the beginning of a sentence."""
         node, client = self._node(row), self.history[row.start].client
         where = f" on key {self.columns.key}" if self.columns.key is not None else ""
         who = f"client {client} was given" if node is None else f"node {node} gave client {client}"
@@ -138,7 +137,7 @@ class _Teller:
         return None
 
     def _stale_since(self) -> Row | None:
-        """An acknowledged effect that lies wholly after all that could have made the accused's value."""
+        """Return an acknowledged write that follows every write that could have produced the offending value."""
         makers = [row for row in self.core.rows if row.new == self.accused.old and row.kind in (WRITE, CAS)]
         for row in reversed(self.earlier):
             if row.kind in (WRITE, CAS) and row.new != self.accused.old:
@@ -159,9 +158,9 @@ class _Teller:
         )
 
     def _came_back(self) -> tuple[str, str] | None:
-        """The value had been there, then another was seen, and now it is back, though it was written but once."""
+        """Match a value that was written only once but reappeared after another value was read."""
         value = self.accused.old
-        # Without a maker in the core the value was there when the core began, and cannot return once it has gone.
+        # If no write in the core produces the value, it was there at the start and cannot return once overwritten.
         makeable = any(row.new == value and row.kind in (WRITE, CAS) for row in self.core.rows)
         if makeable and len(self.makers) > 1:
             return None
@@ -182,7 +181,7 @@ class _Teller:
         return None
 
     def _two_at_once(self) -> tuple[str, str] | None:
-        """Two operations under way together, and no write that was could lead from one's value to the other's."""
+        """Match two concurrent operations whose values no concurrent write can connect."""
         if len(self.certain) != 2 or self.earlier or self.core.initial != ANY_STATE:
             return None
         return (
@@ -227,6 +226,6 @@ class _Teller:
 
 
 def shown_records(core: Core) -> tuple[int, ...]:
-    """The core's invocations, and the completions of its certain operations, as positions in the history."""
+    """Return the history positions of the core's invocations and of its certain operations' completions."""
     ends = (row.end for row in core.rows if row.status == OK)
     return tuple(sorted({*(row.start for row in core.rows), *ends}))

@@ -1,8 +1,7 @@
-"""From a violation among many operations to the few that show it, each step a weakening and each result certified.
+"""Shrinks a violation to the few operations that show it. Each step is a weakening that the search verifies.
 
-Rule: what comes out is impossible by proof of the search, so it stands as evidence alone; it is locally minimal (no
-single operation can be weakened further) unless time runs out first, and then it is still a proof.
-Knows nothing of words: rows in, rows out.
+Invariant: the result is proved impossible, so it is evidence by itself. It is locally minimal, meaning that no single
+operation can be weakened further, unless time runs out. In that case it is still a proof.
 """
 
 from __future__ import annotations
@@ -16,20 +15,20 @@ from seatrial.checkers.linear.columns import CAS, INFO, OK, READ, Row
 from seatrial.checkers.linear.schedule import Limits
 from seatrial.checkers.linear.weakening import ANY_STATE, cut_left, cut_right, doubt, drop_unneeded, refuted
 
-_CHECK_CONFIGURATIONS: Final = 4_000  # per question asked while minimising: most are answered in a few dozen
+_CHECK_CONFIGURATIONS: Final = 4_000  # per check while minimizing; most need a few dozen
 _LEFT_WINDOW_MAX: Final = 512
 
 
 @dataclass(frozen=True, slots=True)
 class Core:
-    """Operations that cannot be, from `initial` (ANY_STATE: from whichever state), in the order of their starts."""
+    """Operations, sorted by start, that are impossible from `initial`. ANY_STATE means from every state."""
 
     rows: tuple[Row, ...]
     initial: int
 
 
 def minimise(rows: Iterable[Row], initial: int, limits: Limits) -> Core | None:
-    """The least that is left of operations known to be impossible; None where that could not be proved again."""
+    """Return a minimal core of operations known to be impossible, or None if that could not be proved again."""
     kept = drop_unneeded(list(rows))
     if not refuted(kept, initial, limits):
         return None
@@ -41,9 +40,9 @@ def minimise(rows: Iterable[Row], initial: int, limits: Limits) -> Core | None:
 
 
 def evidence_rows(rows: Iterable[Row], starts: Iterable[int], ends: Iterable[int]) -> list[Row]:
-    """What remains when all certain operations are doubted but those with these starts or ends.
+    """Make all certain operations uncertain except those with these starts or ends.
 
-    Where one of those is itself of unknown outcome, what proves that it happened is kept as well.
+    If one of those has an unknown outcome, the operations that prove that it took effect are kept too.
     """
     kept = list(rows)
     shown_starts, shown_ends = set(starts), frozenset(ends)
@@ -54,7 +53,7 @@ def evidence_rows(rows: Iterable[Row], starts: Iterable[int], ends: Iterable[int
 
 
 def _observers(rows: Sequence[Row], values: set[int]) -> set[int]:
-    """Starts of certain operations that found these values, or that found what an unknown swap made of them."""
+    """Return the starts of certain operations that observed these values, directly or through uncertain swaps."""
     if not values:
         return set()
     by_value: dict[int, list[Row]] = defaultdict(list)
@@ -77,7 +76,7 @@ def _observers(rows: Sequence[Row], values: set[int]) -> set[int]:
 
 
 def _earliest_right(rows: list[Row], initial: int, limits: Limits) -> list[Row]:
-    """Cut at the first return with which the operations are impossible: cutting later demands more."""
+    """Cut on the right at the earliest completion for which the operations are still impossible."""
     ends = sorted(row.end for row in rows if row.status == OK)
     low, high = 0, len(ends) - 1
     while low < high:
@@ -91,7 +90,7 @@ def _earliest_right(rows: list[Row], initial: int, limits: Limits) -> list[Row]:
 
 
 def _latest_left(rows: list[Row], initial: int, limits: Limits) -> tuple[list[Row], int]:
-    """Cut at the last start from which the operations are impossible in any state: cutting earlier demands more."""
+    """Cut on the left at the latest start from which the operations are impossible in any state."""
     starts = sorted({row.start for row in rows})
     reach = 2
     while not refuted(cut_left(rows, starts[max(0, len(starts) - reach)]), ANY_STATE, limits):
@@ -109,7 +108,7 @@ def _latest_left(rows: list[Row], initial: int, limits: Limits) -> tuple[list[Ro
 
 
 def _doubt_all_possible(rows: list[Row], initial: int, limits: Limits) -> list[Row]:
-    """Delta debugging: doubt ever smaller groups of certain operations as long as the rest stays impossible."""
+    """Delta debugging: make ever smaller groups of operations uncertain while the rest stays impossible."""
     certain = _certain(rows)
     size = max(1, len(certain) // 2)
     while True:

@@ -1,7 +1,7 @@
-"""Registers judged while a run goes on: what is kept is what is open, and the latest operations of the latest keys.
+"""Online checking of registers. It keeps only open operations and the recent operations of recent keys.
 
-Rule: a violation stays one whatever comes later.  One that shows only beside operations of long ago is left to the
-verdict of the whole run.
+Invariant: a reported violation holds regardless of later events. A violation that needs much older operations is left
+to the check of the whole run.
 """
 
 from __future__ import annotations
@@ -19,35 +19,36 @@ from seatrial.checkers.linear.schedule import Limits
 from seatrial.checkers.linear.weakening import ANY_STATE, cut_left, refuted, relevant
 from seatrial.history import Op, OpType
 
-KEPT: Final = 24  # operations of a key that are over; up to twice as many before the older ones go
-KEYS_KEPT: Final = 1_000  # beside those with an operation that may still take effect
+KEPT: Final = 24  # completed operations kept per key; trimming starts at twice this number
+KEYS_KEPT: Final = 1_000  # in addition to keys with an operation that may still take effect
 _CONFIGURATIONS: Final = 10_000
 
 
 @dataclass(slots=True)
 class _Register:
-    over: list[tuple[Op, Op | None]] = field(default_factory=list)  # by their ends; None: its outcome is unknown
-    begin: int = 0  # what was over before this event is forgotten
+    # In completion order; None if the outcome is unknown.
+    over: list[tuple[Op, Op | None]] = field(default_factory=list)
+    begin: int = 0  # operations that completed before this event were dropped
     open: dict[int, Op] = field(default_factory=dict)  # by client
 
 
 @dataclass(slots=True)
 class RecentRegisters:
-    """All keys of a history that grows, with null as their initial value."""
+    """All keys of a growing history, with null as their initial value."""
 
     clock: Callable[[], float] = time.monotonic
     _registers: dict[str | None, _Register] = field(default_factory=dict)
-    _used: OrderedDict[str | None, None] = field(default_factory=OrderedDict)  # the latest keys, the oldest first
-    _has_forgotten: bool = False  # a whole key: from then on one that is not known may have any value
-    _keys: dict[int, str | None] = field(default_factory=dict)  # by client, what its latest request was about
+    _used: OrderedDict[str | None, None] = field(default_factory=OrderedDict)  # recent keys, oldest first
+    _has_forgotten: bool = False  # once a key was dropped, an unknown key may start with any value
+    _keys: dict[int, str | None] = field(default_factory=dict)  # by client: the key of its latest invocation
     _changed: dict[str | None, None] = field(default_factory=dict)
 
     def __len__(self) -> int:
-        """How many operations are kept."""
+        """Return the number of operations kept."""
         return sum(len(one.over) + len(one.open) for one in self._registers.values())
 
     def add(self, op: Op) -> None:
-        """Take in the next event."""
+        """Add the next event."""
         if op.f not in REGISTER_OPERATIONS:
             return
         if op.type is OpType.INVOKE:
@@ -73,7 +74,7 @@ class RecentRegisters:
             self._changed[key] = None
 
     def violation(self) -> str:
-        """The first among keys that had answers since the last call; empty where there is none."""
+        """Return the first violation among the keys that changed since the last call, or an empty string."""
         changed, self._changed = self._changed, {}
         for key in changed:
             register = self._registers[key]
@@ -93,7 +94,7 @@ class RecentRegisters:
         try:
             rows = relevant(columns_as_they_end(operations)[key].rows())
         except MalformedHistory:
-            return ""  # the verdict says so
+            return ""  # the final verdict reports it
         initial = INITIAL
         if register.begin:
             rows, initial = cut_left(rows, register.begin), ANY_STATE
@@ -110,7 +111,7 @@ class RecentRegisters:
         certain = [end.index for _, end in register.over if end is not None]
         if len(certain) < 2 * KEPT:
             return
-        # What is open may have to be explained by all that came since it began.
+        # An open operation may depend on anything since its invocation.
         begin = min((certain[-KEPT], *(op.index for op in register.open.values())))
         if begin > register.begin:
             register.begin = begin

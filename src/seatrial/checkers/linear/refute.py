@@ -1,11 +1,10 @@
-"""Decide a register with any values: search for a witness; where that stalls, refute the neighbourhood it stalled at.
+"""Decides a register with arbitrary values by searching for a witness and refuting locally where that stalls.
 
-A stale read late in a long history would make a search try every order of all that came before.  But a violation is
-local: windows of doubling length around the blocked operation, each from an arbitrary initial state, find it without
-the prefix.
+A stale read late in a long history would make the search try every order of the earlier operations. Violations are
+local, however, so windows of doubling length around the blocked operation, each from an arbitrary initial state, find
+it without the prefix.
 
-Rule: both answers are exact; None, with a reason, only when the limits are used up.
-Knows nothing of histories: rows in, decision out.
+Invariant: True and False are exact. The result is None, with a reason, only when a limit is reached.
 """
 
 from __future__ import annotations
@@ -36,7 +35,7 @@ _WINDOW_MAX: Final = 2_048
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Decision:
-    """`core` and `core_initial` certify a False: rows, weakened from those given, that cannot be from that state."""
+    """The result. For False, `core` holds weakened rows that are impossible from the state `core_initial`."""
 
     linearizable: bool | None
     explored: int
@@ -47,7 +46,7 @@ class Decision:
 
 
 def decide(rows: Iterable[Row], initial: int, limits: Limits, *, stall: int = FIRST_STALL) -> Decision:
-    """Whether a register that begins as `initial` allows these operations."""
+    """Decide whether a register that starts as `initial` allows these operations."""
     kept = sorted(relevant(rows), key=attrgetter("start"))
     explored = 0
     while True:
@@ -72,7 +71,7 @@ def decide(rows: Iterable[Row], initial: int, limits: Limits, *, stall: int = FI
 
 
 def refuted_near(rows: list[Row], time: int, limits: Limits) -> list[Row] | None:
-    """Rows of a window around `time` that cannot be, from any state, or None; `rows` in the order of their starts."""
+    """Return a window around `time` that is impossible from any state, or None. `rows` must be sorted by start."""
     starts = [row.start for row in rows]
     ends = sorted(row.end for row in rows if row.status == OK)
     start_position, end_position = bisect_right(starts, time), bisect_left(ends, time)
@@ -81,7 +80,7 @@ def refuted_near(rows: list[Row], time: int, limits: Limits) -> list[Row] | None
         left = starts[max(0, start_position - reach)]
         right = ends[min(len(ends) - 1, end_position + reach)]
         window = cut_left(cut_right(rows, right), left)
-        # Without mismatches nearly all unknown operations go too, and the question is a small one.
+        # Dropping mismatches also drops nearly all unknown operations, which makes the search small.
         plain = without_mismatches(window)
         if refuted(plain, ANY_STATE, limits):
             return plain
@@ -94,7 +93,7 @@ def refuted_near(rows: list[Row], time: int, limits: Limits) -> list[Row] | None
 
 
 def _exhausted(rows: list[Row], initial: int, blocked: Row | None, limits: Limits) -> tuple[tuple[Row, ...], int]:
-    """What to start from when explaining a history that the search refuted as a whole."""
+    """Return the initial core for a history that the search refuted as a whole."""
     if blocked is not None:
         prefix = cut_right(rows, blocked.end)
         if len(prefix) < len(rows) and refuted(prefix, initial, limits):

@@ -1,11 +1,10 @@
-"""The order of calls and returns, laid out so that a search's position in it fits in a few machine words.
+"""Lays out calls and returns so that a search's position fits in a few machine words.
 
-A linearization only ever works on operations that are open at once.  Numbering the returns, and giving each open
-operation one of as many slots as are ever open together, a position is (returns passed, bit mask of the slots that
-are done): as wide as there are clients, not as long as the history.
+A linearization only chooses among operations that are open at the same time. The returns are numbered, and each open
+operation gets a slot. A position is (returns passed, bit mask of finished slots), so its size depends on the number of
+clients and not on the length of the history.
 
-Rule: an operation is open at a return exactly when it was invoked before it and returns at it or later.
-Knows nothing of what the operations mean.
+Invariant: an operation is open at a return exactly when it was invoked before that return and returns at or after it.
 """
 
 from __future__ import annotations
@@ -15,16 +14,16 @@ from dataclasses import dataclass
 
 
 class Schedule:
-    """Slots for the operations that certainly took effect, which are numbered here in the order of their returns."""
+    """The slots of the operations that certainly took effect, which are numbered in the order of their returns."""
 
     __slots__ = ("bit", "entering", "full", "previous")
 
     def __init__(self, starts: Sequence[int], ends: Sequence[int]) -> None:
-        """Starts and ends of the operations, in the order of their ends."""
+        """Assign the slots. `starts` and `ends` must be sorted by end."""
         count = len(ends)
-        self.entering: list[Sequence[int]] = [()] * count  # by return: operations that are open from it on
+        self.entering: list[Sequence[int]] = [()] * count  # by return: the operations that become open
         self.bit = [0] * count  # by operation: its slot
-        self.previous = [-1] * count  # by operation: who had its slot before, or -1
+        self.previous = [-1] * count  # by operation: the previous holder of its slot, or -1
         bits, previous, entering = self.bit, self.previous, self.entering
         calls = sorted(range(count), key=starts.__getitem__)
         free: list[int] = []
@@ -52,15 +51,15 @@ class Schedule:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Limits:
-    """When a search gives up.  Each configuration that it remembers takes some 300 bytes, so this bounds memory too."""
+    """The limits of a search. Each stored configuration takes about 300 bytes, so they also bound memory."""
 
     configurations: int
     deadline: float  # on `clock`
     clock: Callable[[], float]
-    stall: int | None = None  # configurations without getting past one more return
+    stall: int | None = None  # maximum configurations without passing another return
 
     def exceeded(self, explored: int, since_progress: int) -> str | None:
-        """Why to give up, or None."""
+        """Return the reason to give up, or None."""
         if explored > self.configurations:
             return f"more than {self.configurations:,} configurations"
         if self.stall is not None and since_progress > self.stall:

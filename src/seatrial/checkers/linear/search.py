@@ -1,18 +1,20 @@
-"""Search for a linearization of one register, whatever its values: exact, exponential only in what is open at once.
+"""Searches for a linearization of one register. It is exact, and exponential only in the concurrency.
 
-After Wing and Gong (1993) and Lowe (2017).  A configuration is (returns passed, slots done, state, operations of
-unknown outcome used); only those with a choice are remembered.  Sound reductions:
-1. a legal operation that changes nothing is taken at once (but not a write of the current value: taken later it would
-   change the state there);
-2. an operation of unknown outcome is tried only where an open operation needs the state that it makes, and equal
-   ones are interchangeable, so that the one invoked first stands for all;
-3. a state that is still needed, and that nobody left can make again, is not left;
-4. a write that nobody needs is free just before another write (not where mismatches count: they may need it);
-5. a configuration that failed with fewer unknown operations used fails with more;
-6. of equal open operations the one that returns first is tried.
+The algorithm follows Wing and Gong (1993) and Lowe (2017). A configuration is (returns passed, slots done, state,
+operations of unknown outcome used). Only configurations with a choice are stored. These reductions are sound:
 
-Rule: True comes with a witness, False after exhausting every order, None says why the search gave up.
-Knows nothing of histories: rows in (each CAS with old != new), verdict out.
+ 1. A legal operation that changes nothing is taken at once. A write of the current value is not, because it would
+     change the state if taken later.
+ 2. An operation of unknown outcome is tried only if an open operation needs the state that it produces. Equal ones are
+     interchangeable, so only the first invoked is tried.
+ 3. A state that is still needed and that no remaining operation can produce is not left.
+ 4. A write that nothing needs is placed just before another write, unless there are mismatches, which may need it.
+ 5. A configuration that failed with fewer unknown operations used also fails with more.
+ 6. Among equal open operations, the one that returns first is tried.
+
+Every CAS row must have old != new.
+
+Invariant: True comes with a witness, False only after every order is exhausted, and None with a reason.
 """
 
 from __future__ import annotations
@@ -26,30 +28,30 @@ from typing import Final, NamedTuple, TypeAlias
 from seatrial.checkers.linear.columns import CAS, INFO, MISMATCH, NO_VALUE, OK, READ, WRITE, Row
 from seatrial.checkers.linear.schedule import Limits, Schedule
 
-_FIELD_BITS: Final = 20  # how many equal unknown operations can be counted
+_FIELD_BITS: Final = 20  # width of the counter for each class of equal unknown operations
 _FIELD: Final = (1 << _FIELD_BITS) - 1
-_DEAD_END, _CHOICE, _THE_END = range(3)  # where a search comes to when it goes on
+_DEAD_END, _CHOICE, _THE_END = range(3)  # results of `_settle`
 _UNKNOWN_LAST: Final = 1 << 40  # sorts operations of unknown outcome after all certain ones
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SearchResult:
-    """`linearizable` is None where the search gave up, for `reason`."""
+    """The result of a search. If `linearizable` is None, the search gave up for `reason`."""
 
     linearizable: bool | None
     explored: int
     witness: tuple[Row, ...] = ()
-    blocked: Row | None = None  # the operation whose return no explored order could reach with it done
+    blocked: Row | None = None  # the operation whose return no explored order could pass
     reason: str = ""
 
 
-# What may come next: priority, deadline, and a certain operation's number or ~ the class of an unknown one; the best
-# sorts first.  It has no names because to make a tuple with names takes twice as long.
+# A candidate: priority, deadline, and a certain operation's number or ~class of an unknown one. The best sorts first.
+# It is a plain tuple because a named tuple takes twice as long to create.
 _Branch: TypeAlias = tuple[int, int, int]
 
 
 class _Frame(NamedTuple):
-    """A configuration to come back to, with what is still to be tried there, best last."""
+    """A configuration to backtrack to, with its untried branches, best last."""
 
     returned: int
     mask: int
@@ -60,7 +62,7 @@ class _Frame(NamedTuple):
 
 
 class _UnknownClass(NamedTuple):
-    """Equal operations of unknown outcome, by their invocations."""
+    """Equal operations of unknown outcome, sorted by invocation."""
 
     kind: int
     old: int
@@ -142,8 +144,8 @@ class _Search:
         self.sources = {members.old for members in self.unknown if members.kind == CAS}
 
     def _count_values(self) -> None:
-        self.needed: dict[int, int] = defaultdict(int)  # value -> operations not yet placed that must find it
-        self.writers: dict[int, int] = defaultdict(int)  # value -> operations not yet placed that (can) make it
+        self.needed: dict[int, int] = defaultdict(int)  # value -> operations not yet placed that must observe it
+        self.writers: dict[int, int] = defaultdict(int)  # value -> operations not yet placed that can produce it
         for (kind, old, new), count in Counter(zip(self.kind, self.old, self.new, strict=True)).items():
             if kind in (READ, CAS):
                 self.needed[old] += count
@@ -203,9 +205,9 @@ class _Search:
         return SearchResult(linearizable=True, explored=self.explored, witness=tuple(witness))
 
     def _settle(self) -> int:
-        """Go on as far as there is no choice: take what is legal and changes nothing, pass the returns of what is done.
+        """Advance while there is no choice, taking legal operations that change nothing and passing finished returns.
 
-        Says whether that led to _THE_END, to a _CHOICE, or to a _DEAD_END.
+        Returns _THE_END, _CHOICE or _DEAD_END.
         """
         kind, old, bit, entering = self.kind, self.old, self.bit, self.entering
         occupant, trail, needed, writers, new = self.occupant, self.trail, self.needed, self.writers, self.new
@@ -263,7 +265,7 @@ class _Search:
         return reached
 
     def _open(self) -> list[int]:
-        """The operations that are open and not placed."""
+        """Return the operations that are open and not placed."""
         occupant = self.occupant
         operations = []
         pending = self.full & ~self.mask
@@ -274,7 +276,7 @@ class _Search:
         return operations
 
     def _failed_before(self) -> bool:
-        """Whether this position failed already with no more unknown operations used; remembers it."""
+        """Return whether this position already failed with no more unknown operations used. Otherwise record it."""
         position = (self.returned, self.mask, self.state)
         used_before = self.seen.get(position)
         if used_before is None:
@@ -289,7 +291,7 @@ class _Search:
         return False
 
     def _branches(self) -> list[_Branch]:
-        """What may be placed next, best last."""
+        """Return the operations that may be placed next, best last."""
         kind, old, new, state = self.kind, self.old, self.new, self.state
         next_kind = kind[self.returned]
         wanted_first = old[self.returned] if next_kind in (READ, CAS) else NO_VALUE
@@ -317,13 +319,13 @@ class _Search:
         return branches
 
     def _usable(self, number: int) -> bool:
-        """Whether an operation of that class is left and was invoked by now."""
+        """Return whether this class has an unused operation that was invoked by now."""
         rows = self.unknown[number].rows
         taken = (self.used >> (_FIELD_BITS * number)) & _FIELD
         return taken < len(rows) and rows[taken].start <= self.certain[self.returned].end
 
     def _branch_unknown(self, branches: list[_Branch], wanted: set[int], wanted_first: int) -> None:
-        """Operations of unknown outcome that make a wanted state, or one from which another can make it."""
+        """Add the operations of unknown outcome that produce a wanted state, directly or through other such ones."""
         work = list(wanted)
         while work:
             value = work.pop()
@@ -342,7 +344,7 @@ class _Search:
                         branches.append((priority, _UNKNOWN_LAST, ~number))
 
     def _branch_any_change(self, branches: list[_Branch]) -> None:
-        """A mismatch waits for any other state; one write that nobody needs stands for all such."""
+        """Add branches for a mismatch, which needs any other state. One unneeded write represents all of them."""
         have = {item for _, _, item in branches}
         spare = False
         for number, members in enumerate(self.unknown):
@@ -357,7 +359,7 @@ class _Search:
             branches.append((3, _UNKNOWN_LAST, ~number))
 
     def _take_next(self) -> bool:
-        """Return to the last frame and place its next branch; False where it has none, or the branch is not allowed."""
+        """Backtrack to the last frame and place its next branch. Return False if there is none or it is not allowed."""
         frame = self.stack[-1]
         self._undo_to(frame)
         if not frame.branches:

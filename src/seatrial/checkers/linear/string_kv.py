@@ -1,7 +1,7 @@
-"""A linearizable store of strings with get, put and append: the model of Porcupine's key-value tests.
+"""A linearizable store of strings with get, put and append, which is the model of Porcupine's key-value tests.
 
-Concurrent appends give another string in each order.  All strings that no answer begins with are one state, which only
-a put leaves, so the search does not try these orders one by one.
+Each order of concurrent appends gives a different string. All strings that are not a prefix of any result are merged
+into one state, which only a put leaves, so the search does not enumerate those orders.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ _NEVER_READ: Final = object()
 
 
 class StringKv:
-    """Each key is judged on its own, and is empty at first."""
+    """The checker. Each key starts empty and is checked independently."""
 
     name = "string-kv"
 
@@ -29,7 +29,8 @@ class StringKv:
 
         def step(state: Hashable, f: str, value: Json, answer: Json) -> Hashable:
             if f == "get":
-                return state if answer is not ... and _text(answer) == state else None  # unanswered: as if never asked
+                # A get without a result is ignored.
+                return state if answer is not ... and _text(answer) == state else None
             if f == "append" and state is _NEVER_READ:
                 return state
             text = _text(value) if f == "put" else f"{state}{_text(value)}"

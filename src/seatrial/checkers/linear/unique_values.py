@@ -1,15 +1,17 @@
-"""Linearizability of a register whose written values are all different: exact, and linear but for one sort of zones.
+"""Exact linearizability check for a register with unique written values, in linear time plus one sort.
 
-Theory (Gibbons and Korach, SIAM J. Comput. 26(4), 1997), extended by compare-and-set and by unknown outcomes. A write
-and the reads of its value form a block, contiguous in any linearization.  A compare-and-set from u to v is the last
-operation of block u and the first of block v, so a maximal chain of them is one contiguous block with a fixed order
-inside.  A block's zone is [first end, last start] of its operations: block A must come before B exactly when A's
-first end lies before B's last start.  Any cycle of these demands contains a cycle of two, so the register is
-linearizable exactly when every chain is in order inside, no two forward zones (first end < last start) overlap, and
-no backward zone lies inside a forward one.  A write of unknown outcome counts only where its value was observed.
+The method is from Gibbons and Korach (SIAM J. Comput. 26(4), 1997), extended to compare-and-set and unknown outcomes. A
+write and the reads of its value form a block, which is contiguous in any linearization. A compare-and-set from u to v
+is the last operation of block u and the first of block v, so a maximal chain of them is one contiguous block with a
+fixed internal order.
 
-Rule: a Violation holds whatever else happened; None means linearizable, leaving answers of "mismatch" aside (those
-make the question a disjunction: the search decides it).  Knows nothing of histories: columns in, verdict out.
+A block's zone is [first end, last start] of its operations. Block A must precede B exactly when A's first end is before
+B's last start. Any cycle of these constraints contains a cycle of length two. The register is therefore linearizable
+exactly when every chain is internally in order, no two forward zones (first end < last start) overlap, and no backward
+zone lies inside a forward one. A write with an unknown outcome counts only if its value was observed.
+
+Invariant: a Violation holds whatever else happened. None means linearizable apart from "mismatch" results, which make
+the problem a disjunction and are left to the search.
 """
 
 from __future__ import annotations
@@ -22,16 +24,16 @@ from typing import Final, NamedTuple, TypeAlias
 from seatrial.checkers.linear.columns import CAS, FAIL, INITIAL, MISMATCH, NEVER, OK, READ, Columns
 
 BEFORE_ALL: Final = -NEVER  # when the initial value was written
-UNWRITTEN: Final = NEVER + 1  # the start of the write of a value that nobody may have written
+UNWRITTEN: Final = NEVER + 1  # the write start of a value that cannot have been written
 NONE: Final = -1
 
 
 class ReusedValue(Exception):
-    """One value was written twice (or is the initial one): this check does not apply, the search does."""
+    """A value was written twice or equals the initial value, so the search must be used instead of this check."""
 
 
 class Violation(NamedTuple):
-    """What is wrong, and the starts and ends of the operations that show it (some may name the same operation)."""
+    """A violation's kind, and the starts and ends of the operations that show it. They may overlap."""
 
     kind: str
     values: tuple[int, ...]
@@ -39,26 +41,26 @@ class Violation(NamedTuple):
     ends: tuple[int, ...] = ()
 
 
-# The span that a block of operations must (forward) or can (backward) occupy: its first end, its last start and the
-# first value of its chain.  Plain tuples: there is one for each value, and building them is most of the work.
+# The span that a block must (forward) or can (backward) occupy: its first end, its last start and the first value of
+# its chain. These are plain tuples, because there is one per value and building them is most of the work.
 Zone: TypeAlias = tuple[int, int, int]
 
 
 @dataclass(slots=True)
 class _Blocks:
-    """Per value id: who wrote it and who observed it."""
+    """The writes and reads of each value, indexed by value ID."""
 
     write_start: list[int]
     write_end: list[int]
-    read_end: list[int]  # the earliest end of a read of it; NEVER where nobody read it
-    read_start: list[int]  # the latest start of a read of it; BEFORE_ALL where nobody read it
+    read_end: list[int]  # the earliest end of a read; NEVER if unread
+    read_start: list[int]  # the latest start of a read; BEFORE_ALL if unread
     source: list[int]  # the value that the compare-and-set which wrote it started from, or NONE
     successor: list[int]  # the value that an effective compare-and-set from it wrote, or NONE
     chained: bool  # whether there was any compare-and-set
 
 
 def check_unique(columns: Columns) -> Violation | None:
-    """None when the register is linearizable.  Raises ReusedValue where a value was written twice."""
+    """Return a violation, or None if the register is linearizable. Raises ReusedValue for a repeated value."""
     blocks = _blocks(columns)
     if isinstance(blocks, Violation):
         return blocks
@@ -104,7 +106,7 @@ def _blocks(columns: Columns) -> _Blocks | Violation:
                         successor[old] = new
                     elif clash is None:
                         clash = _two_cas(old, write_start[successor[old]], start)
-    # Only now is it known that no later row writes the value again, which would explain both.
+    # A clash is reported only now, because a later second write of the value would explain it.
     return clash or _Blocks(write_start, write_end, read_end, read_start, source, successor, chained)
 
 
@@ -113,7 +115,7 @@ def _two_cas(value: int, start: int, other_start: int) -> Violation:
 
 
 def _settle_observed(blocks: _Blocks) -> Violation | None:
-    """Give every observed value its writer; a compare-and-set of unknown outcome did happen if its value was seen."""
+    """Find the writer of every observed value. An uncertain compare-and-set took effect if its value was seen."""
     write_start, source, successor = blocks.write_start, blocks.source, blocks.successor
     for value, (written, read, following) in enumerate(zip(write_start, blocks.read_start, successor, strict=True)):
         if written == UNWRITTEN and (read != BEFORE_ALL or following != NONE):
@@ -157,7 +159,7 @@ def _zones(blocks: _Blocks) -> list[Zone] | Violation:
         if end < first_end:
             first_end = end
         elif first_end == NEVER and successor[root] == NONE:
-            continue  # of unknown outcome, and observed by nobody: it may as well never have happened
+            continue  # an unobserved write with an unknown outcome can be ignored
         if read_start[root] > last_start:
             last_start = read_start[root]
         if successor[root] == NONE:
@@ -173,7 +175,7 @@ def _zones(blocks: _Blocks) -> list[Zone] | Violation:
 
 
 def _chain_zone(blocks: _Blocks, root: int, first_end: int, last_start: int) -> tuple[Zone, int] | Violation:
-    """The zone of a chain whose first block is given, and how many compare-and-sets it has."""
+    """Return the zone of the chain that starts with this block, and its number of compare-and-sets."""
     write_start, write_end = blocks.write_start, blocks.write_end
     read_start, read_end, successor = blocks.read_start, blocks.read_end, blocks.successor
     length = 0
@@ -199,7 +201,7 @@ def _chain_zone(blocks: _Blocks, root: int, first_end: int, last_start: int) -> 
 
 
 def _rootless(blocks: _Blocks, linked: int) -> Violation | None:
-    """A chain of compare-and-sets that no write and no initial value begins bites its own tail."""
+    """Report a chain of compare-and-sets that starts at no write or initial value, which makes it a cycle."""
     reached = [value for value, following in enumerate(blocks.successor) if following != NONE]
     if linked == len(reached):
         return None
@@ -209,7 +211,7 @@ def _rootless(blocks: _Blocks, linked: int) -> Violation | None:
         while value != NONE:
             on_chains.add(value)
             value = blocks.successor[value]
-    # Every value has one source and one successor, so what hangs on no root is a cycle.
+    # Every value has at most one source and one successor, so a value without a root is on a cycle.
     value = next(value for value in reached if value not in on_chains)
     cycle = [value]
     while blocks.source[cycle[-1]] != value:

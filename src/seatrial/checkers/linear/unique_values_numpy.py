@@ -1,7 +1,9 @@
-"""The zone check of `registers`, vectorised: the same answer several times sooner on large histories.
+"""A vectorized version of the zone check in `unique_values`, several times faster on large histories.
 
-Rule: agrees with `registers.check_unique` on every input; it only says whether there is a violation, and the plain
-check says which.  Knows nothing else; importing it without NumPy raises ImportError.
+Importing it without NumPy raises ImportError.
+
+Invariant: it agrees with `unique_values.check_unique` on every input. It only reports whether there is a violation, and
+the plain check identifies it.
 """
 
 from __future__ import annotations
@@ -18,7 +20,7 @@ Ints: TypeAlias = NDArray[np.int64]
 
 
 def is_linearizable(columns: Columns) -> bool:
-    """Whether a register with all-different written values is linearizable.  Raises ReusedValue where they are not."""
+    """Return whether a register is linearizable. Raises ReusedValue if its written values are not unique."""
     kind, old, new, start, end, status = (
         np.frombuffer(column, dtype=np.int64)
         for column in (columns.kind, columns.old, columns.new, columns.start, columns.end, columns.status)
@@ -40,7 +42,7 @@ def is_linearizable(columns: Columns) -> bool:
     effective = _effective(swaps, old, new, status, observed) if len(swaps) else swaps
     if (observed & (write_start == UNWRITTEN)).any():
         return False
-    live = (write_end != NEVER) | observed  # written for certain, or written because observed
+    live = (write_end != NEVER) | observed  # acknowledged, or known to be written because it was observed
     first_end, last_start = np.minimum(write_end, read_end), np.maximum(write_start, read_start)
     if not len(effective):
         values = np.flatnonzero(live)
@@ -55,7 +57,7 @@ def is_linearizable(columns: Columns) -> bool:
     if chains is None:
         return False
     values, heads = chains
-    # The latest start of all that comes earlier in the chain: nothing later may have ended before it.
+    # The latest start of the earlier operations in the chain. No later operation may have ended before it.
     earlier = _running_maximum_before(last_start[values], heads)
     if (write_end[values] < earlier).any() or (read_end[values] < np.maximum(earlier, write_start[values])).any():
         return False
@@ -70,7 +72,7 @@ def _filled(count: int, value: int) -> Ints:
 
 
 def _effective(swaps: Ints, old: Ints, new: Ints, status: Ints, observed: NDArray[np.bool_]) -> Ints:
-    """The compare-and-sets that took effect; marks in `observed` what they saw."""
+    """Return the compare-and-sets that took effect, and mark the values that they saw in `observed`."""
     certain = status[swaps] == OK
     found = [swaps[certain]]
     observed[old[found[0]]] = True
@@ -86,7 +88,7 @@ def _effective(swaps: Ints, old: Ints, new: Ints, status: Ints, observed: NDArra
 
 
 def _chains(live: Ints, source: Ints) -> tuple[Ints, NDArray[np.bool_]] | None:
-    """Live values chain by chain, each chain in order, and where each begins; None if one bites its own tail."""
+    """Return the live values in chain order and a mask of the chain heads, or None if a chain is a cycle."""
     count = len(source)
     linked = source != NONE
     ancestor = np.where(linked, source, np.arange(count))
@@ -106,7 +108,7 @@ def _chains(live: Ints, source: Ints) -> tuple[Ints, NDArray[np.bool_]] | None:
 
 
 def _running_maximum_before(column: Ints, heads: NDArray[np.bool_]) -> Ints:
-    """Per row, the maximum of the rows above it that belong to the same chain; BEFORE_ALL in a chain's first row."""
+    """Return, per row, the maximum of the earlier rows of its chain, or BEFORE_ALL for a chain's first row."""
     finite = np.where(column == BEFORE_ALL, -1, column)  # starts are positions in a history: never negative
     span = int(finite.max(initial=0)) + 2
     shifts = (np.cumsum(heads) - 1) * span

@@ -1,6 +1,6 @@
-"""Linearizability against a model that a user writes: a function from a state and an operation to the next state.
+"""Linearizability against a user's model, which is a function from a state and an operation to the next state.
 
-The search is Wing and Gong's with Lowe's memory of configurations.  Each key is decided alone.
+The search is Wing and Gong's, with Lowe's memoization of configurations. Each key is checked independently.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from typing import Any, Final, NamedTuple, TypeAlias
 from seatrial.checkers.base import Anomaly, Checker, Evidence, Validity, Verdict
 from seatrial.history import Json, OpType
 
-# (state, operation's name, its value, what was answered) -> the next state, or None: the model does not allow that.
+# (state, operation name, value, result) -> the next state, or None if the model does not allow the result.
 Step: TypeAlias = Callable[[Any, str, Json, Json], Hashable]
 
 CONFIGURATIONS_MAX: Final = 1_000_000
@@ -22,10 +22,14 @@ SECONDS_MAX: Final = 60.0
 
 
 def linearizable(step: Step, initial: Hashable, *, name: str = "") -> Checker:
-    """A checker of every key against a model.
+    """Return a checker that tests every key for linearizability against a model.
 
-    `step(state, f, value, answer)` gives the next state, or None where the model does not allow this answer.  An
-    `answer` of `...` is unknown: the operation may have taken effect at any time, or never.  States are hashable.
+    Args:
+        step: `step(state, f, value, answer)` returns the next state, or None if the model does not allow this answer.
+            An `answer` of `...` is unknown: the operation may have taken effect at any time after its invocation, or
+            never. States must be hashable.
+        initial: The initial state of each key.
+        name: The checker's name. By default it is derived from the name of `step`.
     """
     return _Model(step=step, initial=initial, name=name or getattr(step, "__name__", "model").replace("_", "-"))
 
@@ -40,7 +44,11 @@ class _Operation(NamedTuple):
 
 
 class _Configuration(NamedTuple):
-    """`low`: all certain operations before this place are taken; `done`: which from there on; `used`: unknown ones."""
+    """A search position.
+
+    All certain operations before `low` are placed. `done` is a bit mask of those placed from `low` on, and `used` is a
+    bit mask of the placed unknown ones.
+    """
 
     low: int
     done: int
@@ -96,7 +104,7 @@ class _Search:
         self._unknown = [operation for operation in ordered if operation.answer is ...]
 
     def run(self, initial: Hashable) -> _Operation | str | None:
-        """None: there is an order.  An operation: no order has it.  A text: why the search gave up."""
+        """Return None if an order exists, the blocked operation if none does, or the reason for giving up."""
         first = _Configuration(0, 0, 0, initial)
         seen, stack = {first}, [first]
         furthest, blocked = -1, None
@@ -118,7 +126,9 @@ class _Search:
         return blocked
 
     def _candidates(self, at: _Configuration) -> tuple[list[int], _Operation]:
-        """What may come next (unknown ones as ~number), those that return first before the others."""
+        """Return the candidates, earliest return first and unknown ones as ~number, and the next operation to
+        return.
+        """
         place, open_places = at.low, []
         bound, first = math.inf, self._certain[at.low]
         while place < len(self._certain) and self._certain[place].start <= bound:

@@ -1,17 +1,18 @@
-"""Ways to make a register's operations demand less, so that what is still impossible proves that the whole was.
+"""Weakenings of a register's operations. If a weakened set is impossible, so is the original.
 
-Each function here keeps linearizable operations linearizable:
-1. drop an operation that only observes;
-2. let an operation that certainly took effect have done so perhaps;
-3. drop an operation of unknown outcome whose value nobody left needs (only where no mismatch is left: any change may
-   help one);
-4. cut on the right: drop what was invoked after a time; what returns later took effect perhaps;
-5. cut on the left: begin in ANY state; what returned before that time vanishes, effects that straddle it happened
-   perhaps.
-To drop a write whose value is still read is not among them: that would invent a phantom value.
+Each function keeps a linearizable set linearizable:
 
-Rule: rows that `refuted` says cannot be are a certificate against the history that they were weakened from.
-Knows nothing of how the operations to keep are chosen.
+ 1. Drop an operation that only observes.
+ 2. Make the outcome of a certain operation unknown.
+ 3. Drop an operation of unknown outcome whose value no remaining operation needs. This requires that no mismatch
+     remains, because any change may explain one.
+ 4. Cut on the right: drop operations invoked after a time, and make those that return after it uncertain.
+ 5. Cut on the left: start in any state, drop operations that returned before a time, and make those that span it
+     uncertain.
+
+Dropping a write whose value is still read is not a weakening, because it would create a phantom value.
+
+Invariant: rows that `refuted` rejects are a certificate against the history that they were weakened from.
 """
 
 from __future__ import annotations
@@ -23,17 +24,17 @@ from seatrial.checkers.linear.columns import CAS, INFO, MISMATCH, NEVER, OK, REA
 from seatrial.checkers.linear.schedule import Limits
 from seatrial.checkers.linear.search import search
 
-ANY_STATE: Final = -2  # as the initial state: whichever suits
-_OTHER_STATE: Final = -3  # a state that no operation at hand names
+ANY_STATE: Final = -2  # as the initial state: every possible state
+_OTHER_STATE: Final = -3  # a state that none of the operations mentions
 
 
 def relevant(rows: Iterable[Row]) -> list[Row]:
-    """What constrains or can explain a verdict: all but operations that surely did not take effect."""
+    """Return the operations that can affect a verdict, which excludes those that definitely had no effect."""
     return [row for row in rows if row.status == OK or (row.status == INFO and row.kind in (WRITE, CAS))]
 
 
 def drop_unneeded(rows: Sequence[Row]) -> list[Row]:
-    """Weakening 3, until nothing more can be dropped."""
+    """Apply weakening 3 until nothing more can be dropped."""
     kept = list(rows)
     while not any(row.kind == MISMATCH for row in kept):
         needed = {row.old for row in kept if row.kind in (READ, CAS)}
@@ -45,7 +46,7 @@ def drop_unneeded(rows: Sequence[Row]) -> list[Row]:
 
 
 def doubt(rows: Iterable[Row], starts: Collection[int]) -> list[Row]:
-    """Weakenings 1 to 3 on the certain operations with these starts: observers go, effects become uncertain."""
+    """Apply weakenings 1 to 3 to the certain operations with these starts: drop observers, make effects uncertain."""
     kept = []
     for row in rows:
         if row.start in starts and row.status == OK:
@@ -57,12 +58,12 @@ def doubt(rows: Iterable[Row], starts: Collection[int]) -> list[Row]:
 
 
 def without_mismatches(rows: Iterable[Row]) -> list[Row]:
-    """Weakenings 1 and 3: with the mismatches go all unknown operations that only they could need."""
+    """Apply weakenings 1 and 3: drop the mismatches and the unknown operations that only they could need."""
     return drop_unneeded([row for row in rows if row.kind != MISMATCH])
 
 
 def cut_right(rows: Iterable[Row], right: int) -> list[Row]:
-    """Weakening 4: what was known at time `right`."""
+    """Apply weakening 4, keeping what was known at time `right`."""
     kept = []
     for row in rows:
         if row.start > right:
@@ -76,7 +77,7 @@ def cut_right(rows: Iterable[Row], right: int) -> list[Row]:
 
 
 def cut_left(rows: Iterable[Row], left: int) -> list[Row]:
-    """Weakening 5; what remains has to be refuted from ANY_STATE."""
+    """Apply weakening 5. The result must be refuted from ANY_STATE."""
     kept = []
     for row in rows:
         if row.end < left:
@@ -90,12 +91,11 @@ def cut_left(rows: Iterable[Row], left: int) -> list[Row]:
 
 
 def refuted(rows: Sequence[Row], initial: int, limits: Limits) -> bool:
-    """Whether it is proved, within the limits, that no register which begins as `initial` allows these operations."""
+    """Return whether the search proves, within the limits, that these operations are impossible from `initial`."""
     if not any(row.status == OK for row in rows):
         return False
     if initial != ANY_STATE:
         return search(rows, initial, limits).linearizable is False
-    # A state that no certain operation looks for is as good as any other such state, and only unknown
-    # operations that look for it could tell the difference.
+    # All states that no operation mentions are equivalent, so one of them represents the rest.
     candidates = {row.old for row in rows if row.kind != WRITE} | {_OTHER_STATE}
     return all(search(rows, state, limits).linearizable is False for state in sorted(candidates))

@@ -1,10 +1,10 @@
-"""Finds the cycles of a graph of transactions and calls each by its name.
+"""Finds and classifies the cycles in a dependency graph of transactions.
 
-A cycle is named after what it consists of: only writes over writes (G0), reads of what was written as well (G1c),
-one anti-dependency (G-single), several of which none follows another (G-nonadjacent), or any (G2-item).  Where it
-takes the order of one client's transactions, or of time, the name says so.
+A cycle is named by its edges: only write-write dependencies (G0), also write-read dependencies (G1c), one
+anti-dependency (G-single), several non-adjacent ones (G-nonadjacent), or any (G2-item). A suffix marks a cycle that
+needs session order or real-time order.
 
-Rule: whatever cycle there is, one is found that is at least as bad.
+Invariant: for every cycle in the graph, one that is at least as severe is found.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from seatrial.checkers.txn.graph import (
     has_adjacent,
 )
 
-TRIED_MAX: Final = 24  # edges of one set of transactions through which a short cycle is looked for
+TRIED_MAX: Final = 24  # edges per component from which a short cycle is searched
 SHORTENED_MAX: Final = 8  # components of each kind that get this effort; any cycle will do to count the others
 _ORDERS: Final[Sequence[frozenset[int]]] = (frozenset(), frozenset({PROCESS}), frozenset({PROCESS, REALTIME}))
 
@@ -43,7 +43,7 @@ def cycles(graph: Dependencies, tangled: Sequence[int]) -> Iterator[tuple[str, l
             (anti, {WW, WR} | anti, True),
             (anti, {WW, WR} | anti, False),
         ):
-            # What the order adds is new; without it, what these kinds have and the ones before had not.
+            # Start from the edge kinds that this pass adds: the order's, if there is one.
             through = order | (anti & kinds - {RW}) if order else needed
             for cycle in _some(graph, tangled, kinds | order, through, apart=apart):
                 if frozenset(cycle) not in told:
@@ -66,7 +66,7 @@ def _some(
 
 
 def name_of(cycle: Sequence[Edge]) -> str:
-    """What Adya and Elle call it."""
+    """Return the cycle's name in Adya's and Elle's terms."""
     kinds = {edge.kind for edge in cycle}
     count = anti_count(cycle)
     if count:

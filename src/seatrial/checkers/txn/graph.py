@@ -1,8 +1,7 @@
-"""A graph of transactions in which an edge says that one comes before another, and its cycles.
+"""The dependency graph of transactions, and its cycles. An edge means that one transaction precedes another.
 
-Rule: time and memory grow with the number of edges alone.  Where each of many transactions comes before each of many
-others, they are joined through nodes of their own, which stand for no transaction.
-Knows nothing of what the transactions did.
+Invariant: time and memory are proportional to the number of edges. If each of many transactions precedes each of many
+others, they are connected through auxiliary nodes that represent no transaction.
 """
 
 from __future__ import annotations
@@ -12,14 +11,14 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from itertools import pairwise
 from typing import Final, NamedTuple
 
-WW: Final = 0  # the second wrote what follows the first one's write
+WW: Final = 0  # the second overwrote the first one's write
 WR: Final = 1  # the second read what the first wrote
-RW: Final = 2  # the first read what the second's write follows
-BY_TIME: Final = 3  # as RW, where only the order in time says what follows what
+RW: Final = 2  # the second overwrote what the first read
+BY_TIME: Final = 3  # like RW, where only real time orders the versions
 PROCESS: Final = 4  # the same client ran them one after the other
 REALTIME: Final = 5  # the first had ended before the second began
-BY_SESSION: Final = 6  # as RW, where only the order of one client's transactions orders the versions
-_PASS: Final = 7  # from a node that stands for no transaction: the edge goes on as the kind that it began with
+BY_SESSION: Final = 6  # like RW, where only one client's session orders the versions
+_PASS: Final = 7  # from an auxiliary node: the edge continues with its original kind
 _BITS: Final = 3
 _KIND: Final = (1 << _BITS) - 1
 _ANTI: Final = frozenset({RW, BY_TIME, BY_SESSION})
@@ -36,7 +35,7 @@ class Edge(NamedTuple):
 
 
 class Dependencies:
-    """The graph; transactions are the numbers from 0 up to `count`."""
+    """The dependency graph. Transactions are numbered from 0 to `count` - 1."""
 
     def __init__(self, count: int) -> None:
         self.count = count
@@ -47,7 +46,7 @@ class Dependencies:
             self._out[source].append(target << _BITS | kind)
 
     def add_all(self, sources: Iterable[int], targets: Sequence[int], kind: int) -> None:
-        """Each source comes before each target but itself."""
+        """Add an edge from each source to each target except itself."""
         if not targets:
             return
         if len(targets) == 1:
@@ -64,7 +63,7 @@ class Dependencies:
                 self.add(source, after[place + 1], kind)
 
     def chain(self, targets: Sequence[int]) -> range:
-        """New nodes, one for each target: whatever comes before the i-th comes before all targets from the i-th on."""
+        """Add one auxiliary node per target. An edge to the i-th node precedes all targets from the i-th on."""
         nodes = range(len(self._out), len(self._out) + len(targets))
         self._out += ([target << _BITS | _PASS] for target in targets)
         for here, further in pairwise(nodes):
@@ -72,12 +71,12 @@ class Dependencies:
         return nodes
 
     def add_times(self, spans: Sequence[tuple[int, int | None]]) -> None:
-        """Each transaction comes before those that began after it had ended; `spans[i]` is begin and end of i."""
+        """Add real-time edges. `spans[i]` is the (begin, end) of transaction i."""
         events = [(begin, 1, number) for number, (begin, _) in enumerate(spans)]
         events += [(end, 0, number) for number, (_, end) in enumerate(spans) if end is not None]
         events.sort()
         out = self._out
-        ended: list[int] = []  # since the last node of time
+        ended: list[int] = []  # since the last auxiliary time node
         latest = -1
         for _, begins, number in events:
             if not begins:
@@ -122,14 +121,14 @@ class Dependencies:
         return not any(incoming)
 
     def cyclic(self) -> list[int]:
-        """The nodes that are left without those that no cycle can go through: none where there is no cycle."""
+        """Return the nodes that remain after a topological sort. The list is empty if there is no cycle."""
         out = self._out
         incoming = [0] * len(out)
         for edges in out:
             for edge in edges:
                 incoming[edge >> _BITS] += 1
         free = [node for node, count in enumerate(incoming) if not count]
-        for node in free:  # which grows meanwhile
+        for node in free:  # the list grows during the loop
             for edge in out[node]:
                 target = edge >> _BITS
                 incoming[target] -= 1
@@ -143,9 +142,9 @@ class Dependencies:
         return [node for component in self.components(nodes, range(_PASS)) for node in component] if nodes else []
 
     def components(self, nodes: Iterable[int], kinds: Collection[int], *, apart: bool = False) -> list[list[int]]:
-        """Sets of nodes that reach each other by edges of these kinds; only those with more than one state.
+        """Return the non-trivial strongly connected components over edges of these kinds.
 
-        apart: along ways on which no anti-dependency follows another.  The numbers are then of states: see `_states`.
+        With `apart`, paths may not have adjacent anti-dependencies, and the results are state numbers (see `_states`).
         """
         wanted = [kind in kinds or kind == _PASS for kind in range(_KIND + 1)]
         inside = bytearray(len(self._out))
@@ -159,7 +158,7 @@ class Dependencies:
         )
 
     def _states(self, inside: Sequence[int], wanted: Sequence[bool]) -> Callable[[int], list[int]]:
-        """Where a way may go on, each node twice: as 2n + 1 where an anti-dependency led there, else as 2n."""
+        """Return the successor function of states. Node n is 2n + 1 if reached by an anti-dependency, else 2n."""
 
         def following(state: int) -> list[int]:
             node, last = divmod(state, 2)
@@ -179,7 +178,7 @@ class Dependencies:
         return following
 
     def edges(self, component: Sequence[int], kinds: Collection[int], *, apart: bool = False) -> Iterator[Edge]:
-        """Those of these kinds in a component that `components` found: each lies on a cycle."""
+        """Yield the edges of these kinds within a component from `components`. Each lies on a cycle."""
         inside = set(component)
         for state in component:
             node, last = divmod(state, 2) if apart else (state, 0)
@@ -192,7 +191,7 @@ class Dependencies:
     def cycle(
         self, first: Edge, nodes: Collection[int], kinds: Collection[int], *, apart: bool = False
     ) -> list[Edge] | None:
-        """The shortest cycle through an edge, between transactions alone."""
+        """Return the shortest cycle through an edge, without auxiliary nodes."""
         anti = first.kind in _ANTI
         begin, end = (first.target, int(anti and apart)), first.source
         came: dict[tuple[int, int], tuple[tuple[int, int], int]] = {}
@@ -211,7 +210,7 @@ class Dependencies:
                 is_anti = kind in _ANTI
                 if apart and is_anti and last:
                     continue
-                # Nodes that are no transactions make no way longer.
+                # Auxiliary nodes do not add to a path's length.
                 following = (target, last if kind == _PASS else int(is_anti and apart))
                 further = so_far + (kind != _PASS)
                 if following not in length or further < length[following]:
@@ -235,7 +234,7 @@ class Dependencies:
         return self._between_transactions([first, *reversed(steps)])
 
     def _between_transactions(self, steps: Sequence[Edge]) -> list[Edge]:
-        """A closed way without the nodes that are no transactions, and without detours."""
+        """Remove the auxiliary nodes and detours from a closed walk."""
         joined: list[Edge] = []
         begun: Edge | None = None
         for step in steps:
@@ -247,7 +246,7 @@ class Dependencies:
 
 
 def _joined(cycle: list[Edge]) -> list[Edge]:
-    """The same with one step where orders in time follow each other: what is before the first is before the last."""
+    """Merge consecutive session and real-time edges, which are transitive."""
     start = next((place for place, edge in enumerate(cycle) if edge.kind not in _ORDERS), 0)
     joined: list[Edge] = []
     for edge in (*cycle[start:], *cycle[:start]):
@@ -259,7 +258,7 @@ def _joined(cycle: list[Edge]) -> list[Edge]:
 
 
 def has_adjacent(cycle: Sequence[Edge]) -> bool:
-    """Whether somewhere an anti-dependency follows another."""
+    """Return whether the cycle has two adjacent anti-dependencies."""
     return any(a.kind in _ANTI and b.kind in _ANTI for a, b in zip(cycle, (*cycle[1:], cycle[0]), strict=True))
 
 
@@ -268,7 +267,7 @@ def anti_count(cycle: Sequence[Edge]) -> int:
 
 
 def _without_detours(cycle: list[Edge]) -> list[Edge]:
-    """A part that visits no transaction twice; of two such parts, one without adjacent anti-dependencies."""
+    """Return a simple subcycle, preferring one without adjacent anti-dependencies."""
     places: dict[int, int] = {}
     for place, edge in enumerate(cycle):
         if edge.source in places:

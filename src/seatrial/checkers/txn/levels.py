@@ -1,7 +1,7 @@
-"""Consistency levels of transactions, and which anomaly each of them rules out.
+"""Isolation levels and the anomalies that each of them forbids.
 
-The map is that of Adya's thesis ("Weak Consistency", 1999) with the additions of Bailis, Cerone and Daudjee, as Elle
-draws it: a level forbids what it names, and whatever each weaker level forbids.
+The hierarchy is Elle's. It follows Adya's thesis ("Weak Consistency", 1999) with the additions of Bailis, Cerone and
+Daudjee. A level forbids its own anomalies and those of every weaker level.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from seatrial.inputs.suggestions import unknown
 
 STRONGEST: Final = "strict-serializable"
 
-# Each level with the weaker ones that it implies, from the weakest on.
+# Each level and the weaker levels that it directly implies, weakest first.
 _IMPLIES: Final[Mapping[str, tuple[str, ...]]] = {
     "read-uncommitted": (),
     "read-committed": ("read-uncommitted",),
@@ -54,7 +54,7 @@ ALIASES: Final[Mapping[str, str]] = {
 
 _READ_COMMITTED: Final = ("read-committed",)
 
-# Each anomaly with what it is, and the weakest levels that rule it out.
+# Each anomaly's description and the weakest levels that forbid it.
 ANOMALIES: Final[Mapping[str, tuple[str, tuple[str, ...]]]] = {
     "phantom": ("a value was read that nobody ever tried to write", ("read-uncommitted",)),
     "duplicate-elements": ("a value stands twice in a list, and was appended once", ("read-uncommitted",)),
@@ -92,8 +92,8 @@ _WITH_ORDER: Final[Mapping[str, tuple[str, str]]] = {
     "G-nonadjacent": ("strong-session-snapshot-isolation", "strong-snapshot-isolation"),
     "G2-item": ("strong-session-serializable", STRONGEST),
 }
-PROCESS: Final = "-process"  # the same cycle, which takes the order of one client's transactions
-REALTIME: Final = "-realtime"  # or that of time
+PROCESS: Final = "-process"  # suffix of a cycle that needs session order
+REALTIME: Final = "-realtime"  # suffix of a cycle that needs real-time order
 _FAMILIAR: Final[Mapping[str, str]] = {
     "G0": "write cycle",
     "G1a": "aborted read",
@@ -128,7 +128,7 @@ def uses_real_time(level: str) -> bool:
 
 
 def ruled_out_by(anomaly: str) -> tuple[str, ...]:
-    """The weakest levels that never show it."""
+    """Return the weakest levels that forbid the anomaly."""
     for place, suffix in enumerate((PROCESS, REALTIME)):
         if anomaly.endswith(suffix):
             return (_WITH_ORDER[anomaly.removesuffix(suffix)][place],)
@@ -137,18 +137,18 @@ def ruled_out_by(anomaly: str) -> tuple[str, ...]:
 
 @cache
 def implied(level: str) -> frozenset[str]:
-    """The level and every weaker one."""
+    """Return the level and every weaker one."""
     return frozenset({level}).union(*map(implied, _IMPLIES[level]))
 
 
 @cache
 def forbids(level: str, anomaly: str) -> bool:
-    """Whether a system of this level never shows the anomaly."""
+    """Return whether the level forbids the anomaly."""
     return not implied(level).isdisjoint(ruled_out_by(anomaly))
 
 
 def weakest_broken(anomalies: Collection[str]) -> tuple[str, ...]:
-    """The levels that these anomalies disprove, without those that imply another such one."""
+    """Return the weakest levels that these anomalies violate."""
     broken = {level for level in LEVELS if any(forbids(level, anomaly) for anomaly in anomalies)}
     return tuple(level for level in LEVELS if level in broken and implied(level) & broken == {level})
 

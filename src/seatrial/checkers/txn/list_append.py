@@ -1,4 +1,4 @@
-"""Transactions that append to lists and read them whole: each read tells the order of all writes before it."""
+"""Transactions that append to lists and read them whole. Each read reveals the order of all earlier appends."""
 
 from __future__ import annotations
 
@@ -30,12 +30,12 @@ APPEND: Final = "append"
 @dataclass(slots=True)
 class _List(Known):
     reads: list[tuple[int, list[Json]]] = field(default_factory=list)
-    longest: list[Json] = field(default_factory=list)  # that was read
-    reader: int = NOBODY  # of the longest
-    ahead: list[tuple[int, Json]] = field(default_factory=list)  # who appended a value that it had read before
-    updates: list[tuple[int, int]] = field(default_factory=list)  # length as read, and who then appended
-    is_ordered: bool = True  # every list is a beginning of the longest, which has nothing twice
-    places: dict[Identity, int] = field(default_factory=dict)  # of values in the longest
+    longest: list[Json] = field(default_factory=list)  # the longest list that was read
+    reader: int = NOBODY  # the transaction that read it
+    ahead: list[tuple[int, Json]] = field(default_factory=list)  # appends of a value that the same transaction had read
+    updates: list[tuple[int, int]] = field(default_factory=list)  # (length read, transaction that then appended)
+    is_ordered: bool = True  # every read is a prefix of the longest, which has no duplicates
+    places: dict[Identity, int] = field(default_factory=dict)  # position of each value in the longest
     order: list[int] = field(default_factory=list)  # the writer of each value in the longest
     unread: list[int] = field(default_factory=list)  # committed writers of values that no read contains
     previous: dict[Identity, Identity] = field(default_factory=dict)  # the value that the same writer appended before
@@ -50,7 +50,7 @@ def _own_reads(here: _List, number: int) -> Iterator[list[Json]]:
 
 
 class ListAppend(TransactionObjects[_List]):
-    """What a history says of its lists."""
+    """The state of a history's lists."""
 
     operations = frozenset({APPEND, READ})
 
@@ -165,7 +165,7 @@ class ListAppend(TransactionObjects[_List]):
         self._sources(here, number, read)
 
     def _sources(self, here: _List, number: int, read: Sequence[Json]) -> None:
-        """Where the values of a list came from."""
+        """Check that each value of a read has a writer that did not abort."""
         aborted: tuple[Json, Transaction] | None = None
         reader = self._all[number]
         for value in read:
@@ -206,7 +206,7 @@ class ListAppend(TransactionObjects[_List]):
                 self._find("lost-update", message, here, self._all[number], self._all[other])
 
     def connect(self, graph: Dependencies) -> None:
-        """Add what comes before what."""
+        """Add the dependency edges to the graph."""
         for here in self._objects.values():
             self._connect(here, graph)
 
@@ -220,7 +220,7 @@ class ListAppend(TransactionObjects[_List]):
         known = [writer for writer in order if writer != NOBODY]
         for before, after in pairwise(known):
             add(before, after, WW)
-        following = [*order, NOBODY]  # by place: the writer of the first value that is there or further on
+        following = [*order, NOBODY]  # per position: the first known writer at or after it
         for place in range(len(order) - 1, -1, -1) if len(known) < len(order) else ():
             if following[place] == NOBODY:
                 following[place] = following[place + 1]
@@ -273,7 +273,7 @@ class ListAppend(TransactionObjects[_List]):
         return here.writers.get(identity(read[-1])) if read else NOBODY
 
     def why(self, edge: Edge, source: str, target: str) -> str:
-        """Why one transaction comes before the other, in words that call them by these names."""
+        """Explain an edge, using the given names for its transactions."""
         first, second = self._all[edge.source], self._all[edge.target]
         if edge.kind == RW:
             for part in first.operations:

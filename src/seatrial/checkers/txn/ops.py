@@ -1,9 +1,8 @@
-"""The transactions of a history, each a list of small operations on keys, as Jepsen's `txn` writes them.
+"""Parses the transactions of a history. Each is a list of micro-operations in Jepsen's `txn` format.
 
     {:type :ok, :f :txn, :value [[:append 1 2] [:r 1 [1 2]]]}
 
-Rule: what surely was not done is apart from what was or may have been.
-Knows nothing of what the operations mean together.
+Transactions that definitely aborted are kept apart from those that committed or may have.
 """
 
 from __future__ import annotations
@@ -17,24 +16,24 @@ from seatrial.history import History, Json, Op, OpType
 
 TRANSACTION: Final = "txn"
 READ: Final = "r"
-Identity: TypeAlias = int | str | tuple[str]  # of a key or a value: equal where they are
-_SHOWN_MAX: Final = 8  # elements of a list; of a longer one, so many at its end:
+Identity: TypeAlias = int | str | tuple[str]  # the hashable form of a key or value
+_SHOWN_MAX: Final = 8  # a longer list is abbreviated to its last _LAST_SHOWN elements
 _LAST_SHOWN: Final = 4
 
 
 class MalformedTransaction(ValueError):
-    """A transaction's value is not a list of operations that the model has; says which."""
+    """A transaction's value is not a list of the model's operations. The message shows the wrong part."""
 
 
 @dataclass(slots=True)
 class Transaction:
-    """`end` is None where nobody knows whether it happened, so that it may at any time after `begin`."""
+    """One transaction. `end` is None if its outcome is unknown, so it may commit at any time after `begin`."""
 
     begin: int
     end: int | None
     completion: int | None
     client: int
-    operations: Sequence[Sequence[Json]]  # as answered, or as asked where there was no ok
+    operations: Sequence[Sequence[Json]]  # from the `ok` completion, or else from the invocation
 
     @property
     def is_ok(self) -> bool:
@@ -43,22 +42,22 @@ class Transaction:
 
 @dataclass(slots=True)
 class Transactions:
-    """`possible` were done or may have been, by the order of their beginning; `aborted` surely were not."""
+    """The transactions that committed or may have (`possible`, in invocation order), and those that aborted."""
 
     possible: list[Transaction] = field(default_factory=list)
     aborted: list[Transaction] = field(default_factory=list)
 
 
-# Takes what is wrong without a cycle: its name, a message that calls the transactions T1, T2, … in this order, and the
-# key.
+# A callback for anomalies that are not cycles. It takes the name, a message that refers to the transactions as T1, T2,
+# …, those transactions in that order, and the key.
 Find: TypeAlias = Callable[[str, str, Sequence[Transaction], Json], None]
 
 
 def transactions(history: History, operations: Collection[str]) -> Transactions:
-    """All transactions, made of these operations.  Raises MalformedTransaction."""
+    """Parse all transactions, which may only use these operations. Raises MalformedTransaction."""
     found = Transactions()
     ok, fail = OpType.OK, OpType.FAIL
-    operations = tuple(operations)  # what is looked for among them may be a list
+    operations = tuple(operations)  # not a set, because the value looked up may be unhashable
     for begun, ended in history.pairs():
         if begun.f != TRANSACTION:
             continue
@@ -89,12 +88,12 @@ def _fits(part: Json, operations: Collection[str]) -> bool:
 
 
 def value_of(part: Sequence[Json]) -> Json:
-    """What was written or read; an operation may stand there without it."""
+    """Return the value that a micro-operation wrote or read, or None if it is omitted."""
     return part[2] if len(part) == 3 else None
 
 
 def identity(value: Json) -> Identity:
-    """What a key or value is looked up by: lists cannot be, and in JSON 1 is 1.0 and not true."""
+    """Return a hashable form of a key or value with JSON equality: 1 equals 1.0 but not true."""
     kind = type(value)
     if kind is float and value.is_integer():
         return int(value)
@@ -102,7 +101,7 @@ def identity(value: Json) -> Identity:
 
 
 def shown(value: Json) -> str:
-    """As a message has it; of a long list, the end."""
+    """Format a value for a message. Only the end of a long list is shown."""
     if type(value) is list and len(value) > _SHOWN_MAX:
         return f"[… {json.dumps(value[-_LAST_SHOWN:], ensure_ascii=False)[1:]}"
     return json.dumps(value, ensure_ascii=False)
@@ -114,7 +113,7 @@ def shown_identity(name: Identity) -> str:
 
 
 def described(transaction: Transaction) -> str:
-    """Its operations, as a message has them: `append x 1, r x [1]`."""
+    """Format a transaction's operations for a message, as in `append x 1, r x [1]`."""
     return ", ".join(" ".join((part[0], *map(_plain, part[1:]))) for part in transaction.operations)
 
 
@@ -123,7 +122,7 @@ def _plain(value: Json) -> str:
 
 
 def written(transaction: Transaction) -> Iterator[tuple[Json, Json]]:
-    """Key and value of everything that it writes, in order."""
+    """Yield the (key, value) of each write in order."""
     for part in transaction.operations:
         if part[0] != READ:
             yield part[1], value_of(part)

@@ -32,20 +32,21 @@ from seatrial.history import Json
 
 WRITE: Final = "w"
 _NEVER: Final = 1 << 60
-_BESIDE_MAX: Final = 64  # values seen at the same time as another one that are held against it
+_BESIDE_MAX: Final = 64  # maximum number of concurrent values that are compared with each value
 
 
 @dataclass(slots=True)
 class _Register(Known):
     readers: dict[Identity, list[int]] = field(default_factory=dict)
-    ahead: list[int] = field(default_factory=list)  # who wrote a value that it had read before
-    updates: dict[Identity, list[int]] = field(default_factory=dict)  # by value: who read it and wrote another
+    ahead: list[int] = field(default_factory=list)  # transactions that wrote a value they had already read
+    # By value: the transactions that read it and overwrote it.
+    updates: dict[Identity, list[int]] = field(default_factory=dict)
     # By two values that one client observed in this order: the two transactions that observed them.
     sessions: dict[tuple[Identity, Identity], tuple[int, int]] = field(default_factory=dict)
 
 
 class _Seen(NamedTuple):
-    """A value and its time: somebody who saw it had ended at `first`, and somebody who saw it began at `last`."""
+    """A value with the latest start (`last`) and earliest end (`first`) of the transactions that observed it."""
 
     last: int
     first: int
@@ -53,7 +54,7 @@ class _Seen(NamedTuple):
 
 
 class RwRegister(TransactionObjects[_Register]):
-    """What a history says of its registers."""
+    """The state of a history's registers."""
 
     operations = frozenset({WRITE, READ})
 
@@ -129,7 +130,7 @@ class RwRegister(TransactionObjects[_Register]):
                 self._find("lost-update", message, here, self._all[updating[0]], self._all[other])
 
     def connect(self, graph: Dependencies) -> None:
-        """Add what comes before what."""
+        """Add the dependency edges to the graph."""
         for here in self._objects.values():
             for value, readers in here.readers.items():
                 writer = here.writers.get(value, NOBODY)
@@ -191,7 +192,7 @@ class RwRegister(TransactionObjects[_Register]):
         return NOBODY if identity(read) == self._initial else here.writers.get(identity(read))
 
     def _seen(self, here: _Register) -> list[_Seen]:
-        """All values but the initial one, by when somebody last began who saw them."""
+        """Return all values except the initial one, sorted by the latest start of a transaction that observed them."""
         found = []
         for value, number in here.writers.items():
             if self._happened[number] and value not in here.followed:
@@ -201,7 +202,7 @@ class RwRegister(TransactionObjects[_Register]):
         return sorted(found)
 
     def _connect_by_time(self, here: _Register, graph: Dependencies) -> None:
-        """Who saw a value that is older than another one comes before whoever wrote that."""
+        """Add edges from the observers of a value to the writers of values that are newer by real time."""
         values = self._seen(here)
         if len(values) < 2:
             return
@@ -209,7 +210,7 @@ class RwRegister(TransactionObjects[_Register]):
         writing, later = set(writers), graph.chain(writers)
         lasts = [one.last for one in values]
         for place, one in enumerate(values):
-            # Who wrote another value itself is none of them: its own write tells as much.
+            # Skip readers that wrote another value of this key, because their own write implies the same edges.
             seeing = {writers[place], *(set(here.readers.get(one.value, ())) - writing)}
             first = bisect_right(lasts, one.first)
             following = max(first, place + 1)
@@ -221,7 +222,7 @@ class RwRegister(TransactionObjects[_Register]):
                     graph.add(number, later[following], BY_TIME)
 
     def why(self, edge: Edge, source: str, target: str) -> str:
-        """Why one transaction comes before the other, in words that call them by these names."""
+        """Explain an edge, using the given names for its transactions."""
         first, second = self._all[edge.source], self._all[edge.target]
         if edge.kind == WR:
             for part in second.operations:

@@ -1,7 +1,7 @@
-"""What is known of the objects of transactions, whatever they are: who wrote each value, and who surely was aborted.
+"""The state shared by all object types of transactions: the writer of each value, and the aborted writes.
 
-Rule: a value is written to a key once, so that it leads to its transaction; what is said of a key where that is not so
-is undecided.  Of what nobody answered, only what was seen is known to have happened.
+A value must be written to a key only once, so that it identifies its transaction. Otherwise the key is undecided. A
+transaction with an unknown outcome counts as committed only if one of its writes was read.
 """
 
 from __future__ import annotations
@@ -36,19 +36,22 @@ class Footprint(NamedTuple):
 
 @dataclass(slots=True)
 class Known:
-    """Of one key; transactions are numbers."""
+    """The state of one key. Transactions are identified by number."""
 
     key: Json
     writers: dict[Identity, int] = field(default_factory=dict)
     aborted: dict[Identity, Transaction] = field(default_factory=dict)
-    followed: set[Identity] = field(default_factory=set)  # their own transaction wrote once more, behind or over these
+    followed: set[Identity] = field(default_factory=set)  # values after which their transaction wrote the key again
 
 
 T = TypeVar("T", bound=Known)
 
 
 class TransactionObjects(ABC, Generic[T]):
-    """`find` is told what is wrong by itself; `undecided`: why not all can be known; `reads`: how many there were."""
+    """The base class for a history's objects. Anomalies that need no cycle search are reported to `find`.
+
+    `undecided` lists the reasons why the check is incomplete, and `reads` counts the reads.
+    """
 
     operations: ClassVar[frozenset[str]]
 
@@ -117,12 +120,12 @@ class TransactionObjects(ABC, Generic[T]):
 
     @abstractmethod
     def _enter(self, number: int, one: Transaction) -> None:
-        """Note what it wrote and read, and whether its reads agree with what it did before."""
+        """Record a transaction's reads and writes, and check its internal consistency."""
 
     @abstractmethod
     def _is_told_apart(self, here: T) -> bool:
-        """Whether each value leads to one transaction."""
+        """Return whether each value identifies one transaction."""
 
     @abstractmethod
     def _judge(self, here: T) -> None:
-        """Find out who wrote behind whom, and what no order explains."""
+        """Infer the version order of a key and report the anomalies that no order explains."""
