@@ -1,4 +1,4 @@
-"""What a scenario test holds in its hands: a cluster, its clients, its faults and its history, in any environment."""
+"""The API for scenario tests: a cluster with its clients, faults and history, in any environment."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ __all__ = [
 
 
 def __getattr__(name: str) -> Any:
-    """The simulator, imported when somebody wants it."""
+    """Import the simulator on first use."""
     if name == "warm":
         from seatrial.harness.simulated.preload import warm
 

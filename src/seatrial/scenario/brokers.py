@@ -1,8 +1,9 @@
-"""Connections to the brokers of a cluster: one client that knows who leads, and one connection a node for records.
+"""Kafka connections to a cluster: a client for metadata, and one connection per node for records.
 
-Rule: whether a request can have reached a broker is told exactly (`NoAnswer.definite`).  A connection on which
-something was not answered in time is given up, so that nothing waits behind it.
-Knows nothing of what is asked.  Codec and connections are aiokafka's: the tester shares none with the tested.
+The codec and connections are aiokafka's, so the tester shares no code with the system under test.
+
+Invariant: `NoAnswer.definite` reports whether a request can have reached a broker. A connection with a timed-out
+request is closed, so that no later request waits behind it.
 """
 
 from __future__ import annotations
@@ -23,12 +24,12 @@ from seatrial.scenario.errors import NotSupported
 from seatrial.scenario.retries import NoAnswer
 
 CLIENT_ID: Final = "seatrial-scenario"
-CONTROL_S: Final = 1.5  # to learn who leads
-NEVER_MS: Final = 3_600_000  # the library's own limits: ours are shorter
+CONTROL_S: Final = 1.5  # timeout for metadata and for connecting
+NEVER_MS: Final = 3_600_000  # the library's timeouts; this module's apply first
 
 
 class Plant(Protocol):
-    """What connections need of a cluster."""
+    """The part of a cluster that the connections use."""
 
     def running(self) -> tuple[int, ...]: ...
 
@@ -36,7 +37,7 @@ class Plant(Protocol):
 
 
 class Brokers:
-    """Those of one cluster, as the clients of one topic see them."""
+    """The connections to one cluster's brokers for one topic."""
 
     def __init__(self, plant: Plant, topic: str) -> None:
         self._plant = plant
@@ -45,18 +46,18 @@ class Brokers:
         self._connections: dict[tuple[int, str], AIOKafkaConnection] = {}  # by node and client id
 
     def address(self, node: int) -> str:
-        """Raises NotSupported where the nodes do not speak Kafka."""
+        """Return a node's Kafka address. Raises NotSupported if it has none."""
         address = self._plant.addresses(node).kafka
         if address is None:
             raise NotSupported("the nodes of this system do not speak Kafka: use system own")
         return address
 
     def login(self, node: int) -> KafkaLogin:
-        """How its clients come in."""
+        """Return the login for a node's Kafka listener."""
         return self._plant.addresses(node).kafka_login
 
     async def client(self, via: int | None = None, *, renew: bool = False) -> AIOKafkaClient:
-        """That was told by this node, or by any, who leads what.  renew: asks anew.  Raises NoAnswer."""
+        """Return a client with metadata from node `via`, or from any node. `renew` refreshes it. Raises NoAnswer."""
         try:
             async with asyncio.timeout(CONTROL_S):
                 client = self._clients.get(via)
@@ -74,7 +75,7 @@ class Brokers:
         servers = Servers(map(self.address, nodes), self.login(nodes[0]) if nodes else ANYBODY)
         client = AIOKafkaClient(
             **shared_settings(servers, CLIENT_ID)
-            | {"retry_backoff_ms": BACKOFF_MS, "metadata_max_age_ms": NEVER_MS}  # who leads is asked after each failure
+            | {"retry_backoff_ms": BACKOFF_MS, "metadata_max_age_ms": NEVER_MS}  # refreshed after each failure
         )
         client.add_topic(self._topic)
         try:
@@ -83,12 +84,12 @@ class Brokers:
             await in_time(client.close())
             raise
         other = self._clients.setdefault(via, client)
-        if other is not client:  # opened meanwhile for another request
+        if other is not client:  # another request opened one meanwhile
             await in_time(client.close())
         return other
 
     async def leader(self, client: AIOKafkaClient, partition: int) -> int:
-        """Who leads the partition, by what the client was told.  Raises NoAnswer."""
+        """Return the partition's leader according to the client's metadata. Raises NoAnswer."""
         place = TopicPartition(self._topic, partition)
         leader = client.cluster.leader_for_partition(place)
         if leader is None or leader < 0:
@@ -103,7 +104,7 @@ class Brokers:
         return int(leader)
 
     async def send(self, node: int, request: Any, seconds: float, *, client_id: str = CLIENT_ID) -> Any:
-        """The answer of this node.  Raises NoAnswer; it is definite where nothing was sent."""
+        """Send a request to a node and return its response. Raises NoAnswer, which is definite if nothing was sent."""
         loop = asyncio.get_running_loop()
         deadline = loop.time() + seconds
         try:
@@ -127,14 +128,14 @@ class Brokers:
         secured = for_aiokafka(self.login(node))
         made = await create_conn(host, port, client_id=client_id, request_timeout_ms=NEVER_MS, **secured)
         other = self._connections.get((node, client_id))
-        if other is not None and other.connected():  # opened meanwhile for another request
+        if other is not None and other.connected():  # another request opened one meanwhile
             made.close()
             return other
         self._connections[node, client_id] = made
         return made
 
     async def close(self) -> None:
-        """Hang up."""
+        """Close all connections."""
         for client in self._clients.values():
             await in_time(client.close())
         for connection in self._connections.values():

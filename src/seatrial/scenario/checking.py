@@ -1,8 +1,7 @@
-"""Judging what a scenario recorded: which checkers have something to say, and what they say.  PURE.
+"""Selects and runs the checkers for what a scenario recorded.
 
-Rule: what was named is judged, and UNKNOWN is not a pass; what was not named is judged where there is anything to
-judge.  Stale reads are no reads to the checker of linearizability, and are reads to that of sessions.
-Knows nothing of clusters.
+A checker that is named always runs, and UNKNOWN is not a pass. If none is named, every checker that has something to
+check runs. The linearizability checker ignores stale reads, and the sessions checker treats them as reads.
 """
 
 from __future__ import annotations
@@ -25,7 +24,7 @@ from seatrial.inputs.suggestions import unknown
 from seatrial.scenario.errors import CheckFailed
 from seatrial.scenario.key_value import STALE_READ
 
-CONFIGURATIONS_MAX = 300_000  # of a search: some 100 MB
+CONFIGURATIONS_MAX = 300_000  # per search: about 100 MB
 
 CHECKERS: Mapping[str, Callable[[], Checker]] = {
     **{name: registry.MODELS[registry.canonical(name)].checker for name in (*registry.MODELS, *registry.ALIASES)},
@@ -36,9 +35,9 @@ CHECKERS: Mapping[str, Callable[[], Checker]] = {
 
 
 def by_name(name: Any, *, atomic: bool) -> Checker:
-    """The checker, or a user's (a function of the run, or its name `file.py:Name`); `atomic` as in `RaftInvariants`.
+    """Return a built-in checker, or a user's given as a function or `file.py:Name`.
 
-    Raises ValueError that says which there are.
+    See `RaftInvariants` for `atomic`. Raises ValueError, listing the valid names.
     """
     if not isinstance(name, str):
         return as_checker(name)
@@ -47,13 +46,13 @@ def by_name(name: Any, *, atomic: bool) -> Checker:
     if name not in CHECKERS:
         raise ValueError(unknown("checker", name, CHECKERS))
     checker = RaftInvariants(atomic=atomic) if name == "raft-invariants" else CHECKERS[name]()
-    if isinstance(checker, Linearizability):  # without NumPy, which a simulated process has not imported
+    if isinstance(checker, Linearizability):  # a simulated process has not imported NumPy
         return replace(checker, configurations_max=CONFIGURATIONS_MAX, numpy_from=None)
     return checker
 
 
 def fitting(evidence: Evidence) -> list[str]:
-    """The checkers that have something to check."""
+    """Return the names of the checkers that have something to check."""
     acknowledged = {op.f for op in evidence.history if op.type is OpType.OK}
     names = ["linearizability"] if acknowledged & REGISTER_OPERATIONS else []
     names += ["partition-log"] if "append" in acknowledged else []
@@ -64,9 +63,9 @@ def fitting(evidence: Evidence) -> list[str]:
 def judge(
     evidence: Evidence, names: Sequence[Any], *, atomic: bool, hosts: Collection[tuple[int, str]]
 ) -> list[Verdict]:
-    """The verdict of each of these checkers, or of those that fit where none is named.
+    """Return the verdicts of the named checkers, or of those that apply if none is named.
 
-    hosts: which node holds which group now; who gave one up, or has left, need not keep up with it.
+    `hosts` holds the current (node, group) pairs. A node that no longer hosts a group does not have to keep up with it.
     """
     verdicts: list[Verdict] = []
     for name in names or fitting(evidence):
@@ -79,8 +78,8 @@ def judge(
 
 
 def demand_valid(verdicts: Sequence[Verdict]) -> None:
-    """Raises CheckFailed unless all of them are VALID."""
-    __tracebackhide__ = True  # by pytest, as in whoever calls this
+    """Raise CheckFailed unless all verdicts are VALID."""
+    __tracebackhide__ = True  # hides this frame in pytest's tracebacks
     bad = [verdict for verdict in verdicts if verdict.validity is not Validity.VALID]
     if bad:
         raise CheckFailed(bad)

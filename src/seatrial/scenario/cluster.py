@@ -1,9 +1,8 @@
-"""`cluster`: a running cluster as a scenario test holds it, the same in every environment.
+"""The `cluster` object of a scenario test, which is the same in every environment.
 
-What is done to it is written down by `recorded`; here are its clients, what a test waits for, and the verdict.
+`recording_cluster` records the faults. This module adds the clients, the waits and the checks.
 
-Rule: every wait has a deadline, 10 s where none is given.
-Knows nothing of environments, and of a system no more than its name.
+Invariant: every wait has a deadline, which is 10 s by default.
 """
 
 from __future__ import annotations
@@ -49,11 +48,11 @@ from seatrial.scenario.traffic import Traffic
 from seatrial.scenario.waiting import PAUSE_S_MAX, TIMEOUT_S, eventually, retry
 
 LOG_LINES = 20
-DIGEST_TIMEOUT_S = 5.0  # for a digest a node has to go through all that it stores
+DIGEST_TIMEOUT_S = 5.0  # computing a digest reads all of a node's data
 
 
 def _is_led(statuses: StatusByNode) -> bool:
-    """Whether all nodes answer, and of each group a majority of those that hold it names its leader."""
+    """Return whether all nodes responded and a majority of each group's replicas agree on its leader."""
     answers = [status for said in statuses.values() for status in said]
     return all(status.error is None for status in answers) and all(
         agreed_leader(statuses, group, of_group(statuses, group)) is not None for group in {s.group for s in answers}
@@ -61,9 +60,12 @@ def _is_led(statuses: StatusByNode) -> bool:
 
 
 class ScenarioCluster(RecordedCluster):
-    """What a test is given.  All of `RecordedCluster`, and:
+    """The cluster that a test receives. It adds clients and checks to `RecordedCluster`.
 
-    kv, log(…), members: clients of the service, whose operations are all in `history`.
+    Attributes:
+        kv: The key-value client. Its operations, like those of `log(…)`, are recorded in `history`.
+        members: The membership client.
+        history: The recorded operations, to which a test can add its own.
     """
 
     def __init__(self, inner: Cluster, surroundings: Surroundings, *, seed: int, journal: Path | None = None) -> None:
@@ -74,12 +76,19 @@ class ScenarioCluster(RecordedCluster):
         self.applications = Applications(self.records, journal)
         self.commits = self.applications.watch
         self._logs: dict[str, Log] = {}
-        self._traffics = 0  # so far; each draws from a stream of its own
+        self._traffics = 0  # counter that gives each traffic its own random stream
 
     # -- clients
 
     def log(self, topic: str = "t", *, partitions: int = 1, replication: int | None = None) -> Log:
-        """The topic of this name, created when it is first used.  replication: replicas; None: one on each node."""
+        """Return the client for a topic, which is created on first use.
+
+        Args:
+            replication: The replication factor. None puts a replica on every node.
+
+        Raises:
+            ValueError: The topic was already requested with fewer partitions.
+        """
         made = self._logs.get(topic)
         if made is None:
             made = self._logs[topic] = Log(self, topic, partitions=partitions, replication=replication)
@@ -94,10 +103,13 @@ class ScenarioCluster(RecordedCluster):
         log: bool | Workload = False,
         rate: float = 50.0,
     ) -> AbstractAsyncContextManager[Traffic]:
-        """Workloads in the background, from entering to leaving: `async with cluster.traffic(log=True) as traffic`.
+        """Run workloads in the background during a block: `async with cluster.traffic(log=True) as traffic`.
 
-        own: workloads that you bring, each as an object or `file.py:Name`.  kv, log: whether, or which workload; kv
-        alone unless others are named.  rate: operations a second of each.
+        Args:
+            own: User workloads, each as an object or `file.py:Name`.
+            kv: Whether to run the key-value workload, or the workload to use. It runs by default unless `own` is given.
+            log: Whether to run the log workload, or the workload to use.
+            rate: Operations per second for each workload.
         """
         self._traffics += 1
         rng = self.rng.child(f"traffic {self._traffics}")
@@ -115,7 +127,7 @@ class ScenarioCluster(RecordedCluster):
 
     @contextlib.asynccontextmanager
     async def _watched(self, traffic: Traffic) -> AsyncIterator[Traffic]:
-        """A user's checkers may ask what the nodes said all along."""
+        """Run traffic while sampling node statuses, which a user's checkers may need."""
         async with self.watch(), traffic.running():
             yield traffic
 
@@ -141,11 +153,11 @@ class ScenarioCluster(RecordedCluster):
         )
 
     def endpoints(self) -> list[Endpoint]:
-        """Where clients reach each node."""
+        """Return the client addresses of each node."""
         return endpoints_of(self)
 
     def http_url(self, node: int) -> str:
-        """ "http://host:port" of the node's HTTP API.  Raises NotSupported where the system has none."""
+        """Return the base URL, "http://host:port", of a node's HTTP API. Raises NotSupported if there is none."""
         url = self.addresses(node).http
         if url is None:
             raise NotSupported(f"the nodes of {self.system} speak no HTTP: use system own or etcd")
@@ -189,13 +201,17 @@ class ScenarioCluster(RecordedCluster):
         async with self.inject(fault, await self.node_of(role), **settings) as injection:
             yield injection
 
-    # -- judging
+    # -- checking
 
     def check(self, *names: str | Callable[[Evidence], Any]) -> None:
-        """Have checkers judge all that was recorded; those that fit, or those named (`judging.CHECKERS`, `file.py:Name`
-        or a function of the run that yields anomalies).
+        """Check everything that was recorded.
 
-        Raises CheckFailed with the anomalies, or with what could not be judged: nothing is VALID that was not checked.
+        Args:
+            names: Names from `checking.CHECKERS`, `file.py:Name` references, or functions of the run that yield
+                anomalies. By default, every checker that applies runs.
+
+        Raises:
+            CheckFailed: A checker found anomalies or could not decide. An undecided check never passes.
         """
         __tracebackhide__ = True
         verdicts = self._judged(*names)
@@ -247,7 +263,11 @@ class ScenarioCluster(RecordedCluster):
             sending.cancel()
 
     async def wait_for_records(self, topic: str, more: int = 1, timeout: float = 6 * TIMEOUT_S) -> None:
-        """Until so many more have come into the topic: your application is at work.  Raises WaitTimeout."""
+        """Wait until `more` new records are in the topic, which shows that the application is working.
+
+        Raises:
+            WaitTimeout: The records did not arrive in time.
+        """
         begun = await retry(lambda: records_in(self.bootstrap_servers, topic))
 
         async def came() -> bool:
@@ -323,20 +343,22 @@ class ScenarioCluster(RecordedCluster):
 
     @property
     def bootstrap_servers(self) -> Servers:
-        """For Kafka clients of your own: "host:port,…"."""
+        """The bootstrap list, "host:port,…", for your own Kafka clients."""
         return bootstrap(self.endpoints())
 
     @property
     def kafka_settings(self) -> dict[str, str]:
-        """What Kafka clients of your own are to be given, by Kafka's names: where the nodes are, whom to trust,
-        and as whom to log in."""
+        """The settings for your own Kafka clients, under Kafka's names: the servers, TLS files and login."""
         servers = bootstrap(self.endpoints())
         return {"bootstrap.servers": str(servers), **for_librdkafka(servers.login)}
 
     async def verify(self, timeout: float = 2 * TIMEOUT_S) -> None:
-        """Wait until all nodes agree, read every key and every log, compare the replicas, and `check` it all.
+        """Wait for consensus, read every key and log, run `check`, and compare the replicas. Heal the cluster first.
 
-        Heal the cluster first.  Raises CheckFailed, DeadlineExceeded, Unavailable.
+        Raises:
+            CheckFailed: A verdict is not VALID.
+            DeadlineExceeded: The nodes did not converge in time.
+            Unavailable: A read did not complete in time.
         """
         await self.wait_for_consensus(timeout)
         for log in self._logs.values():
@@ -348,9 +370,12 @@ class ScenarioCluster(RecordedCluster):
         await self._compare_replicas(timeout)
 
     async def settle(self, timeout: float = 2 * TIMEOUT_S) -> None:
-        """Heal everything, so that all nodes run and every group has a leader, and judge what was recorded so far.
+        """Heal all faults, wait until all nodes run and every group has a leader, and check the records so far.
 
-        Raises CheckFailed for what is INVALID, NodeExited for a node that ended by itself, DeadlineExceeded.
+        Raises:
+            CheckFailed: A verdict is INVALID.
+            NodeExited: A node exited by itself.
+            DeadlineExceeded: The cluster did not recover in time.
         """
 
         def decide(statuses: StatusByNode) -> bool | None:
@@ -358,7 +383,7 @@ class ScenarioCluster(RecordedCluster):
                 raise exited
             return not self.driver.tells_leader or _is_led(statuses) or None
 
-        decide({})  # before a node is started again
+        decide({})  # report crashes before nodes are restarted
         await self.heal_everything(timeout)
         await self.wait_until("leader of every group", timeout, decide)
         bad = [verdict for verdict in self._judged() if verdict.validity is Validity.INVALID]
@@ -366,7 +391,7 @@ class ScenarioCluster(RecordedCluster):
         demand_valid(bad)
 
     async def _compare_replicas(self, timeout: float) -> None:
-        """Judge the nodes' digests; asked for again while no two are of one moment (etcd has entries of its own)."""
+        """Compare the nodes' digests, retrying until two are at the same index. etcd adds entries of its own."""
         loop = asyncio.get_running_loop()
         deadline = loop.time() + timeout
         await self.statuses(digest=True, timeout=DIGEST_TIMEOUT_S)
@@ -375,7 +400,7 @@ class ScenarioCluster(RecordedCluster):
             await self.statuses(digest=True, timeout=DIGEST_TIMEOUT_S)
         self.check("replica-equality")
 
-    # -- what the nodes say
+    # -- node status
 
     async def wait_for_leader(
         self,
@@ -395,8 +420,10 @@ class ScenarioCluster(RecordedCluster):
 
     @contextlib.asynccontextmanager
     async def watch(self, every: float = 0.05) -> AsyncIterator[None]:
-        """Ask all nodes for their status again and again, from entering to leaving, so that `check` can judge what
-        they said all along: one leader a term, terms and commits that never go back."""
+        """Sample every node's status during the block, every `every` seconds.
+
+        `check` can then verify that each term has one leader and that terms and commit indexes never decrease.
+        """
         task = asyncio.ensure_future(self._watch(every))
         try:
             yield
@@ -409,7 +436,7 @@ class ScenarioCluster(RecordedCluster):
             await asyncio.sleep(every)
 
     def leaders_seen(self, group: str | None = None) -> dict[int, set[int]]:
-        """For each term that any node told of, who said that it leads the group in it; of all statuses so far."""
+        """Return, for each term in the statuses recorded so far, the nodes that claimed to lead the group."""
         name = group or self.driver.group
         seen: dict[int, set[int]] = {}
         for sample in self.records.statuses:
@@ -420,14 +447,14 @@ class ScenarioCluster(RecordedCluster):
         return dict(sorted(seen.items()))
 
     async def look(self) -> None:
-        """Ask every node for its status, so that it is in the records, with what the nodes sent to each other."""
+        """Record every node's current status and the recent messages between nodes."""
         await self.statuses()
         await self.hear()
 
     async def hear(self) -> None:
-        """Put what the nodes sent to each other lately into the records."""
+        """Record the recent messages between nodes."""
         since = self.records.recorder.since_begin_ns
-        with contextlib.suppress(ClusterError):  # for a diagram alone
+        with contextlib.suppress(ClusterError):  # they are only used for a diagram
             self.records.messages += [
                 MessageSeen(
                     time_ns=since(one.sent_us),
@@ -440,18 +467,18 @@ class ScenarioCluster(RecordedCluster):
             ]
 
     def last_state(self) -> dict[int, str]:
-        """Of each node what is known of its process, and what it last said of each group; asks nobody."""
+        """Describe each node's process and its last reported status of each group, without querying it."""
         return {
             node: "; ".join([self._seen(node), *(s.describe() for s in self._last_status.get(node, ()))])
             for node in self.nodes
         }
 
     def log_tail(self, node: int, lines: int = LOG_LINES) -> str:
-        """The end of the node's log."""
+        """Return the last lines of the node's log."""
         return self._surroundings.log_tail(node, lines)
 
     async def close(self) -> None:
-        """Close the clients of the test."""
+        """Close the test's clients."""
         await self.commits.end()
         await self.kv.close()
         await self.members.close()

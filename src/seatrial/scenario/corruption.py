@@ -1,11 +1,11 @@
-"""Damage to what a node of our own server has stored, as bytes.  PURE.
+"""Pure functions that corrupt the log files of the built-in server.
 
-    torn-tail   a write that stopped half-way stands behind the end of the newest log file: the node has to cut it off
-    truncate    a log file has lost its end, which was durable: the node has to refuse it
-    bit-flip    one bit in the first half of a log file is another: the node has to refuse it, or to repair it
+    torn-tail   a partial write follows the end of the newest log file; the node must truncate it
+    truncate    a log file has lost its durable end; the node must reject it
+    bit-flip    one bit in the first half of a log file is flipped; the node must reject or repair it
 
-Rule: bytes that were acknowledged are touched by the last two alone.
-Knows the names of log files, and that their unused space reads as zeros; nothing of what is in them.
+Only the last two change acknowledged bytes. This module relies only on the names of log files and on their unused space
+reading as zeros.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from collections.abc import Collection
 
 from seatrial.env import Rng
 
-GAP_BYTES = 8  # a whole write may end in as many zeros
+GAP_BYTES = 8  # a complete write may end with this many zeros
 TORN_BYTES = (9, 40)
 
 
@@ -23,7 +23,7 @@ def is_log_file(path: str) -> bool:
 
 
 def newest(paths: Collection[str], rng: Rng) -> str:
-    """The newest log file of some group."""
+    """Return the newest log file of a random group."""
     newest_of: dict[str, str] = {}
     for path in sorted(paths):
         newest_of[path.rpartition("/")[0]] = path
@@ -31,24 +31,24 @@ def newest(paths: Collection[str], rng: Rng) -> str:
 
 
 def end_of(content: bytes) -> int:
-    """Where the next write would be, or at most as far behind it as a header is wide."""
+    """Return the position of the next write, or a position at most a header's width after it."""
     return len(content.rstrip(b"\0")) + GAP_BYTES
 
 
 def torn_write(rng: Rng) -> bytes:
-    """The beginning of a write that never came to its end; no zero byte is in it."""
+    """Return the random start of an incomplete write. It contains no zero byte."""
     return bytes(rng.integer(1, 255) for _ in range(rng.integer(*TORN_BYTES)))
 
 
 def truncated(content: bytes, rng: Rng) -> bytes:
-    """With the end of what was written lost, and zeros in its place, as a file system gives them back."""
+    """Replace the end of the written data with zeros, as a file system returns lost data."""
     used = len(content.rstrip(b"\0"))
     kept = int(used * rng.uniform(0.2, 0.8))
     return content[:kept] + bytes(len(content) - kept)
 
 
 def flipped(content: bytes, rng: Rng) -> bytes:
-    """With one bit changed in the first half of what was written."""
+    """Flip one bit in the first half of the written data."""
     used = len(content.rstrip(b"\0"))
     place = rng.integer(0, max(0, used // 2 - 1))
     changed = bytearray(content)

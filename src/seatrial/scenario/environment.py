@@ -1,7 +1,6 @@
-"""What the environments do each in their own way: damage to stored data, logs, HTTP clients, new nodes.
+"""The interface for what differs between environments: data corruption, logs, HTTP clients and new nodes.
 
-Rule: what cannot be had raises NotSupported before anything was done, and says where it can be had.
-Knows nothing of particular environments.
+Invariant: an unsupported operation raises NotSupported before it changes anything, and says where it is supported.
 """
 
 from __future__ import annotations
@@ -14,30 +13,30 @@ Environment = Literal["sim", "local"]
 DAMAGES = ("torn-tail", "truncate", "bit-flip")
 
 
-OWN_OPTIONS = {"auto_create_topics": "true"}  # of system own, unless a test says otherwise: as Kafka does
+OWN_OPTIONS = {"auto_create_topics": "true"}  # defaults of the built-in server in tests, as in Kafka
 
 
 class Surroundings(Protocol):
-    """One environment, for one cluster."""
+    """The environment of one cluster."""
 
     @property
     def env(self) -> Environment: ...
 
     @property
     def clock(self) -> Clock:
-        """That of the test and its clients."""
+        """The clock of the test and its clients."""
 
     def open_load_http(self) -> Any:
-        """The HTTP client of workloads: it waits for an answer as long as they are used to."""
+        """Open an HTTP client with the timeouts that workloads expect."""
 
     def log_tail(self, node: int, lines: int) -> str:
-        """The end of what the node wrote to its log."""
+        """Return the last lines of the node's log."""
 
     async def damage(self, node: int, kind: str, rng: Rng) -> str:
-        """Damage what a node that is down has stored; what was done, in a line.  kind: one of DAMAGES."""
+        """Corrupt the data of a stopped node and return a one-line description. `kind` is one of DAMAGES."""
 
     async def add_node(self, node: int) -> dict[str, str]:
-        """Make and start a node that the cluster never had, on empty storage: it waits to be made a member.
+        """Create and start a new node with empty storage, which then waits to be added as a member.
 
-        Its addresses, as `POST /api/v1/members` takes them.
+        Returns its addresses in the format of `POST /api/v1/members`.
         """

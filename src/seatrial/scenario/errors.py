@@ -1,7 +1,7 @@
-"""What a scenario test can run into: a thing that cannot be had here, an operation that was not done, a broken promise.
+"""The exceptions of scenario tests: unsupported features, failed operations and violations.
 
-Rule: each error says what was tried and what was last seen; whether an operation surely did not happen is in the
-error, not only in its words.
+Invariant: each error says what was attempted and what was last observed. Whether an operation definitely failed is an
+attribute of the error, not only part of its message.
 """
 
 from __future__ import annotations
@@ -12,11 +12,11 @@ from seatrial.checkers.base import Validity, Verdict
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.sim.case import Violation
 
-SHOWN_MAX = 8  # anomalies of one verdict in an error's text
+SHOWN_MAX = 8  # anomalies per verdict in an error message
 
 
 class NotSupported(ClusterError):
-    """This environment or this system cannot do it; `reason` says why, and where it can be done."""
+    """This environment or system does not support the operation. `reason` says why and where it is supported."""
 
     def __init__(self, reason: str) -> None:
         super().__init__(reason)
@@ -24,9 +24,10 @@ class NotSupported(ClusterError):
 
 
 class NotDone(ClusterError):
-    """An operation that did not come to a good end.
+    """An operation did not succeed.
 
-    definite: it surely did not happen, and never will; else nobody knows (the history says `info`).
+    If `definite` is true, it did not and never will take effect. Otherwise its outcome is unknown and recorded as
+    `info`.
     """
 
     def __init__(self, message: str, *, definite: bool) -> None:
@@ -35,13 +36,13 @@ class NotDone(ClusterError):
 
 
 class Unavailable(NotDone):
-    """Nobody carried it out in time: no connection, no leader, no majority, or no answer."""
+    """The operation did not complete in time, for lack of a connection, a leader, a majority or a response."""
 
 
 class Refused(NotDone):
-    """The system understood it and will not do it, whoever is asked and however often: too large, no such node, …
+    """The system rejected the operation permanently, for example because it is too large or names no node.
 
-    code: the system's own word for the reason, where it has one.
+    `code` is the system's own error code, if it has one.
     """
 
     def __init__(self, message: str, *, code: str = "") -> None:
@@ -50,9 +51,9 @@ class Refused(NotDone):
 
 
 class CheckFailed(AssertionError):
-    """What the clients were told cannot be explained by a correct system, or could not be judged.
+    """The recorded results cannot come from a correct system, or could not be checked.
 
-    verdicts: those that are not VALID.
+    `verdicts` holds the verdicts that are not VALID.
     """
 
     def __init__(self, verdicts: Sequence[Verdict]) -> None:
@@ -70,7 +71,7 @@ def _told(verdict: Verdict) -> str:
 
 
 class BrokenPromise(AssertionError):
-    """The simulator looked into the nodes at every step and saw what Raft promises never happens, or a server fail."""
+    """The simulator, which inspects the nodes at every step, found a Raft invariant violation or a server failure."""
 
     def __init__(self, violations: Sequence[Violation]) -> None:
         lines = [f"{found.name} at {found.at_us / 1e6:.6f} s: {found.message}" for found in violations]

@@ -1,8 +1,7 @@
-"""Writes down every fault of a scenario, as a trial's nemesis does, whoever carries it out.
+"""Records every fault of a scenario, in the same form as a trial's nemesis.
 
-Rule: each `inject` has its `heal`, with the evidence, in the order of one clock; a node that is down counts as a fault
-until it is started.
-Knows nothing of how faults are carried out.
+Invariant: each `inject` event has a `heal` event with the evidence, ordered by one clock. A node that is down counts as
+a fault until it is started.
 """
 
 from __future__ import annotations
@@ -19,7 +18,7 @@ from seatrial.harness.faults.base import Injection
 from seatrial.history import FaultEvent
 from seatrial.scenario.run_records import Records
 
-# What the proxies' toxics are called in plans and reports.
+# The names that plans and reports use for the proxies' toxics.
 NAMES: Mapping[str, str] = {
     "hold": "partition",
     "reset_peer": "reset",
@@ -29,31 +28,31 @@ NAMES: Mapping[str, str] = {
 
 
 class FaultLog:
-    """The faults of one cluster.  majority: the nodes that are up and all connected now, if they are one."""
+    """The fault log of one cluster. `majority` returns the nodes of a live, fully connected majority, or None."""
 
     def __init__(self, records: Records, majority: Callable[[], tuple[int, ...] | None]) -> None:
         self._records = records
         self._majority = majority
         self._numbers = 0
-        self._open: dict[tuple[str, int], int] = {}  # (fault, node): number of what lasts until it is healed by name
+        self._open: dict[tuple[str, int], int] = {}  # (fault, node) -> number of an open fault
 
     def inject(self, fault: str, description: str, targets: Sequence[int]) -> int:
-        """Its number, for `heal`."""
+        """Record the injection of a fault and return its number for `heal`."""
         self._numbers += 1
         self._note("inject", self._numbers, fault, description=description, targets=tuple(targets))
         return self._numbers
 
     def heal(self, number: int, fault: str, description: str, targets: Sequence[int], **evidence: Any) -> None:
-        """bit, evidence: as in `FaultEvent`."""
+        """Record the healing of a fault. `evidence` holds the `bit` and `evidence` fields of `FaultEvent`."""
         self._note("heal", number, fault, description=description, targets=tuple(targets), **evidence)
 
     def begin(self, fault: str, node: int) -> None:
-        """Something that lasts until `end`; nothing where it lasts already."""
+        """Record a fault that lasts until `end`, unless it is already active."""
         if (fault, node) not in self._open:
             self._open[fault, node] = self.inject(fault, f"{fault} node {node}", (node,))
 
     def end(self, faults: Sequence[str], node: int) -> None:
-        """Whatever of these lasts on the node is over."""
+        """Record the end of those of these faults that are active on the node."""
         for fault in faults:
             number = self._open.pop((fault, node), None)
             if number is not None:
@@ -67,7 +66,7 @@ class FaultLog:
 
     @contextlib.asynccontextmanager
     async def recorded(self, fault: str, context: AbstractAsyncContextManager[Injection]) -> AsyncIterator[Injection]:
-        """The context of a fault, written down."""
+        """Enter a fault's context and record its injection and healing."""
         injection: Injection | None = None
         number = 0
         try:
@@ -87,7 +86,7 @@ class FaultLog:
 
 
 class RecordedLinks:
-    """Implements `cluster.LinkControl`: the given one, written down."""
+    """A `cluster.LinkControl` that wraps another one and records its faults."""
 
     def __init__(self, links: LinkControl, log: FaultLog) -> None:
         self.cuts: Cuts = links.cuts

@@ -1,11 +1,10 @@
-"""`cluster.kv`: the key-value store as a test uses it; every operation is in the history.
+"""`cluster.kv`, the key-value client for tests. It records every operation in the history.
 
-An operation is tried until its deadline, at the wanted node or at one after the other; with `retries=False` exactly
-once.  A write is sent again only where the system promises to apply it once: under the same session and sequence.
+An operation is retried until its deadline, on the requested node or on each running node in turn. With `retries=False`
+it is attempted once. A write is resent only if the system deduplicates it by session and sequence number.
 
-Rule: what is raised says whether the operation surely did not happen; the history says the same.  A logical client has
-one operation at a time; operations that run at once have a client each.
-Knows nothing of how the store is spoken to.
+Invariant: the exception and the history both say whether an operation definitely failed. A logical client has one
+operation at a time, so concurrent operations use separate clients.
 """
 
 from __future__ import annotations
@@ -33,33 +32,33 @@ from seatrial.scenario.run_records import Records, recorded
 from seatrial.scenario.waiting import TIMEOUT_S
 
 T = TypeVar("T")
-ATTEMPT_S = 1.2  # of one attempt of several
-STALE_READ = "stale-read"  # in the history: no checker of linearizability takes it for a read
+ATTEMPT_S = 1.2  # timeout of one attempt when retrying
+STALE_READ = "stale-read"  # the operation name of stale reads, which the linearizability checker ignores
 Attempt = Callable[[Any, str, float], Awaitable[T]]  # HTTP client, base URL, seconds
 
 
 class Plant(Protocol):
-    """What the clients of a cluster need of it."""
+    """The part of a cluster that this client uses."""
 
     records: Records
 
     def running(self) -> tuple[int, ...]: ...
 
     def http_url(self, node: int) -> str:
-        """Raises NotSupported where the nodes speak no HTTP."""
+        """Return a node's base URL. Raises NotSupported if it has no HTTP API."""
 
     def open_http(self) -> Any: ...
 
 
 def protocol_of(system: str) -> KeyValueProtocol | None:
-    """How the key-value store of this system is spoken to; None where we do not know it."""
+    """Return the key-value protocol of a system, or None if it is unknown."""
     known: dict[str, KeyValueProtocol] = {"own": OwnApi(), "etcd": EtcdApi()}
     return known.get(system)
 
 
 @dataclass(slots=True)
 class _Client:
-    """One logical client: its number in the history, its session, its connections."""
+    """One logical client: its number in the history, its session and its connections."""
 
     number: int
     session: str
@@ -68,11 +67,18 @@ class _Client:
 
 
 class KeyValue:
-    """The store.  Values are JSON: numbers, text, lists, …; None is what an absent key reads as.
+    """A key-value client. Values are JSON, and a missing key reads as None.
 
-    via: ask this node and no other; without it, nodes that run, another one after each failure.
-    timeout: seconds for all attempts together.  retries=False: one attempt, which is given all of the time.
-    Every operation raises Unavailable or Refused; `definite` says whether it surely did not happen.
+    Every operation takes these keyword arguments and raises these errors.
+
+    Args:
+        via: The only node to use. By default, the client tries another running node after each failure.
+        timeout: The seconds for all attempts together.
+        retries: If false, there is one attempt, which gets the whole timeout.
+
+    Raises:
+        Unavailable: The operation did not complete in time. `definite` says whether it is known to have failed.
+        Refused: The system rejected the operation.
     """
 
     def __init__(
@@ -90,12 +96,15 @@ class KeyValue:
 
     @property
     def group(self) -> str | None:
-        """The Raft group behind the store, as `wait_for_leader` takes it; None: the one that is meant anyway."""
+        """The store's Raft group, for `wait_for_leader`. None means the system's default group."""
         return "kv" if self._system == "own" else None
 
     def session(self, via: int | None = None) -> KeyValue:
-        """The store as one client sees it, which stays one client in the history and does one thing at a time: for
-        read-your-writes and monotonic reads.  via: the node it speaks to, where an operation names none."""
+        """Return a view that acts as a single sequential client, for testing read-your-writes and monotonic reads.
+
+        Args:
+            via: The node to use if an operation names none.
+        """
         rng = self._rng.child(f"session {len(self._sessions)}")
         made = KeyValue(self._plant, self._system, rng, via=via, one_client=True)
         made._keys = self._keys
@@ -104,7 +113,7 @@ class KeyValue:
 
     @property
     def keys(self) -> tuple[str, ...]:
-        """Every key that a test of this store, or of a session of it, has named."""
+        """Every key that was used through this client or its sessions."""
         return tuple(self._keys)
 
     async def put(
@@ -118,7 +127,7 @@ class KeyValue:
     async def delete(
         self, key: str, *, via: int | None = None, timeout: float = TIMEOUT_S, retries: bool = True
     ) -> None:
-        """Remove the key; nothing happens where there is none."""
+        """Delete the key if it exists."""
         await self._write(Request(f="delete", key=key), None, via, timeout, retries)
 
     async def get(
@@ -130,10 +139,11 @@ class KeyValue:
         timeout: float = TIMEOUT_S,
         retries: bool = True,
     ) -> Json:
-        """The key's value; None where there is no such key.
+        """Return the key's value, or None if it does not exist.
 
-        "lease": from the leader's lease, where the system has such reads (else as linearizable); "stale": whatever the
-        node has.
+        Args:
+            consistency: "linearizable", "lease" to read under the leader's lease if the system supports it, or "stale"
+                to read whatever the node has.
         """
         protocol = self._protocol()
 
@@ -154,11 +164,11 @@ class KeyValue:
         timeout: float = TIMEOUT_S,
         retries: bool = True,
     ) -> bool:
-        """Set the key to `new` if its value is `old` (None: if there is no such key), and say whether that was done."""
+        """Set the key to `new` if its value is `old`, and return whether it did. An `old` of None means no key."""
         protocol = self._protocol()
         client = self._take()
         session = self._next_session(client, protocol)
-        seen: list[str] = []  # the version of the write that is under way
+        seen: list[str] = []  # the expected version of the write in flight
 
         async def attempt(http: Any, base: str, seconds: float) -> bool:
             nonlocal session
@@ -170,10 +180,10 @@ class KeyValue:
                 if _value(found.text) != old:
                     return False
                 seen.append(ABSENT if found.version is None else found.version)
-            # Once sent, it is only ever sent again as it was: what is read now may be what it wrote itself.
+            # Once sent, the write is only resent unchanged, because a new read could see its own effect.
             if await protocol.write(http, base, key, json.dumps(new), seen[0], session, seconds):
                 return True
-            # The store says so of every write under this session and sequence, whichever came first.
+            # The store returns this result for every write with this session and sequence, including the first.
             seen.clear()
             session = self._next_session(client, protocol)
             raise NoAnswer("the key was changed between reading and writing", definite=True)
@@ -184,7 +194,7 @@ class KeyValue:
         )
 
     async def close(self) -> None:
-        """Hang up."""
+        """Close all connections."""
         for client in self._clients:
             await client.http.aclose()
         for session in self._sessions:
@@ -205,7 +215,7 @@ class KeyValue:
             client, pinned, attempt, timeout, retries, again=protocol.resends, answer=lambda _: request.value
         )
 
-    # -- one operation, until it is done or its time is up
+    # -- retrying one operation
 
     async def _perform(
         self,
@@ -218,7 +228,10 @@ class KeyValue:
         again: bool,
         answer: Callable[[T], Json],
     ) -> T:
-        """again: an attempt whose outcome is unknown may be repeated.  answer: what the history says was answered."""
+        """Run and record an operation.
+
+        `again` allows retrying an attempt with an unknown outcome. `answer` maps the result to the recorded value.
+        """
         self._keys[request.key or ""] = None
         operation = self._plant.records.operation(client.number, request)
         try:
@@ -251,7 +264,7 @@ class KeyValue:
         return await until_done(what, at_a_node, timeout=timeout, attempt_s=ATTEMPT_S, retries=retries, again=again)
 
     def _node(self, pinned: int | None, turn: int) -> int:
-        """The wanted node; or, turn by turn, those that run."""
+        """Return the pinned node, or else each running node in turn."""
         if pinned is not None:
             return pinned
         running = self._plant.running()
@@ -275,7 +288,7 @@ class KeyValue:
         return client
 
     def _give_back(self, client: _Client, ended: OpType) -> None:
-        if ended is OpType.INFO:  # neither its number nor its session is used again
+        if ended is OpType.INFO:  # never reuse its number or its session
             client.number = self._plant.records.recorder.new_client()
             client.session, client.sequence = f"scenario-{self._rng.bytes(8).hex()}", 0
         self._idle.append(client)
@@ -294,7 +307,7 @@ class KeyValue:
 
 
 def _value(text: str | None) -> Json:
-    """What was stored; text that no client of ours wrote is kept as text."""
+    """Decode a stored value. Text that is not JSON is returned unchanged."""
     if text is None:
         return None
     try:

@@ -1,8 +1,7 @@
-"""The key-value stores that a scenario can speak to: our own HTTP API, and etcd's JSON gateway.
+"""The key-value protocols that scenarios support: the built-in HTTP API and etcd's JSON gateway.
 
-Rule: one call is one attempt.  It raises NoAnswer where the exchange went wrong (`definite`: nothing can have happened)
-and Refused where the system will not do it at all.
-Knows the APIs as documented, and nothing of when an attempt is repeated.
+Each call is one attempt. It raises NoAnswer if the exchange failed, with `definite` if it cannot have had an effect,
+and Refused if the system rejects the request permanently.
 """
 
 from __future__ import annotations
@@ -20,36 +19,36 @@ from seatrial.scenario.errors import NotSupported, Refused
 from seatrial.scenario.retries import NoAnswer
 
 Consistency: TypeAlias = Literal["linearizable", "lease", "stale"]
-# (client id, sequence): the server applies a write once, however often it is sent under the same.
+# (client ID, sequence). The server applies a write with the same pair only once.
 Session: TypeAlias = tuple[str, int] | None
 
-BEYOND_SERVER_S: Final = 0.3  # our patience beyond what the server was given, so that its answer is heard
-ABSENT: Final = "*"  # instead of a version: the key must not exist
+BEYOND_SERVER_S: Final = 0.3  # added to the server's timeout so that its error arrives
+ABSENT: Final = "*"  # in place of a version: the key must not exist
 
 
 @dataclass(frozen=True, slots=True)
 class Found:
-    """A key's text, and the version under which the store has it; both None where there is no such key."""
+    """A key's text and version. Both are None if the key does not exist."""
 
     text: str | None = None
     version: str | None = None
 
 
 class KeyValueProtocol(Protocol):
-    """One attempt of each operation, at the node with this base URL."""
+    """Single attempts of each operation on the node with a given base URL."""
 
-    resends: bool  # a write that nobody answered may be sent again under its session
+    resends: bool  # an unanswered write may be resent in its session
 
     async def read(self, http: Any, base: str, key: str, consistency: Consistency, timeout_s: float) -> Found: ...
 
     async def write(
         self, http: Any, base: str, key: str, text: str | None, version: str | None, session: Session, timeout_s: float
     ) -> bool:
-        """Set the key, or with None remove it; False where it has not this `version` (None: whatever it has)."""
+        """Set the key, or delete it if `text` is None. Return False if a given `version` does not match."""
 
 
 class OwnApi:
-    """`GET|PUT|DELETE /api/v1/kv/{key}` of our own server."""
+    """The built-in server's `GET|PUT|DELETE /api/v1/kv/{key}`."""
 
     resends = True
 
@@ -113,7 +112,7 @@ class OwnApi:
 
 
 class EtcdApi:
-    """etcd's JSON gateway under /v3.  A put that nobody answered cannot be sent again: it might be applied twice."""
+    """etcd's JSON gateway under /v3. An unanswered put cannot be resent, because it might be applied twice."""
 
     resends = False
 

@@ -1,7 +1,6 @@
-"""A scenario on real processes of this machine, with proxies between them.
+"""Runs a scenario on real local processes, with proxies between them.
 
-Rule: as `cluster.spawn`: nothing is left of it.  What only a simulated machine can suffer is refused with the reason.
-Knows nothing of pytest.
+As with `local.spawn`, nothing is left behind. Faults that only a simulated host supports are rejected with a reason.
 """
 
 from __future__ import annotations
@@ -40,13 +39,20 @@ async def local(
     well_known: bool = False,
     directory: Path | None = None,
 ) -> AsyncIterator[ScenarioCluster]:
-    """A cluster of real processes; all of them run (`boot`), or none does.
+    """Start a cluster of real processes. Nodes of the built-in server accept message filters.
 
-    environment: "netns" gives each node a network namespace of its own.
-    needs: "power": all that the nodes write counts when their power fails, and not only what they write just before.
-    well_known: whether clients reach the nodes at addresses that people know (`ClusterSpec.well_known`).
-    directory: where the nodes' data and logs are; None: a temporary one.  Our own nodes take message filters.
-    Raises ValueError, Unavailable (of `cluster.errors`), NodeExited, DeadlineExceeded.
+    Args:
+        environment: "netns" gives each node its own network namespace.
+        boot: Whether to start all nodes. Otherwise none is started.
+        needs: With "power", a power failure covers all writes of the nodes, not only those just before it.
+        well_known: Whether clients reach the nodes at their conventional ports (`ClusterSpec.well_known`).
+        directory: The directory for the nodes' data and logs. By default it is temporary.
+
+    Raises:
+        ValueError: An argument is invalid.
+        Unavailable: The system or environment is not available. This is the class in `cluster.errors`.
+        NodeExited: A node exited during startup.
+        DeadlineExceeded: A node did not become ready in time.
     """
     async with contextlib.AsyncExitStack() as stack:
         given, journal = dict(options or {}), None
@@ -73,7 +79,7 @@ async def local(
 
 
 class LocalSurroundings:
-    """Implements `Surroundings` on processes."""
+    """The `Surroundings` of local processes."""
 
     env: Environment = "local"
 

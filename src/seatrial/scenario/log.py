@@ -1,11 +1,10 @@
-"""`cluster.log("t")`: a topic as a test uses it, created when it is first used; every operation is in the history.
+"""`cluster.log("t")`, the topic client for tests. It creates its topic on first use and records every operation.
 
-An append is tried until its deadline, at whichever node leads, each time under the same producer id and sequence, so
-that it is applied once; with `retries=False`, or without a producer id, exactly once.
+An append is retried until its deadline on the current leader, with the same producer ID and sequence, so it is applied
+once. With `retries=False` it is attempted once, without a producer ID. A read ends at the high watermark of the leader
+or of the requested node.
 
-Rule: what is raised says whether the record surely was not appended; the history says the same.  A read ends at the
-high watermark: of the leader, or of the node that was asked for.
-Knows nothing of how nodes are started or broken.
+Invariant: the exception and the history both say whether a record was definitely not appended.
 """
 
 from __future__ import annotations
@@ -42,9 +41,9 @@ from seatrial.scenario.waiting import TIMEOUT_S
 Value: TypeAlias = int | str | bytes
 ATTEMPT_S: Final = 1.5
 READ_ATTEMPT_S: Final = 3.0
-SECONDS_A_MEGABYTE: Final = 1.0  # more, for large records
-PLAIN: Final = (-1, -1)  # no producer id: the broker removes no duplicates
-TYPE: Final = "seatrial-type"  # header of a record whose value is no number
+SECONDS_A_MEGABYTE: Final = 1.0  # extra time for large records
+PLAIN: Final = (-1, -1)  # no producer ID, so the broker does not deduplicate
+TYPE: Final = "seatrial-type"  # the header of a record whose value is not a number
 NOT_ENOUGH_REPLICAS: Final = 19
 REFUSED: Final = REFUSED_BEFORE_APPEND.keys() - {NOT_ENOUGH_REPLICAS} | {
     17,
@@ -53,7 +52,7 @@ REFUSED: Final = REFUSED_BEFORE_APPEND.keys() - {NOT_ENOUGH_REPLICAS} | {
 
 
 class Plant(brokers.Plant, Protocol):
-    """What the clients of a cluster need of it."""
+    """The part of a cluster that this client uses."""
 
     records: Records
 
@@ -63,18 +62,25 @@ class Plant(brokers.Plant, Protocol):
 
 @dataclass(slots=True)
 class _Appender:
-    """One logical client: its numbers in the history, its producer id, and where its sequences are."""
+    """One logical producer: its client numbers in the history, its producer ID and its sequence numbers."""
 
-    numbers: list[int] = field(default_factory=list)  # one for each record that it sends at a time
+    numbers: list[int] = field(default_factory=list)  # one per record of a batch
     producer: tuple[int, int] | None = None  # id and epoch
-    sequences: dict[int, int] = field(default_factory=dict)  # by partition: the next
+    sequences: dict[int, int] = field(default_factory=dict)  # the next sequence number by partition
 
 
 class Log:
-    """One topic.  Values are numbers, text or bytes, and are read as what they were; give each append another one.
+    """A client for one topic. Values are numbers, strings or bytes, keep their type, and must be unique.
 
-    via: ask this node, whoever leads; timeout: seconds for all attempts together.
-    Every operation raises Unavailable or Refused; `definite` says whether it surely did not happen.
+    The operations share these keyword arguments and errors.
+
+    Args:
+        via: The node to use, whether or not it leads.
+        timeout: The seconds for all attempts together.
+
+    Raises:
+        Unavailable: The operation did not complete in time. `definite` says whether it is known to have failed.
+        Refused: The broker rejected the operation.
     """
 
     def __init__(self, plant: Plant, topic: str, *, partitions: int, replication: int | None) -> None:
@@ -85,12 +91,12 @@ class Log:
         self._created = False
         self._creating = asyncio.Lock()
         self._idle: list[_Appender] = []
-        self._idle_readers: list[str] = []  # client ids of those that wait for no answer
+        self._idle_readers: list[str] = []  # client IDs with no fetch in flight
         self._reader_numbers = itertools.count()
         self._brokers = Brokers(plant, topic)
 
     async def create(self, *, timeout: float = TIMEOUT_S) -> None:
-        """Create the topic now, unless it is there; returns once each partition has a leader."""
+        """Create the topic unless it exists, and wait until each partition has a leader."""
         async with self._creating:
             if self._created:
                 return
@@ -119,7 +125,7 @@ class Log:
         timeout: float = TIMEOUT_S,
         retries: bool = True,
     ) -> int:
-        """Append one record and wait until all in-sync replicas have it (`acks=all`); its offset."""
+        """Append one record with `acks=all` and return its offset."""
         raw_key = key.encode() if isinstance(key, str) else key
         return await self._append([value], raw_key, partition=partition, via=via, timeout=timeout, retries=retries)
 
@@ -132,7 +138,7 @@ class Log:
         timeout: float = TIMEOUT_S,
         retries: bool = True,
     ) -> list[int]:
-        """Append these records as one batch; their offsets.  In the history each is an operation of its own."""
+        """Append the records as one batch and return their offsets. Each is a separate operation in the history."""
         first = await self._append(values, None, partition=partition, via=via, timeout=timeout, retries=retries)
         return list(range(first, first + len(values)))
 
@@ -146,7 +152,7 @@ class Log:
         timeout: float,
         retries: bool,
     ) -> int:
-        """The offset of the first."""
+        """Append a batch and return its first offset."""
         await self.create(timeout=timeout)
         appender = self._idle.pop() if self._idle else _Appender()
         encoded = [_encoded(value) for value in values]
@@ -161,7 +167,7 @@ class Log:
             producer = await self._producer(appender) if retries else PLAIN
             sequence = appender.sequences.get(partition, 0) if retries else -1
             builder = DefaultRecordBatchBuilder(2, 0, 0, *producer, sequence, size + 1024 * len(encoded))
-            now_ms = int(time.time() * 1000)  # the compiled builder would take the real time in a simulation too
+            now_ms = int(time.time() * 1000)  # the compiled builder would use the real time even in a simulation
             for position, (data, headers) in enumerate(encoded):
                 builder.append(position, now_ms, key, data, headers)
             left = max(0.001, deadline - loop.time())
@@ -184,13 +190,13 @@ class Log:
             ended = operations[0].completion.type
             if ended is OpType.OK and retries:
                 appender.sequences[partition] = appender.sequences.get(partition, 0) + len(values)
-            if ended is not OpType.INFO:  # else neither its numbers nor its producer id are used again
+            if ended is not OpType.INFO:  # after `info`, never reuse its numbers or producer ID
                 self._idle.append(appender)
 
     def _appends(
         self, appender: _Appender, values: Sequence[Value], partition: int, via: int | None
     ) -> list[RecordedOperation]:
-        """An operation for each value, each of a client of its own: one does one at a time."""
+        """Invoke an operation for each value. Each needs its own client, because clients are sequential."""
         records = self._plant.records
         while len(appender.numbers) < len(values):
             appender.numbers.append(records.recorder.new_client())
@@ -204,7 +210,7 @@ class Log:
     async def read(
         self, partition: int = 0, *, from_offset: int = 0, via: int | None = None, timeout: float = TIMEOUT_S
     ) -> list[tuple[int, Value]]:
-        """All committed records from an offset on, each with its offset, as the leader has them (or the node `via`)."""
+        """Return the committed (offset, value) pairs from `from_offset` on, from the leader or the node `via`."""
         await self.create(timeout=timeout)
         return await self._read("poll", partition, from_offset, via, timeout, from_leader=via is None)
 
@@ -221,16 +227,21 @@ class Log:
         max_bytes: int = FETCH_BYTES,
         timeout: float = TIMEOUT_S,
     ) -> Fetched:
-        """One Fetch request to the node `via`, and what it answered: refusals and redirections too, nothing repeated.
+        """Send one Fetch request to the node `via` without retries, and return its response, even an error or redirect.
 
-        rack: the client's own (KIP-392).  demand: "?read=linearizable" and the like, which a client's id ends with.
-        wait_ms, min_bytes: how long the node may wait for how much.  Raises Unavailable where nothing was answered.
+        Args:
+            rack: The client's rack (KIP-392).
+            demand: A suffix for the client ID, such as "?read=linearizable".
+            wait_ms: How long the node may wait for `min_bytes` of data.
+
+        Raises:
+            Unavailable: There was no response.
         """
         await self.create(timeout=timeout)
         records, place = self._plant.records, TopicPartition(self.topic, partition)
         request = fetch_request(place, offset, wait_ms=wait_ms, min_bytes=min_bytes, max_bytes=max_bytes, rack=rack)
         poll = Request(f="poll", key=f"{self.topic}/{partition}", node=via)
-        # A node answers in the order of a connection: none is shared with what is still waited for.
+        # Responses on a connection are ordered, so do not share one with a fetch that is still waiting.
         reader = (
             self._idle_readers.pop()
             if self._idle_readers
@@ -251,14 +262,14 @@ class Log:
             return found
 
     async def read_everywhere(self, *, timeout: float = TIMEOUT_S) -> None:
-        """Read every partition to the leader's end from each node that has it, for the checkers (`final-read`)."""
+        """Read every partition up to the leader's end from each of its replicas, recorded as `final-read`."""
         await self.create(timeout=timeout)
         for partition in range(self.partitions):
             for node in await self.replicas(partition, timeout=timeout):
                 await self._read("final-read", partition, 0, node, timeout, from_leader=True)
 
     async def leader(self, partition: int = 0, *, via: int | None = None, timeout: float = TIMEOUT_S) -> int:
-        """The node that leads the partition, by the brokers' metadata; -1 where the node `via` knows of none."""
+        """Return the partition's leader according to the metadata, or -1 if the node `via` knows of none."""
         await self.create(timeout=timeout)
         if via is not None:
             try:
@@ -272,13 +283,13 @@ class Log:
         return await self._brokers.leader(client, partition)
 
     async def replicas(self, partition: int = 0, *, timeout: float = TIMEOUT_S) -> list[int]:
-        """The nodes that hold the partition, by the brokers' metadata."""
+        """Return the partition's replicas according to the metadata."""
         await self.create(timeout=timeout)
         client = await self._connected(f"replicas of {self.topic}/{partition}", partition, timeout)
         return sorted(client.cluster._partitions[self.topic][partition].replicas)
 
     async def _connected(self, what: str, partition: int, timeout: float) -> AIOKafkaClient:
-        """A client that knows now who leads the partition."""
+        """Return a client whose fresh metadata has a leader for the partition."""
 
         async def attempt(turn: int, seconds: float) -> AIOKafkaClient:
             client = await self._brokers.client(renew=True)
@@ -288,7 +299,7 @@ class Log:
         return await until_done(what, attempt, timeout=timeout, attempt_s=ATTEMPT_S, retries=True, again=True)
 
     async def close(self) -> None:
-        """Hang up."""
+        """Close all connections."""
         await self._brokers.close()
 
     # -- reading
@@ -297,7 +308,7 @@ class Log:
         self, f: str, partition: int, start: int, via: int | None, timeout: float, *, from_leader: bool
     ) -> list[tuple[int, Value]]:
         records = self._plant.records
-        number = records.recorder.new_client()  # it has no position of its own
+        number = records.recorder.new_client()  # a new client, which has no previous position
         key = f"{self.topic}/{partition}"
 
         async def attempt(turn: int, seconds: float) -> tuple[list[tuple[int, Value]], int]:
@@ -318,7 +329,7 @@ class Log:
     async def _read_once(
         self, client: AIOKafkaClient, partition: int, start: int, via: int | None, *, from_leader: bool
     ) -> tuple[list[tuple[int, Value]], int]:
-        """from_leader: up to what the leader says is the end, whoever is read."""
+        """Read a partition once. With `from_leader`, read up to the leader's high watermark on whichever node."""
         place = TopicPartition(self.topic, partition)
         end: int | None = None
         server = via
@@ -338,7 +349,7 @@ class Log:
     # -- one attempt
 
     async def _produce(self, node: int, partition: int, batch: bytes, seconds: float) -> int:
-        """The offset.  Raises NoAnswer, Refused."""
+        """Send one Produce request and return the base offset. Raises NoAnswer or Refused."""
         request = ProduceRequest(None, -1, max(1, int(seconds * 1000)), [(self.topic, [(partition, batch)])])
         answer = await self._brokers.send(node, request, seconds)
         _, error_code, offset, *_ = answer.topics[0][1][0]
@@ -372,7 +383,7 @@ def _encoded(value: Value) -> tuple[bytes, list[tuple[str, bytes | None]]]:
 
 
 def _decoded(record: Any) -> Value:
-    """What was appended; a record that no test of ours wrote is a number or text where it looks like one."""
+    """Decode a record's value. Without a type header, digits become a number and anything else a string."""
     data = bytes(record.value or b"")
     types = [value for name, value in record.headers if name == TYPE]
     if types == [b"bytes"]:

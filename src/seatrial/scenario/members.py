@@ -1,11 +1,10 @@
-"""`cluster.members`: who belongs to the cluster, changed as an operator changes it, over HTTP.
+"""`cluster.members`, which changes the cluster's membership through the HTTP API as an operator would.
 
-What is asked for is asked of one node after the other until it is decided, and then waited for until it is carried out
-(`wait=False`: not).  To ask twice is harmless: the server answers as if it had just been done.
+A request is sent to one node after another until it is committed. The call then waits for the change to complete,
+unless `wait=False`. Repeating a request is harmless, because the server responds as it did the first time.
 
-Rule: a refusal of the system is raised as Refused, with its `code`; what was decided and not carried out in time is
-Unavailable, and says what it waits for.
-Knows our own server's API as documented, and nothing of how changes are carried out.
+A rejection raises Refused with its `code`. A change that is committed but does not complete in time raises Unavailable,
+which says what it is waiting for.
 """
 
 from __future__ import annotations
@@ -21,13 +20,13 @@ from seatrial.scenario.errors import NotSupported, Refused, Unavailable
 from seatrial.scenario.retries import NoAnswer, until_done
 
 TIMEOUT_S = 20.0
-ATTEMPT_S = 3.0  # of one request of several: a node decides within this, or asks in vain
+ATTEMPT_S = 3.0  # timeout of one attempt; a node that takes longer has no quorum
 LOOK_AGAIN_S = 0.1
-PASSING = frozenset({"NOT_LEADER"})  # refusals that are over when there is a leader
+PASSING = frozenset({"NOT_LEADER"})  # error codes that go away once there is a leader
 
 
 class Plant(Protocol):
-    """What changing members needs of a cluster."""
+    """The part of a cluster that membership changes use."""
 
     @property
     def system(self) -> str: ...
@@ -39,39 +38,39 @@ class Plant(Protocol):
     def open_http(self) -> Any: ...
 
     async def new_node(self) -> tuple[int, Mapping[str, str]]:
-        """A node that runs and waits to be made a member: its number, never used before, and its addresses."""
+        """Start a node that waits to be added, and return its new number and its addresses."""
 
     def member_came(self, node: int) -> None:
-        """From now on it counts as one of the cluster's nodes."""
+        """Count the node as one of the cluster's nodes."""
 
     def member_left(self, node: int) -> None:
-        """From now on it does not."""
+        """Stop counting the node as one of the cluster's nodes."""
 
     async def wait_for_leader(self, timeout: float, *, group: str | None = None) -> int: ...
 
 
 class Members:
-    """The members of one cluster.  timeout: seconds, for asking and waiting together."""
+    """The membership client of one cluster. Each method's `timeout` is in seconds."""
 
     def __init__(self, plant: Plant) -> None:
         self._plant = plant
         self._http: Any = None
 
     async def status(self, *, via: int | None = None, timeout: float = TIMEOUT_S) -> dict[str, Any]:
-        """`GET /api/v1/members`: members with their state, removed ids, and what changes wait for."""
+        """Return `GET /api/v1/members`: the members with their states, removed IDs and pending changes."""
         return await self._ask("GET", "/api/v1/members", None, via=via, timeout=timeout)
 
     async def states(self, *, via: int | None = None) -> dict[int, str]:
-        """Each member's state: "voter", "joining", "learner" or "leaving"."""
+        """Return each member's state: "voter", "joining", "learner" or "leaving"."""
         told = await self.status(via=via)
         return {member["node_id"]: member["state"] for member in told["members"]}
 
     async def add(
         self, *, learner: bool = False, wait: bool = True, via: int | None = None, timeout: float = TIMEOUT_S
     ) -> int:
-        """Start a new node on empty storage and add it; its number.
+        """Start a new node with empty storage, add it, and return its number.
 
-        It becomes a voter when it has caught up, or stays a learner until it is promoted.
+        It becomes a voter when it has caught up. With `learner`, it stays a learner until it is promoted.
         """
         self._own_alone()
         node, addresses = await self._plant.new_node()
@@ -86,7 +85,7 @@ class Members:
     async def promote(
         self, node: int, *, wait: bool = True, via: int | None = None, timeout: float = TIMEOUT_S
     ) -> None:
-        """Make a learner a voter; asked again while it has not caught up, unless `wait` is False."""
+        """Promote a learner to a voter. With `wait`, retry until it has caught up."""
         path = f"/api/v1/members/{node}/promote"
         passing = PASSING | {"NOT_CAUGHT_UP"} if wait else PASSING
         await self._ask("POST", path, None, via=via, timeout=timeout, passing=passing)
@@ -94,9 +93,9 @@ class Members:
             await self._until(lambda told: _state(told, node) == "voter", f"node {node} as a voter", timeout)
 
     async def remove(self, node: int, *, wait: bool = True, via: int | None = None, timeout: float = TIMEOUT_S) -> None:
-        """Have its replicas move away and the node leave.  Its process goes on running, as no member.
+        """Move a node's replicas away and remove it from the cluster. Its process keeps running.
 
-        Without `wait` it stays one of `cluster.nodes`.
+        Without `wait`, it stays in `cluster.nodes`.
         """
         via = via or self._other_than(node)
         await self._ask("DELETE", f"/api/v1/members/{node}", None, via=via, timeout=timeout)
@@ -107,7 +106,7 @@ class Members:
             self._plant.member_left(node)
 
     async def replace(self, node: int, *, wait: bool = True, via: int | None = None, timeout: float = TIMEOUT_S) -> int:
-        """Start a new node, which takes every place of this one; its number."""
+        """Start a new node that takes over all replicas of `node`, and return its number."""
         self._own_alone()
         new, addresses = await self._plant.new_node()
         via = via or self._other_than(node)
@@ -136,7 +135,7 @@ class Members:
         via: int | None = None,
         timeout: float = TIMEOUT_S,
     ) -> None:
-        """Change who holds "topic/0"; the nodes have to be members."""
+        """Change the replicas of a partition such as "topic/0". The nodes must be members."""
         path = f"/api/v1/raft/groups/{partition}/members"
         body = {"add": add, "remove": remove, "learners": learners}
         await self._ask("POST", path, body, via=via, timeout=timeout)
@@ -144,14 +143,17 @@ class Members:
             await self._until(lambda told: bool(told["settled"]), f"{partition} with {body}", timeout, path=path)
 
     async def group(self, group: str, *, via: int, timeout: float = TIMEOUT_S) -> dict[str, Any]:
-        """`GET /api/v1/raft/groups/{group}` of one node: role, term, voters, voters_outgoing, learners, …"""
+        """Return one node's `GET /api/v1/raft/groups/{group}`, with its role, term, voters and learners."""
         return await self._ask("GET", f"/api/v1/raft/groups/{group}", None, via=via, timeout=timeout)
 
     async def snapshot(
         self, group: str, *, via: int, keep_entries: int | None = None, timeout: float = TIMEOUT_S
     ) -> None:
-        """Have one node make a snapshot of the group, and drop the log before it, but for so many entries (None: as
-        many as the node keeps anyway).  Returns when it is begun."""
+        """Start a snapshot of the group on one node, which then truncates its log. This does not wait for it.
+
+        Args:
+            keep_entries: The number of entries to keep before the snapshot. None uses the node's default.
+        """
         path = f"/api/v1/raft/groups/{group}/snapshot"
         parameters = None if keep_entries is None else {"keep": str(keep_entries)}
         loop = asyncio.get_running_loop()
@@ -164,7 +166,7 @@ class Members:
     async def transfer(
         self, to: int, *, group: str = "metadata", wait: bool = True, timeout: float = TIMEOUT_S
     ) -> None:
-        """Have the group's leader give the lead to this node; with `wait`, until it leads."""
+        """Transfer the group's leadership to the node `to`. With `wait`, wait until that node leads."""
         self._own_alone()
         loop = asyncio.get_running_loop()
         deadline = loop.time() + timeout
@@ -183,16 +185,16 @@ class Members:
                     raise
             if not wait:
                 return
-            # A transfer may come to nothing, and then the leader leads on: it is asked again.
+            # A transfer can fail and leave the old leader in place, so repeat it.
             await asyncio.sleep(LOOK_AGAIN_S * 4)
 
     async def close(self) -> None:
-        """Hang up."""
+        """Close the HTTP client."""
         if self._http is not None:
             http, self._http = self._http, None
             await http.aclose()
 
-    # -- asking
+    # -- requests
 
     async def _until(
         self,
@@ -203,7 +205,7 @@ class Members:
         path: str = "/api/v1/members",
         not_from: int | None = None,
     ) -> None:
-        """Look until all that runs and is asked says so.  Raises Unavailable with what it waits for."""
+        """Poll until the condition holds and nothing is moving. Raises Unavailable with what is pending."""
         loop = asyncio.get_running_loop()
         deadline = loop.time() + timeout
         while True:
@@ -256,7 +258,7 @@ class Members:
         return await until_done(what, attempt, timeout=timeout, attempt_s=ATTEMPT_S, retries=retries, again=True)
 
     def _other_than(self, node: int) -> int | None:
-        """A node that can tell that this one has left: it may not hear of that itself."""
+        """Return another running node to query, because a removed node may never learn of its removal."""
         return next((other for other in self._plant.running() if other != node), None)
 
     def _own_alone(self) -> None:

@@ -1,8 +1,7 @@
-"""Faults of single messages, by the names of the rules that our own nodes have for them, and by links.
+"""Message-level faults, which use the built-in server's filter rules by name (see `cluster.message_filters`).
 
-Rule: as in `cluster.message_filters`.  What a rule can do to an honest peer's network, and what only a test does, is
-told by the node (`GET /api/v1/test/filters`).
-Knows the rules by name alone; the node refuses one that it does not have, and says which there are.
+The node lists its rules at `GET /api/v1/test/filters`, including which of them model a real network. It rejects an
+unknown rule with the list of valid ones.
 """
 
 from __future__ import annotations
@@ -25,7 +24,7 @@ SIDES: Mapping[Direction, tuple[str, ...]] = {"out": ("send",), "in": ("receive"
 async def broken_messages(
     cluster: Cluster, requests: Mapping[int, Sequence[Mapping[str, Any]]], description: str
 ) -> AsyncIterator[Injection]:
-    """Filters by node.  The evidence is what they counted."""
+    """Attach filters to each node. The evidence is their counters."""
     injection = Injection(description=description, targets=tuple(sorted(requests)))
     faults: list[FilterFault] = []
     try:
@@ -42,7 +41,7 @@ async def broken_messages(
 def by_rule(
     cluster: Cluster, rule: str, *, at: Sequence[int], value: float, direction: Direction, group: str | None, rng: Rng
 ) -> contextlib.AbstractAsyncContextManager[Injection]:
-    """One rule, at these nodes."""
+    """Apply one rule at these nodes."""
     seed = rng.integer(0, 1 << 30)
     requests = [
         {"rule": rule, "value": value, "side": side, "seed": seed, "group": group or ""} for side in SIDES[direction]
@@ -57,7 +56,7 @@ def by_rule(
 def on_links(
     cluster: Cluster, rule: str, links: Sequence[Link], value: float, rng: Rng
 ) -> contextlib.AbstractAsyncContextManager[Injection]:
-    """One rule, for what the first node of each link sends to the second."""
+    """Apply one rule to the messages from the first node of each link to the second."""
     targets: dict[int, list[int]] = {}
     for source, target in links:
         targets.setdefault(source, []).append(target)

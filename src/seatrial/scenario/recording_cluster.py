@@ -1,8 +1,6 @@
-"""A cluster that stands before another one: everything asked of it is passed on, and what is done to nodes and links,
-and what nodes say of themselves, is written down on the way.
+"""A cluster wrapper that forwards every call and records faults and node statuses.
 
-Rule: nothing here knows an environment or a system; what differs is behind `Surroundings` and `Driver`.
-Knows nothing of clients, and of how what was written down is judged.
+It is independent of the environment and the system, which are behind `Surroundings` and `Driver`.
 """
 
 from __future__ import annotations
@@ -39,10 +37,12 @@ STATUS_FIELDS = tuple(field.name for field in fields(NodeStatus))
 
 
 class RecordedCluster(Cluster):
-    """All of `Cluster`, and:
+    """A `Cluster` that records what is done to it.
 
-    rng: chance that the seed decides; draw from `rng.child("what for")`.  clock: the test's, virtual where time is.
-    records: what was done and said, for checkers and reports.
+    Attributes:
+        rng: The seeded random source. Use `rng.child("purpose")` for each purpose.
+        clock: The test's clock, which is virtual in the simulator.
+        records: The recorded events, for checkers and reports.
     """
 
     def __init__(self, inner: Cluster, surroundings: Surroundings, *, seed: int) -> None:
@@ -59,12 +59,12 @@ class RecordedCluster(Cluster):
         self._last_status: dict[int, tuple[NodeStatus, ...]] = {}
 
     def draw_from(self, seed: int) -> None:
-        """Have this seed decide what is drawn from now on."""
+        """Reseed all random choices from now on."""
         self.seed = seed
         self.rng = Rng(seed).child("scenario")
-        self._damages = self._filters = self._injections = 0  # so far; each draws from a stream of its own
+        self._damages = self._filters = self._injections = 0  # counters that give each its own random stream
 
-    # -- who and where
+    # -- identity and addresses
 
     @property
     def env(self) -> Environment:
@@ -72,7 +72,7 @@ class RecordedCluster(Cluster):
 
     @property
     def system(self) -> str:
-        """The driver's name: "own", "etcd", …"""
+        """The driver's name, such as "own" or "etcd"."""
         return self.driver.name
 
     @property
@@ -81,7 +81,7 @@ class RecordedCluster(Cluster):
 
     @property
     def nodes(self) -> tuple[int, ...]:  # type: ignore[override]
-        """The members; a node that was removed may still run."""
+        """The members. A removed node may still be running."""
         return self._members
 
     @property
@@ -108,7 +108,7 @@ class RecordedCluster(Cluster):
         return self._inner.machines
 
     def open_http(self) -> Any:
-        """A new HTTP client; who opens it closes it (`aclose`)."""
+        """Return a new HTTP client. The caller must close it with `aclose`."""
         return self._inner.open_http()
 
     # -- any fault
@@ -116,10 +116,16 @@ class RecordedCluster(Cluster):
     def inject(
         self, fault: Fault | str, at: Target | str | int | Collection[int] = Target.ONE, **settings: Any
     ) -> AbstractAsyncContextManager[Injection]:
-        """A fault, from entering to leaving: `async with cluster.inject("disk-full", "leader"):`.
+        """Inject a fault for the duration of a block: `async with cluster.inject("disk-full", "leader"):`.
 
-        fault: its name, or `file.py:Name`, with its settings; or the fault itself.  at: a target's word, or nodes.
-        Raises ValueError for what there is not, NotSupported for what this cluster cannot suffer.
+        Args:
+            fault: A fault object, a fault's name, or `file.py:Name`.
+            at: A target name, a node or a collection of nodes.
+            settings: The settings of a fault that is given by name.
+
+        Raises:
+            ValueError: The fault, target or a setting does not exist.
+            NotSupported: This cluster does not support the fault.
         """
         target = (at,) if isinstance(at, int) else Target(at) if isinstance(at, str) else tuple(sorted(at))
         if isinstance(fault, str):
@@ -137,22 +143,22 @@ class RecordedCluster(Cluster):
         async with injected(fault, self._inner, nodes, rng) as injection:
             yield injection
 
-    # -- members that come and go (`members`)
+    # -- membership changes (`members`)
 
     async def new_node(self) -> tuple[int, Mapping[str, str]]:
-        """A node that runs and waits to be made a member: its number, never used before, and its addresses."""
+        """Start a node that waits to be added, and return its new number and its addresses."""
         node = max(self._inner.nodes) + 1
         return node, await self._surroundings.add_node(node)
 
     def member_came(self, node: int) -> None:
-        """From now on it counts as one of `nodes`."""
+        """Add the node to `nodes`."""
         self._members = tuple(sorted({*self._members, node}))
 
     def member_left(self, node: int) -> None:
-        """From now on it does not; it can still be killed, started and cut off by its number."""
+        """Remove the node from `nodes`. It can still be killed, started and isolated by its number."""
         self._members = tuple(other for other in self._members if other != node)
 
-    # -- lives and deaths
+    # -- process lifecycle
 
     async def start(self, node: int, timeout: float | None = None) -> None:
         await self._inner.start(node, timeout)
@@ -182,10 +188,11 @@ class RecordedCluster(Cluster):
         self._faults.heal(number, "wipe", f"wipe node {node}", (node,), bit=True)
 
     async def power_failure(self, nodes: Collection[int] | None = None) -> None:
-        """All of these nodes (None: every one) lose their power at once, and stay down: `start` or `start_all` them.
+        """Cut the power of these nodes, or of all, at once. They stay down until `start` or `start_all`.
 
-        What no sync had returned for is lost; on processes that were not started for it (needs=["power"]), what is
-        written in the second after this call.  Where a machine cannot do that, they are killed, which loses nothing.
+        Writes that were not synced are lost. For processes that were started without needs=["power"], this covers only
+        the writes in the second after the call. If the host cannot simulate a power failure, the nodes are killed,
+        which loses nothing.
         """
         hit = [node for node in (self.nodes if nodes is None else sorted(nodes)) if node in self._up()]
         if self.lacks("power") is None:
@@ -198,18 +205,23 @@ class RecordedCluster(Cluster):
     # -- disks and clocks
 
     def disk_full(self, node: int) -> AbstractAsyncContextManager[Injection]:
-        """No write to the node's disk succeeds, until this ends; then a node that gave up is started again."""
+        """Fail all writes to the node's disk during the block. A node that exited is restarted afterwards."""
         return self.inject("disk-full", node)
 
     def slow_disk(self, node: int, delay_ms: float) -> AbstractAsyncContextManager[Injection]:
-        """Each sync of the node's disk takes so much longer."""
+        """Delay each sync of the node's disk by `delay_ms` during the block."""
         return self.inject("slow-disk", node, delay_ms=delay_ms)
 
     async def damage(self, node: int, kind: str) -> str:
-        """Damage what a node that is down has stored; says what was done.
+        """Corrupt the stored data of a stopped node and return a description of the damage.
 
-        kind: "torn-tail" (a write that stopped half-way; the node has to live with it), "truncate", "bit-flip" (the
-        node has to notice: it refuses to serve).
+        Args:
+            kind: "torn-tail" adds a partial write, which the node must tolerate. "truncate" and "bit-flip" damage
+                durable data, which the node must detect by refusing to serve.
+
+        Raises:
+            ValueError: The kind is unknown.
+            ClusterError: The node is running or has no data yet.
         """
         if kind not in DAMAGES:
             raise ValueError(f"there is no damage {kind!r}; there is: {', '.join(DAMAGES)}")
@@ -224,7 +236,7 @@ class RecordedCluster(Cluster):
     def clock_skew(
         self, node: int, *, offset_ms: float = 0, drift_ppm: int = 0
     ) -> AbstractAsyncContextManager[Injection]:
-        """The node's wall clock is off by so much, and its clocks run so much too fast (or slow), until this ends."""
+        """Offset the node's wall clock by `offset_ms` and change its clock rate by `drift_ppm` during the block."""
         return self.inject("clock-skew", node, offset_ms=offset_ms, drift_ppm=drift_ppm)
 
     # -- links and messages
@@ -262,26 +274,29 @@ class RecordedCluster(Cluster):
         direction: Direction = "both",
         group: str | None = None,
     ) -> AbstractAsyncContextManager[Injection]:
-        """Drop, delay, hold, repeat or rewrite single Raft messages at these nodes, by a rule's name: "drop-votes",
-        "delay-appends", "duplicate-messages", …; `docs/reference/` has all of them, and what `value` means to each.
+        """Drop, delay, hold, duplicate or rewrite individual Raft messages at these nodes during a block.
 
-        direction: what the nodes send ("out"), what is sent to them ("in"), or both.  group: one Raft group's alone.
+        Args:
+            rule: A rule such as "drop-votes", "delay-appends" or "duplicate-messages". The reference lists all of them.
+            value: The rule's parameter.
+            direction: "out" for messages that the nodes send, "in" for those they receive, or "both".
+            group: The only Raft group to affect.
         """
         nodes = sorted({at} if isinstance(at, int) else set(at))
         context = by_rule(self, rule, at=nodes, value=value, direction=direction, group=group, rng=self._filter_rng())
         return self._faults.recorded("messages", context)
 
     def loss(self, links: Sequence[Link], probability: float) -> AbstractAsyncContextManager[Injection]:
-        """Raft messages on these links vanish, each with this probability."""
+        """Drop each Raft message on these links with this probability."""
         return self._faults.recorded("loss", on_links(self, "lose-messages", links, probability, self._filter_rng()))
 
     def reorder(self, links: Sequence[Link], most_ms: float = 100) -> AbstractAsyncContextManager[Injection]:
-        """Each Raft message on these links is late by a time of its own, so that they overtake each other."""
+        """Delay each Raft message on these links by a random time of up to `most_ms`, which reorders them."""
         context = on_links(self, "reorder-messages", links, most_ms * 1000, self._filter_rng())
         return self._faults.recorded("reorder", context)
 
     def duplicate(self, links: Sequence[Link], probability: float = 0.5) -> AbstractAsyncContextManager[Injection]:
-        """Raft messages on these links arrive twice, each with this probability."""
+        """Duplicate each Raft message on these links with this probability."""
         context = on_links(self, "duplicate-messages", links, probability, self._filter_rng())
         return self._faults.recorded("duplicate", context)
 
@@ -289,7 +304,7 @@ class RecordedCluster(Cluster):
         self._filters += 1
         return self.rng.child(f"filter {self._filters}")
 
-    # -- what the nodes say
+    # -- node status
 
     async def _ask(self, node: int, *, digest: bool) -> tuple[NodeStatus, ...]:
         return await self._inner._ask(node, digest=digest)

@@ -1,8 +1,7 @@
-"""Trying an operation until it is done, or its time is up, and knowing at the end whether it can have happened.
+"""Retries an operation until it succeeds or times out, tracking whether it may have taken effect.
 
-Rule: an operation that was refused after an attempt without an answer is not surely undone: the refusal speaks of the
-last attempt alone.
-Knows nothing of what is attempted.
+Invariant: a rejection after an unanswered attempt is not a definite failure, because it only describes the last
+attempt.
 """
 
 from __future__ import annotations
@@ -18,7 +17,7 @@ T = TypeVar("T")
 
 
 class NoAnswer(Exception):
-    """The attempt did not come to an end; `definite`: it surely did nothing."""
+    """An attempt did not complete. `definite` means that it had no effect."""
 
     def __init__(self, message: str, *, definite: bool) -> None:
         super().__init__(message)
@@ -34,12 +33,14 @@ async def until_done(
     retries: bool,
     again: bool,
 ) -> T:
-    """What an attempt returns; it is given its number, from 0, and the seconds that it has.
+    """Call `attempt(number, seconds)` until it succeeds, and return its result. Attempts are numbered from 0.
 
-    attempt_s: of the first of several attempts; one after an attempt that used all of its time has twice as much, and
-    the only one (`retries` False) has it all.  again: an attempt whose outcome is unknown may be repeated; where it may
-    not, none is cut short.
-    Raises Refused, or Unavailable when time is up; anything that is not NoAnswer or Refused comes through.
+    Args:
+        attempt_s: The timeout of the first attempt. It doubles after an attempt that uses all of it.
+        retries: If false, there is one attempt, which gets the whole timeout.
+        again: Whether an attempt with an unknown outcome may be repeated. If not, no attempt is cut short.
+
+    Raises Refused, or Unavailable on timeout. Exceptions other than NoAnswer and Refused propagate.
     """
     loop = asyncio.get_running_loop()
     deadline = loop.time() + timeout

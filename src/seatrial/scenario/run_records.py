@@ -1,8 +1,7 @@
-"""What a scenario leaves behind: operations, faults and statuses, on one clock, for checkers and reports.
+"""The records of a scenario: operations, faults and statuses on one clock, for checkers and reports.
 
-Rule: as in `history`: only appended, and enough to judge the scenario again.  An operation that was begun is always
-completed, as `info` when nobody knows.
-Knows nothing of how operations are carried out.
+Invariant: the records are append-only and sufficient to check the scenario again. Every invocation gets a completion,
+which is `info` if the outcome is unknown.
 """
 
 from __future__ import annotations
@@ -22,12 +21,12 @@ from seatrial.harness.workloads.recorder import Recorder
 from seatrial.history import FaultEvent, History, Json, MessageSeen, OpType, StatusSample
 from seatrial.scenario.errors import NotDone
 
-TEXT_MAX = 80  # of a value in the history; more is told by its digest
+TEXT_MAX = 80  # longer values are recorded as a digest
 CUT_OFF = Completion(type=OpType.INFO, error="cut off: the scenario ended, or the client failed")
 
 
 def recorded(value: Json | bytes) -> Json:
-    """A value as the history has it: itself, or for bytes and long text a short text that is its own alone."""
+    """Return a value as the history stores it. Bytes and long strings become a short unique string."""
     if isinstance(value, str) and len(value) <= TEXT_MAX:
         return value
     if isinstance(value, bytes | str):
@@ -39,28 +38,28 @@ def recorded(value: Json | bytes) -> Json:
 
 
 class Operation:
-    """One operation of a test's own, while it is under way: say how it ended, or nobody knows (`info`)."""
+    """An operation in progress. Report its outcome, or it is recorded as `info`."""
 
     def __init__(self) -> None:
         self.completion = CUT_OFF
 
     def ok(self, value: Json = None, *, node: int | None = None) -> None:
-        """It took effect, and this is the answer (by default: what was asked for)."""
+        """Report that it took effect. `value` is the result and defaults to the request's value."""
         self.completion = Completion(type=OpType.OK, value=value, node=node)
 
     def fail(self, error: object, *, node: int | None = None) -> None:
-        """It surely did not take effect, and never will."""
+        """Report that it did not and never will take effect."""
         self.completion = Completion(type=OpType.FAIL, error=str(error), node=node)
 
     def info(self, error: object, *, node: int | None = None) -> None:
-        """It may take effect at any time, or never."""
+        """Report that it may take effect at any time, or never."""
         self.completion = Completion(type=OpType.INFO, error=str(error), node=node)
 
 
 class RecordedOperation(Operation):
-    """An operation of one of the cluster's own clients, from its making to the end of its `with` block.
+    """An operation of the cluster's own clients, from its creation to the end of its `with` block.
 
-    NotDone says itself whether it surely did not happen; whatever else cuts it off leaves it unknown.
+    A NotDone exception says whether it definitely failed. Any other exception leaves the outcome unknown.
     """
 
     def __init__(self, recorder: Recorder, number: int, request: Request) -> None:
@@ -82,7 +81,7 @@ class RecordedOperation(Operation):
 
 @dataclass(slots=True)
 class Records:
-    """Everything that was recorded.  verdicts: of every check that was made."""
+    """Everything that was recorded, including the verdict of every check."""
 
     clock: Clock
     recorder: Recorder = field(init=False)
@@ -99,16 +98,16 @@ class Records:
         return self.recorder.history
 
     def now_ns(self) -> int:
-        """Nanoseconds since the records began."""
+        """Return the nanoseconds since recording began."""
         return self.recorder.now_ns()
 
     def operation(self, number: int, request: Request) -> RecordedOperation:
-        """Write down that the client of this number begins to try the request; `with` it, say how it ended."""
+        """Record an invocation. Use the result in a `with` block and report the outcome on it."""
         return RecordedOperation(self.recorder, number, request)
 
 
 class HistoryHandle:
-    """A history that a test writes itself, beside what the cluster's own clients write into it."""
+    """The interface through which a test adds its own operations to the cluster's history."""
 
     def __init__(self, records: Records) -> None:
         self._records = records
@@ -116,17 +115,20 @@ class HistoryHandle:
 
     @property
     def ops(self) -> History:
-        """All that was recorded so far; what a checker takes."""
+        """All operations recorded so far, in the form that checkers take."""
         return self._records.history
 
     @contextlib.contextmanager
     def record(
         self, f: str, *, key: str | None = None, value: Any = None, node: int | None = None, client: str = "test"
     ) -> Iterator[Operation]:
-        """Record an operation, from here to the end of the block.
+        """Record an operation that lasts until the end of the block.
 
-        client: whose it is; each does one at a time.  An exception leaves it unknown (`info`), unless `fail` was said.
-        `f`, `key` and `value` are what the checkers know: read, write and cas of registers, append and poll of logs.
+        An exception makes its outcome `info`, unless an outcome was already reported.
+
+        Args:
+            f: The operation's name. The checkers know read, write and cas for registers, and append and poll for logs.
+            client: The logical client. Each performs one operation at a time.
         """
         recorder = self._records.recorder
         number = self._clients.get(client)
@@ -146,4 +148,4 @@ class HistoryHandle:
                 completion = Completion(type=OpType.OK, value=recorded(value), node=completion.node)
             recorder.complete(number, completion)
             if completion.type is OpType.INFO:
-                del self._clients[client]  # it never continues under the same number
+                del self._clients[client]  # the client continues under a new number

@@ -1,11 +1,10 @@
-"""A scenario in the simulator: the cluster on a world of its own, and the test's coroutine on the harness's host.
+"""Runs a scenario in the simulator, with the cluster in its own world and the test on the harness's host.
 
     simulation = Simulation(seed=7, nodes=5)
     simulation.run(test)          # test: async def (cluster) -> …
 
-Rule: one seed decides everything.  What the observer saw broken at any step fails the scenario, whatever the test says.
-A run repeats exactly only in a process that was started for that (`sim.launch`), as its only run.
-Knows nothing of pytest.
+Invariant: the seed determines everything. A violation that the observer finds at any step fails the scenario, whatever
+the test does. A run is exactly reproducible only as the single run of a process started by `sim.launch`.
 """
 
 from __future__ import annotations
@@ -33,9 +32,10 @@ CLOSE_S = 10.0
 
 
 class Simulation:
-    """A world with a cluster.  cluster: the test's, at once; nothing has happened before the first `run`.
+    """A simulated world with a cluster. `cluster` is available at once, but nothing happens before the first `run`.
 
-    Raises ValueError for an option that the server does not have.
+    Raises:
+        ValueError: The server does not have one of the options.
     """
 
     def __init__(
@@ -47,14 +47,19 @@ class Simulation:
         inner = SimulatedCluster(self.hosts, driver, Rng(seed).child("simulated"))
         self.cluster = ScenarioCluster(inner, SimulatedSurroundings(self.hosts, inner), seed=seed)
         self._boot = boot
-        self._overdue: asyncio.Task[Any] | None = None  # what did not end in its time, as it stands
+        self._overdue: asyncio.Task[Any] | None = None  # the task that timed out, left as it was
 
     def run(self, body: Body[T], *, virtual_s: float = VIRTUAL_S) -> T:
-        """Start the nodes (the first time, where they shall be), then the test; its result, or what it raised.
+        """Run `body` with the cluster and return its result. The first call also boots the nodes, if `boot` is set.
 
-        It may be called again, for what comes before and after a test: time goes on where it was.
-        Raises DeadlineExceeded when it is not over after so many virtual seconds (it then stands still, to be looked
-        at, until `close`), BrokenPromise, SimEscape, EventStorm.
+        It can be called again, for example for setup and teardown. Virtual time continues from where it stopped.
+
+        Raises:
+            DeadlineExceeded: The body did not finish within `virtual_s` virtual seconds. It stays suspended for
+                inspection until `close`.
+            BrokenPromise: The observer found a violation.
+            SimEscape: Simulated code tried to leave the simulation.
+            EventStorm: The run exceeded its event limit.
         """
         hosts = self.hosts
         task = hosts.harness.spawn(self._whole(body), name="scenario")
@@ -77,7 +82,7 @@ class Simulation:
             await self.cluster.start_all()
         try:
             result = await body(self.cluster)
-        except GeneratorExit:  # the world has stopped for good, and with it everybody who could be asked
+        except GeneratorExit:  # the world has stopped, so no node can be queried
             raise
         except BaseException as failure:
             await self._wind_up(failure)
@@ -86,8 +91,7 @@ class Simulation:
         return result
 
     async def _wind_up(self, failure: BaseException) -> None:
-        """The nodes are asked once more, and the clients hang up; where one of these fails as well, that is told with
-        the failure, and does not take its place."""
+        """Record the final statuses and close the clients. Errors in doing so are added to `failure` as notes."""
         for what, doing in (("asking the nodes once more", self.cluster.look), ("hanging up", self.cluster.close)):
             try:
                 await doing()
@@ -95,7 +99,7 @@ class Simulation:
                 failure.add_note(f"{what} failed as well: {type(error).__name__}: {error}")
 
     def close(self) -> None:
-        """End what ran out of time, if anything did: it is cancelled, and has CLOSE_S virtual seconds to clean up."""
+        """Cancel a body that timed out, and give it CLOSE_S virtual seconds to clean up."""
         if self._overdue is not None:
             self._overdue.cancel()
             run_world(self.hosts.world, self.hosts.world.now_us + int(CLOSE_S * 1_000_000), until=self._overdue)
@@ -111,7 +115,7 @@ def simulated(
     boot: bool = True,
     virtual_s: float = VIRTUAL_S,
 ) -> T:
-    """Run one scenario in the simulator, in this process."""
+    """Run one scenario in the simulator, in this process, and return its result. See `Simulation.run`."""
     simulation = Simulation(seed=seed, nodes=nodes, options=options, boot=boot)
     try:
         return simulation.run(body, virtual_s=virtual_s)
@@ -120,7 +124,7 @@ def simulated(
 
 
 class SimulatedSurroundings:
-    """Implements `Surroundings` on simulated machines."""
+    """The `Surroundings` of simulated hosts."""
 
     env: Environment = "sim"
 
@@ -159,7 +163,7 @@ class SimulatedSurroundings:
             raise ClusterError(f"node {node} has stored nothing yet that could be damaged")
         return what
 
-    # -- nodes that come later
+    # -- added nodes
 
     async def add_node(self, node: int) -> dict[str, str]:
         addresses = self._cluster.add_node(node)
@@ -180,7 +184,7 @@ def _tear(server: TrialServer, rng: Rng) -> str:
 
 
 def _text(value: object) -> str:
-    """An option as a command line has it."""
+    """Format an option as on a command line."""
     if isinstance(value, list | tuple):
         return ",".join(map(str, value))
     return str(value).lower() if isinstance(value, bool) else str(value)

@@ -1,13 +1,12 @@
-"""`cluster.traffic(…)`: the workloads, running in the background of a scenario, judged by their own checkers.
+"""`cluster.traffic(…)`, which runs workloads in the background of a scenario and checks them.
 
     async with cluster.traffic(kv=True, log=True) as traffic:
         await cluster.kill(await cluster.wait_for_leader())
         …
     await traffic.assert_valid()
 
-Rule: what was begun is ended when the context is left, and a client that failed by a defect of ours is an error there.
-All operations are in the cluster's history, on its clock, under keys of the traffic's own.
-Knows nothing of faults.
+All operations are recorded in the cluster's history, under keys that belong to the traffic. Leaving the block stops the
+workloads and raises any exception from a client bug.
 """
 
 from __future__ import annotations
@@ -34,7 +33,7 @@ FINAL_TIMEOUT_S = 30.0
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Performance:
-    """What the clients saw of a stretch of time.  Latencies are those of acknowledged operations, in milliseconds."""
+    """Client-side performance over a period. Latencies are those of acknowledged operations, in milliseconds."""
 
     seconds: float
     acknowledged: int
@@ -46,7 +45,7 @@ class Performance:
 
 
 class Traffic:
-    """Workloads that run, or have run.  Their keys begin with one of `prefixes`."""
+    """Workloads that are running or have run. Their keys start with one of `prefixes`."""
 
     def __init__(
         self,
@@ -66,7 +65,7 @@ class Traffic:
         self.began_ns = records.now_ns()
         self.ended_ns: int | None = None
 
-    # -- figures
+    # -- statistics
 
     @property
     def history(self) -> History:
@@ -75,11 +74,11 @@ class Traffic:
 
     @property
     def acknowledged(self) -> int:
-        """Operations that were acknowledged so far, reads and polls included."""
+        """The number of operations acknowledged so far, including reads and polls."""
         return sum(op.type is OpType.OK for op in self.history)
 
     async def progress(self, more: int = 1, timeout: float = TIMEOUT_S) -> None:
-        """Wait until so many more operations were acknowledged.  Raises Unavailable."""
+        """Wait until `more` further operations are acknowledged. Raises Unavailable on timeout."""
         loop = asyncio.get_running_loop()
         deadline, begun = loop.time() + timeout, self.acknowledged
         while (done := self.acknowledged - begun) < more:
@@ -89,8 +88,10 @@ class Traffic:
             await asyncio.sleep(0.05)
 
     def gaps(self) -> dict[str, float]:
-        """Per service (the registers; each partition), the longest time in seconds without an acknowledgement while a
-        majority was up and connected."""
+        """Return each service's longest time, in seconds, without an acknowledgement while a majority was connected.
+
+        The registers together are one service, and so is each partition.
+        """
         ended_ns = self._records.now_ns() if self.ended_ns is None else self.ended_ns
         evidence = Evidence(history=self.history, faults=self._records.faults, duration_ns=ended_ns)
         stats = Availability().check(evidence).stats
@@ -98,7 +99,9 @@ class Traffic:
         return by_service
 
     def performance(self, since_ns: int = 0, until_ns: int | None = None) -> Performance:
-        """Throughput and latency of what ended in this stretch of `cluster.records.now_ns()`."""
+        """Return the throughput and latency of the operations that ended in this range of
+        `cluster.records.now_ns()`.
+        """
         began_ns = max(since_ns, self.began_ns)
         ended_ns = min(until_ns or self._records.now_ns(), self.ended_ns or self._records.now_ns())
         ended = [
@@ -119,9 +122,10 @@ class Traffic:
         )
 
     def report_performance(self, phases: Mapping[str, tuple[int, int]]) -> dict[str, Performance]:
-        """What the clients saw of each phase, which is also put into the run's report, as a table.
+        """Return the performance of each phase, and add it to the run's report as a table.
 
-        phases: names, with the begin and end of each by `cluster.records.now_ns()`.
+        Args:
+            phases: The (begin, end) of each phase by name, as values of `cluster.records.now_ns()`.
         """
         seen = {phase: self.performance(*stretch) for phase, stretch in phases.items()}
         rows: list[Json] = [{"phase": phase, **asdict(performance)} for phase, performance in seen.items()]
@@ -129,12 +133,14 @@ class Traffic:
         self._records.verdicts.append(verdict)
         return seen
 
-    # -- judging
+    # -- checking
 
     async def assert_valid(self, timeout: float = FINAL_TIMEOUT_S) -> None:
-        """Stop, read everything from every node, and have the workloads' checkers judge it.
+        """Stop the workloads, make their final reads on every node, and run their checkers. Heal the cluster first.
 
-        Heal the cluster first.  Raises CheckFailed; Unavailable where something could not be read to the end.
+        Raises:
+            CheckFailed: A verdict is not VALID.
+            Unavailable: A final read did not complete.
         """
         await self.stop()
         for workload in self._workloads:
@@ -169,7 +175,7 @@ class Traffic:
 
     @contextlib.asynccontextmanager
     async def running(self) -> AsyncIterator[Traffic]:
-        """The load, from entering to leaving."""
+        """Run the workloads during the block."""
         try:
             for workload in self._workloads:
                 await workload.setup(self._endpoints, timeout=TIMEOUT_S)
@@ -194,7 +200,7 @@ class Traffic:
             await self.stop()
 
     async def stop(self) -> None:
-        """No more operations are begun, and those under way end.  Raises what a client of ours failed with."""
+        """Stop starting operations and wait for those in flight. Raises any exception from a client."""
         self._stop.set()
         if self.ended_ns is None:
             self.ended_ns = self._records.now_ns()

@@ -1,7 +1,6 @@
-"""Waiting for something to become so, and trying again: on the running loop, in virtual time where that is virtual.
+"""Polling and retrying on the running event loop, in virtual time if the loop is simulated.
 
-Rule: every wait has a deadline, and on its expiry says what it last saw.
-Knows nothing of clusters.
+Invariant: every wait has a deadline and reports its last observation when it expires.
 """
 
 from __future__ import annotations
@@ -14,13 +13,13 @@ from typing import Any, TypeVar, overload
 from seatrial.scenario.errors import NotDone
 
 T = TypeVar("T")
-TIMEOUT_S = 10.0  # of every wait of a scenario that names none
+TIMEOUT_S = 10.0  # the default for every wait of a scenario
 PAUSE_S = 0.04
 PAUSE_S_MAX = 0.2
 
 
 class WaitTimeout(AssertionError, TimeoutError):
-    """What `eventually` waited for did not come."""
+    """The awaited condition did not become true in time."""
 
 
 @overload
@@ -32,10 +31,15 @@ async def eventually(condition: Callable[[], T], timeout: float = ..., *, every:
 
 
 async def eventually(condition: Callable[[], Any], timeout: float = TIMEOUT_S, *, every: float = PAUSE_S) -> Any:
-    """Ask again and again until the answer is true, and return it.
+    """Call `condition` until its result is true, and return that result.
 
-    The condition may be a coroutine function.  An AssertionError, and an operation that was not done, count as "not
-    yet".  Raises WaitTimeout with the last answer, or from the last error.
+    Args:
+        condition: A function or coroutine function. An AssertionError or NotDone counts as a false result.
+        timeout: The seconds to keep trying.
+        every: The seconds between calls.
+
+    Raises:
+        WaitTimeout: The time ran out. It includes the last result or error.
     """
     loop = asyncio.get_running_loop()
     deadline = loop.time() + timeout
@@ -82,9 +86,10 @@ async def retry(
     *,
     pause: float = PAUSE_S,
 ) -> Any:
-    """Do it until it raises none of these errors; pauses grow from `pause` to 0.2 s.
+    """Call `action` until it raises none of the errors in `on`, and return its result.
 
-    At the deadline the last error is raised as it is, with a note.  Other errors are raised at once.
+    The pauses grow from `pause` to 0.2 s. At the deadline, the last error is raised with a note. Other errors are
+    raised immediately.
     """
     loop = asyncio.get_running_loop()
     deadline = loop.time() + timeout

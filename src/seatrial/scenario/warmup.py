@@ -1,13 +1,10 @@
-"""One scenario, run before any other in the process from which those that count are forked: they find it warm.
+"""Runs one scenario in the zygote process, so that the runs forked from it start warm.
 
-    rehearse()
+First executions are slow: the interpreter specializes code (PEP 659), and libraries fill their caches of patterns,
+routes and classes. Otherwise each forked run would repeat that work.
 
-What a process does for the first time is dear: the interpreter adapts its code to what it meets (PEP 659), libraries
-fill their caches of patterns, routes and classes.  Each forked run would do all that anew, and throw it away.
-
-Rule: the rehearsal is the same wherever there is one, so a run is still decided by its file, its name and its seed.
-What was made for it is kept for ever: to free it would end, at some time or other, what was under way in it.
-Knows nothing of tests.
+Invariant: the warm-up is always the same, so a run is still determined by its file, name and seed. Its objects are
+never freed, because that would finalize its pending tasks at an unpredictable time.
 """
 
 from __future__ import annotations
@@ -18,13 +15,13 @@ from seatrial.scenario.cluster import ScenarioCluster
 from seatrial.scenario.simulation import Simulation
 
 SEED: Final = 1
-VIRTUAL_S: Final = 30.0  # it takes less than two
-OPERATIONS: Final = 20  # of the traffic, before and after the failures: enough for hot code to be adapted
+VIRTUAL_S: Final = 30.0  # it takes less than 2 s
+OPERATIONS: Final = 20  # before and after the faults; enough to specialize hot code
 _kept: Final[list[Simulation]] = []
 
 
 def rehearse() -> None:
-    """Clients, a leader cut off, a leader killed and started, and the verdict.  Raises what `Simulation.run` does."""
+    """Run clients, isolate a leader, kill and restart it, and check the result. Raises as `Simulation.run` does."""
     simulation = Simulation(seed=SEED)
     _kept.append(simulation)
     simulation.run(_everything_once, virtual_s=VIRTUAL_S)

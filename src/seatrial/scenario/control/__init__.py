@@ -1,1 +1,1 @@
-"""`seatrial up`: a cluster to develop and test against, with an API that breaks it from any language."""
+"""`seatrial up`: a cluster for development and testing, with an HTTP API for injecting faults from any language."""

@@ -1,6 +1,6 @@
-"""Faults that are begun by one request and ended by another, by their time, or by the end of the cluster.
+"""Faults that one request starts and that end by another request, by their duration or with the cluster.
 
-Rule: each is undone once, by the task that began it, whoever asked for that.
+Invariant: each fault is healed exactly once, by the task that injected it.
 """
 
 from __future__ import annotations
@@ -21,16 +21,16 @@ BEGIN_TIMEOUT_S = 60.0
 
 @dataclass(slots=True, kw_only=True)
 class UnderWay:
-    """One fault, from the request for it."""
+    """One requested fault."""
 
     id: int
     fault: str
-    injection: Injection | None = None  # once it is there
+    injection: Injection | None = None  # set once the fault is injected
     links: Sequence[Link] | None = None
     over: asyncio.Event = field(default_factory=asyncio.Event)
 
     def told(self) -> dict[str, Any]:
-        """For answers; `bit` and `evidence` once it is over."""
+        """Describe the fault for a response. `bit` and `evidence` are included after it has ended."""
         told: dict[str, Any] = {"id": self.id, "fault": self.fault}
         if self.injection is not None:
             told |= {"description": self.injection.description, "targets": list(self.injection.targets)}
@@ -42,7 +42,7 @@ class UnderWay:
 
 
 class FaultsUnderWay:
-    """Those of one cluster."""
+    """The active faults of one cluster."""
 
     def __init__(self, cluster: ScenarioCluster) -> None:
         self._cluster = cluster
@@ -98,7 +98,7 @@ class FaultsUnderWay:
         return under_way
 
     async def end(self, number: int) -> UnderWay | None:
-        """Undo it; None where there is none of that number, or no longer.  Raises ClusterError."""
+        """Heal a fault, or return None if no active fault has this number. Raises ClusterError."""
         if number not in self._tasks:
             return None
         under_way, task = self._tasks[number]
@@ -107,7 +107,7 @@ class FaultsUnderWay:
         return under_way
 
     async def end_all(self) -> list[UnderWay]:
-        """Undo all; raises ClusterError for the first that could not be undone, after the others."""
+        """Heal all faults. If any fail, raise the first ClusterError after the others have finished."""
         under_way = [(fault, task) for fault, task in self._tasks.values()]
         for fault, _ in under_way:
             fault.over.set()
@@ -122,7 +122,7 @@ class FaultsUnderWay:
 async def _on_links(
     cluster: ScenarioCluster, fault: str, links: Sequence[Link], settings: Mapping[str, Any]
 ) -> AsyncIterator[Injection]:
-    """`cut`, or `latency` with its settings.  Raises ValueError."""
+    """Apply `cut` or `latency` to individual links. Raises ValueError."""
     if fault == "cut":
         if "direction" in settings:
             raise ValueError("a link has its direction: leave that setting out")

@@ -1,19 +1,19 @@
-"""The control API of `seatrial up`: who leads, and every fault by name, for programs in any language.
+"""The control API of `seatrial up`, which reports leaders and injects faults by name.
 
-    GET    /                           the page that shows all this, with buttons
-    GET    /state                      what it shows: nodes, their groups, faults, the last events
-    GET    /nodes                      each node: state, addresses, what it leads
-    GET    /leader/GROUP               who leads a topic's partition (`orders/0`), `kv` or `metadata`
-    GET    /faults                     those under way
+    GET    /                           the web page that shows and controls the cluster
+    GET    /state                      the page's data: nodes, their groups, faults and recent events
+    GET    /nodes                      each node's state, addresses and the groups that it leads
+    GET    /leader/GROUP               the leader of a partition (`orders/0`), `kv` or `metadata`
+    GET    /faults                     the active faults
     POST   /faults                     {"fault": "kill", "target": "leader:orders/0", "duration_s": 5, "settings": {}}
-                                       or of single links: {"fault": "cut", "links": [[1, 2], [2, 1]]}, also latency
-    DELETE /faults/ID, /faults         undo one, or all; answered when everything runs again, with the evidence
+                                       or for single links: {"fault": "cut", "links": [[1, 2], [2, 1]]}, also latency
+    DELETE /faults/ID, /faults         heal one or all; responds with the evidence when everything runs again
     POST   /records                    {"topic": "orders", "count": 1000, "rate": 100, "value": "order {n}"}
     POST   /drain                      {"input": "orders", "group": "shop"}: wait until the group has committed it all
     POST   /verdict                    {"input": "orders", "output": "shipped", "group": "shop", "id": "header:number"}
-    GET    /events                     what was done to the cluster, a line of JSON for each; ?follow=true goes on
+    GET    /events                     the fault events as JSON lines; ?follow=true keeps streaming
 
-Rule: every error is JSON {"error"}; `harness.view.http` checks access.
+Every error is JSON {"error"}. `harness.view.http` checks access.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ MESSAGES_KEPT = 5000
 
 
 class FaultRequest(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
-    """The body of `POST /faults`.  links: in place of a target, single ones.  duration_s: None: until it is deleted."""
+    """The body of `POST /faults`. `links` replaces `target`. Without `duration_s`, the fault lasts until deleted."""
 
     fault: str
     target: str | int | list[int] = "one"
@@ -61,7 +61,7 @@ class FaultRequest(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
 
 
 class VerdictRequest(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
-    """The body of `POST /verdict`: as the parameters of `ScenarioCluster.check_application`."""
+    """The body of `POST /verdict`, with the parameters of `ScenarioCluster.check_application`."""
 
     input: str | list[str]
     output: str | list[str] | None = None
@@ -86,7 +86,7 @@ class DrainRequest(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
 
 
 class ControlApi:
-    """The routes; each method is one."""
+    """The API's routes, with one method per route."""
 
     def __init__(self, cluster: ScenarioCluster, token: str = "", user_faults: Sequence[str] = ()) -> None:
         """`user_faults` lists the only user-defined faults (`file.py:Name`) that a request may name."""
@@ -95,7 +95,7 @@ class ControlApi:
         self._token = token
         self.faults = FaultsUnderWay(cluster)
         self.sending = Sending(cluster.bootstrap_servers)
-        self._committed: deque[tuple[int, int]] = deque(maxlen=1000)  # in all, at each look
+        self._committed: deque[tuple[int, int]] = deque(maxlen=1000)  # (time, total commit index) per sample
         self._application: dict[str, Any] | None = None  # the last verdict, for the page
         routes = [
             *PAGE,
@@ -127,7 +127,7 @@ class ControlApi:
         return guarded
 
     async def _nodes(self) -> list[tuple[dict[str, Any], Sequence[NodeStatus]]]:
-        """Each node as all are told of it, and what it said.  Asked again and again, so what nodes said is not kept."""
+        """Return each node's description and statuses. This is polled, so the recorded statuses are discarded."""
         statuses = await self._cluster.statuses()
         self._cluster.records.statuses.clear()
         return [
@@ -140,7 +140,7 @@ class ControlApi:
         ]
 
     async def _look(self) -> list[dict[str, Any]]:
-        """Each node with its groups, for the page; what they have committed is kept."""
+        """Return each node with its groups for the page, and record their total commit index."""
         nodes = [
             told
             | {
@@ -156,9 +156,9 @@ class ControlApi:
         return nodes
 
     async def keep_rates(self) -> None:
-        """Without end: see to it that a page which is opened later shows the last minute.
+        """Sample the commit rate forever, so that a page opened later shows the last minute.
 
-        With thousands of partitions a look takes long; it is then taken so much more seldom.
+        With thousands of partitions a sample is slow, so the interval grows in proportion.
         """
         pause_s, now = 0.0, asyncio.get_running_loop().time
         while True:
@@ -268,7 +268,7 @@ class ControlApi:
 
 
 def _committed(nodes: Sequence[Mapping[str, Any]]) -> int:
-    """Entries of all groups together."""
+    """Return the sum of all groups' commit indexes."""
     by_group: dict[str, int] = {}
     for group, said in (pair for node in nodes for pair in node["groups"].items()):
         by_group[group] = max(by_group.get(group, 0), said["commit_index"] or 0)
@@ -276,7 +276,7 @@ def _committed(nodes: Sequence[Mapping[str, Any]]) -> int:
 
 
 def describe(cluster: ScenarioCluster, node: int) -> dict[str, Any]:
-    """Its number, where clients reach it, and its process."""
+    """Return a node's number, client addresses and process state."""
     reached = cluster.addresses(node).clients
     addresses = {name: f"http://{address}" if name == "http" else address for name, address in reached.items()}
     state = cluster.node_state(node)

@@ -1,6 +1,6 @@
-"""`seatrial up`: a cluster for as long as somebody wants it, or a command takes, and the API that breaks it.
+"""`seatrial up`: runs a cluster and its control API until interrupted or until a command finishes.
 
-Rule: Ctrl-C and SIGTERM end it, and nothing of it is left (but the directory, where one was given).
+Invariant: Ctrl-C and SIGTERM stop it and leave nothing behind, except a directory that the user specified.
 """
 
 from __future__ import annotations
@@ -39,9 +39,14 @@ STOP_TIMEOUT_S = 6.0
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Asked:
-    """The command's options.  topics: partitions by name.  control: where the API listens.  command: to run on it.
+    """The command's options.
 
-    tls: Kafka clients talk over TLS, with certificates made for this cluster.  users: a file with those who may log in.
+    Attributes:
+        tls: Serve Kafka clients over TLS, with certificates generated for this cluster.
+        users: A file of the users who may log in.
+        topics: The number of partitions of each topic to create.
+        control: The address of the control API.
+        command: A command to run against the cluster.
     """
 
     system: str = "own"
@@ -61,7 +66,7 @@ class Asked:
 
 
 def up_command(asked: Asked) -> int:
-    """Start, print the addresses, wait.  Returns the exit status; raises ValueError for what makes no sense."""
+    """Start the cluster, print its addresses and wait. Return the exit status. Raises ValueError for bad options."""
     for name in asked.user_faults:
         by_name(name)  # report a wrong name before the cluster starts
     try:
@@ -91,7 +96,7 @@ async def _up(asked: Asked) -> int:
 
 
 async def _live(asked: Asked, stopped: asyncio.Event) -> int:
-    """Until `stopped`, or until a node ends by itself.  Returns the exit status."""
+    """Run until `stopped` is set, the command ends or a node exits by itself. Return the exit status."""
     listening = listen(asked.control, asked.token, "--control")
     async with local(
         system=asked.system,
@@ -100,7 +105,7 @@ async def _live(asked: Asked, stopped: asyncio.Event) -> int:
         nodes=asked.nodes,
         options=_options(asked),
         directory=asked.directory,
-        # No images: nobody else would see the files of --directory, and they would be lost with this process.
+        # Disk images are excluded, because their files would be invisible in --directory and lost with this process.
         needs=needed_at_start([need for need in NEEDS if need != "images" and machine_lacks(need) is None]),
         well_known=True,
     ) as cluster:
@@ -135,7 +140,7 @@ async def _live(asked: Asked, stopped: asyncio.Event) -> int:
 
 
 async def _started(asked: Asked, cluster: ScenarioCluster, listening: socket.socket) -> Process | None:
-    """The command, told by its environment where the cluster is.  Raises OSError."""
+    """Start the user's command with the cluster's addresses in its environment. Raises OSError."""
     if not asked.command:
         return None
     control = url_of(listening)
@@ -152,7 +157,7 @@ async def _started(asked: Asked, cluster: ScenarioCluster, listening: socket.soc
 
 
 async def _ended(command: Process | None) -> int:
-    """Its exit status, as a shell has it; it is asked to end where it runs on."""
+    """Stop the command if it is still running, and return its exit status as a shell would."""
     if command is None:
         return 0
     if command.returncode is None:
@@ -175,7 +180,7 @@ def _options(asked: Asked) -> dict[str, str]:
 
 
 def _login(login: KafkaLogin) -> dict[str, str]:
-    """What an application needs to come in, but for the password."""
+    """Return the login settings that an application needs, except the password."""
     told = {
         "ca": login.authority,
         "cert": login.certificate,
@@ -191,7 +196,7 @@ def _servers(nodes: Sequence[Mapping[str, Any]]) -> str:
 
 
 def _told(asked: Asked, cluster: ScenarioCluster, listening: socket.socket) -> str:
-    """What a person needs, or a program."""
+    """Format the cluster's addresses as text or JSON."""
     control = url_of(listening)
     nodes = [describe(cluster, node) for node in cluster.nodes]
     servers, login = _servers(nodes), cluster.bootstrap_servers.login
