@@ -1,17 +1,17 @@
-"""What a fault is: one class, whose fields are its settings and whose one method does it and undoes it.
+"""The fault interface: a class whose fields are its settings and whose `inject` method applies and undoes it.
 
     class Snapshots(Fault):
-        "Have the targets make snapshots for as long as it lasts."
+        "Make the targets take snapshots repeatedly."
         every_s: float = 0.2
 
         async def inject(self, cluster, nodes, rng):
             effect = Effect()
             asking = asyncio.create_task(self.ask(cluster, nodes, effect))
-            yield effect                                 # done before, undone after
+            yield effect                                 # the fault is active here
             asking.cancel()
 
-Rule: what stands after the `yield` always runs, whoever is cancelled; and then the effect says, with evidence, whether
-the fault did anything at all: a green run under a fault that never happened proves nothing.
+Invariant: the code after the `yield` always runs, even on cancellation. The effect then holds evidence of whether the
+fault took effect, because a passing run with a fault that never happened proves nothing.
 """
 
 from __future__ import annotations
@@ -34,30 +34,33 @@ from seatrial.inputs import cancellation, plugins
 from seatrial.inputs.cancellation import to_the_end
 
 LEADER_TIMEOUT_S = 2.0
-BEGIN_TIMEOUT_S = 300.0  # it may have nodes to start, one after the other
-UNDO_TIMEOUT_S = 60.0  # more than anything that undoing waits for by itself
+BEGIN_TIMEOUT_S = 300.0  # a fault may start several nodes in turn
+UNDO_TIMEOUT_S = 60.0  # longer than any wait within an undo
 GIVE_UP_S = 0.25  # how long after a fault that a node may exit for, an exit still counts as caused by it
 
-# Of settings; plans and the control API are held to them.
+# Bounds of settings, which plans and the control API enforce.
 CENTURY_MS = 100 * 365 * 86_400_000  # clocks count nanoseconds in 64 bits
 Delay = Annotated[float, msgspec.Meta(ge=0, le=CENTURY_MS)]
 Period = Annotated[float, msgspec.Meta(gt=0, le=CENTURY_MS)]
 
 
 class NothingToHit(ClusterError):
-    """There is no node of the wanted kind now; nothing was done."""
+    """No node currently matches the target. Nothing was done."""
 
 
 class FaultFailed(ClusterError):
-    """The fault's own code went wrong, which says nothing of the cluster."""
+    """The fault's own code failed, which says nothing about the cluster."""
 
 
 @dataclass(slots=True)
 class Effect:
-    """What a fault did: `counted` by name, and `details` as evidence beside it.  All counts zero: it did nothing.
+    """The evidence of what a fault did.
 
-    `description`: in a few words, in place of the fault's name and its targets.  `bit`: set by a fault that knows
-    otherwise than by counts; None where nobody can know.
+    Attributes:
+        description: A short text that replaces the fault's name and targets.
+        counted: Counts by name. If all are zero, the fault had no effect.
+        details: Further evidence.
+        bit: Whether the fault took effect, if the counts do not show that. None means that it cannot be known.
     """
 
     description: str = ""
@@ -68,7 +71,7 @@ class Effect:
 
 @dataclass(slots=True, kw_only=True)
 class Injection:
-    """A fault that is active.  `evidence`, and `bit` (whether it did anything), are complete once it is undone."""
+    """An active fault. `evidence` and `bit` (whether it took effect) are complete once it is undone."""
 
     description: str
     targets: tuple[int, ...]
@@ -76,7 +79,10 @@ class Injection:
     bit: bool | None = None
 
     def complete(self, effect: Effect | None) -> None:
-        """The fault is undone.  None: it counts nothing, and is done where nothing was raised."""
+        """Record the effect of the undone fault.
+
+        Without an effect, it counts as effective because nothing was raised.
+        """
         self.bit = True
         if effect is not None:
             self.evidence = {**effect.counted, **effect.details}
@@ -84,18 +90,21 @@ class Injection:
 
 
 class Fault(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
-    """Extend it: fields are settings, `inject` does it.  The other attributes say where and when it can strike."""
+    """The base class for faults. A subclass declares its settings as fields and implements `inject`.
 
-    name: ClassVar[str] = ""  # in options, plans and reports; the class's, with hyphens, unless given
-    targets: ClassVar[tuple[Target, ...]] = (Target.LEADER, Target.ONE)  # a plan draws from these evenly
-    nodes_min: ClassVar[int] = 1  # a cluster with fewer cannot suffer it
-    needs: ClassVar[str] = ""  # what the cluster must have for it: a word that `Cluster.lacks` knows
-    takes_out: ClassVar[bool] = True  # whether its targets count as lost to the cluster while it is active
-    over_budget: ClassVar[bool] = False  # it takes out more than a minority, by its nature
-    crash: ClassVar[bool] = False  # it ends processes and does nothing else: many fit into a run
-    by_name: ClassVar[bool] = False  # it takes away what a system may count on: `all` does not mean it
-    may_exit: ClassVar[bool] = False  # a target that ends by itself meanwhile is no finding, and is started again
-    on_us: ClassVar[tuple[int, int] | None] = None  # how long it lasts (least, most), in place of the plan's pace
+    The class attributes below control where and when the fault can be injected.
+    """
+
+    name: ClassVar[str] = ""  # in options, plans and reports; defaults to the hyphenated class name
+    targets: ClassVar[tuple[Target, ...]] = (Target.LEADER, Target.ONE)  # a plan chooses among these uniformly
+    nodes_min: ClassVar[int] = 1  # the minimum cluster size
+    needs: ClassVar[str] = ""  # a required capability, as named in `Cluster.lacks`
+    takes_out: ClassVar[bool] = True  # whether its targets count as unavailable while it is active
+    over_budget: ClassVar[bool] = False  # it inherently takes out more than a minority
+    crash: ClassVar[bool] = False  # it only ends processes, so many fit into a run
+    by_name: ClassVar[bool] = False  # it breaks a reasonable assumption, so `all` excludes it
+    may_exit: ClassVar[bool] = False  # a target's exit during the fault is not a crash, and it is restarted
+    on_us: ClassVar[tuple[int, int] | None] = None  # its (minimum, maximum) duration, overriding the plan's pace
 
     def __init_subclass__(cls, **settings: Any) -> None:
         super().__init_subclass__(**settings)
@@ -104,26 +113,26 @@ class Fault(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
 
     @classmethod
     def draw(cls, rng: Rng) -> dict[str, Any]:
-        """Settings for one fault of a drawn plan."""
+        """Return random settings for one fault of a generated plan."""
         return {}
 
     def unavailable(self, cluster: Cluster) -> str | None:
-        """Why it cannot be done to this cluster; None when it can."""
+        """Return why this cluster does not support the fault, or None."""
         if len(cluster.nodes) < self.nodes_min:
             return f"{self.name} needs at least {self.nodes_min} nodes; the cluster has {len(cluster.nodes)}"
         return cluster.lacks(self.needs) if self.needs else None
 
     def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect | None, None]:
-        """Do it to these nodes, `yield` once, undo it.  Raises ClusterError where that cannot be done."""
+        """Apply the fault to these nodes, `yield` once, and undo it. Raises ClusterError if that is not possible."""
         raise TypeError(f"{type(self).__name__} has no method inject")
 
 
 @asynccontextmanager
 async def injected(fault: Fault, cluster: Cluster, nodes: Sequence[int], rng: Rng) -> AsyncIterator[Injection]:
-    """The fault, from entering to leaving.
+    """Keep the fault active during the block.
 
-    It lives in a task of its own that nobody cancels, so that its undoing runs to the end.  Raises ClusterError,
-    and TimeoutError where its own code does not go on.
+    The fault runs in its own task, which is shielded from cancellation so that the undo completes. Raises ClusterError,
+    or TimeoutError if the fault's code hangs.
     """
     targets = tuple(nodes)
     injection = Injection(description=f"{fault.name} {node_names(targets)}", targets=targets)
@@ -171,7 +180,7 @@ async def injected(fault: Fault, cluster: Cluster, nodes: Sequence[int], rng: Rn
     finally:
         over.set()
         if begun.done():
-            begun.exception()  # seen, also where we were cancelled meanwhile
+            begun.exception()  # retrieve it even after a cancellation
         try:
             if not given_up:
                 await to_the_end(reached(life, "undone", UNDO_TIMEOUT_S + starting_s))
@@ -188,7 +197,7 @@ def _as_told(fault: Fault, error: Exception) -> Exception:
 
 
 async def _start_who_gave_up(cluster: Cluster, exits: dict[int, int]) -> None:
-    """Nodes that ended by themselves since they had so many exits run again, and that is no finding."""
+    """Excuse and restart the nodes that have exited since they had the given numbers of exits."""
     await asyncio.sleep(GIVE_UP_S)
     for node, before in exits.items():
         if cluster.exits_of(node) > before:
@@ -200,7 +209,7 @@ async def _start_who_gave_up(cluster: Cluster, exits: dict[int, int]) -> None:
 async def choose_nodes(
     target: Target | tuple[int, ...], cluster: Cluster, rng: Rng, *, room: int | None = None
 ) -> tuple[int, ...]:
-    """The nodes that the word means now, or those named.  Raises NothingToHit."""
+    """Return the named nodes, or those that the target currently selects. Raises NothingToHit."""
     if isinstance(target, tuple):
         if unknown := sorted(set(target) - set(cluster.nodes)):
             raise NothingToHit(f"there is no node {unknown[0]}; the cluster has {list(cluster.nodes)}")
@@ -219,7 +228,7 @@ async def choose_nodes(
 
 
 def node_names(targets: Sequence[int]) -> str:
-    """ "node 1", "nodes 1 and 3", "nodes 1, 2 and 3"."""
+    """Format node numbers, as in "node 1", "nodes 1 and 3" or "nodes 1, 2 and 3"."""
     names = [str(node) for node in targets]
     if len(names) == 1:
         return f"node {names[0]}"

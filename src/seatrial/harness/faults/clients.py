@@ -1,4 +1,4 @@
-"""Faults of the network between clients and nodes; the nodes reach each other as before."""
+"""Faults of the network between clients and nodes. The links between nodes are not affected."""
 
 from __future__ import annotations
 

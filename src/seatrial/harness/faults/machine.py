@@ -24,7 +24,7 @@ from seatrial.harness.faults.targets import Target
 
 
 class DiskFull(Fault):
-    """Let no write to the targets' disks succeed."""
+    """Fail every write to the targets' disks with ENOSPC."""
 
     needs: ClassVar[str] = "disks"
     may_exit: ClassVar[bool] = True
@@ -38,7 +38,7 @@ class DiskFull(Fault):
 
 
 class SlowDisk(Fault):
-    """Let each sync of the targets' disks take longer."""
+    """Delay each sync of the targets' disks."""
 
     needs: ClassVar[str] = "disks"
     takes_out: ClassVar[bool] = False
@@ -57,7 +57,7 @@ class SlowDisk(Fault):
 
 
 class DiskError(Fault):
-    """Let the next sync of the targets' disks, or the next write (`on`), fail with EIO."""
+    """Fail the next sync, or the next write (`on`), of the targets' disks with EIO."""
 
     needs: ClassVar[str] = "disks"
     may_exit: ClassVar[bool] = True
@@ -76,18 +76,18 @@ class DiskError(Fault):
 
 
 class OnCalls(Fault):
-    """What `DelayCall` and `FailCall` share: which calls they are about."""
+    """The base class of `DelayCall` and `FailCall`, which selects the system calls."""
 
     needs: ClassVar[str] = "calls"
     on: CallKind = "write"
     files: str = "*"
     nth: Annotated[int, msgspec.Meta(ge=1)] = 1
-    times: Annotated[int, msgspec.Meta(ge=0)] = 0  # 0: all
+    times: Annotated[int, msgspec.Meta(ge=0)] = 0  # 0 means all
 
     async def hit(
         self, cluster: Cluster, nodes: tuple[int, ...], does: str, **how: Any
     ) -> AsyncGenerator[Effect, None]:
-        """Do this to the calls."""
+        """Apply the fault to the selected calls."""
         which = f"{self.on} {self.nth}" if self.times == 1 else f"each {self.on}"
         effect = Effect(description=f"{which} of {node_names(nodes)} to {self.files} {does}")
         how |= {"files": self.files, "nth": self.nth, "times": self.times}
@@ -98,7 +98,7 @@ class OnCalls(Fault):
 
 
 class DelayCall(OnCalls):
-    """Let the targets' writes, or syncs (`on`), to files that match wait before they are done, from the nth on."""
+    """Delay the targets' writes or syncs (`on`) to matching files, from the nth call on."""
 
     targets: ClassVar[tuple[Target, ...]] = (Target.LEADER, Target.ONE, Target.ALL)
     takes_out: ClassVar[bool] = False
@@ -113,7 +113,7 @@ class DelayCall(OnCalls):
 
 
 class FailCall(OnCalls):
-    """Let the targets' nth write, or sync (`on`), to files that match fail, and more where `times` says so."""
+    """Fail the targets' nth write or sync (`on`) to matching files, and the following ones up to `times`."""
 
     may_exit: ClassVar[bool] = True
     times: Annotated[int, msgspec.Meta(ge=0)] = 1
@@ -128,7 +128,7 @@ class FailCall(OnCalls):
 
 
 class OpenFiles(Fault):
-    """Let the targets open no more files and connections than they have open now."""
+    """Prevent the targets from opening more files and connections than they have open now."""
 
     needs: ClassVar[str] = "limits"
     may_exit: ClassVar[bool] = True
@@ -143,13 +143,13 @@ class OpenFiles(Fault):
 
 
 class Memory(OpenFiles):
-    """Let the targets have no more memory than they have now."""
+    """Prevent the targets from using more memory than they use now."""
 
     what: ClassVar[Literal["memory", "files"]] = "memory"
 
 
 class StallOutput(Fault):
-    """Let nobody read what the targets write to their output and logs: they wait once a pipe is full."""
+    """Stop reading the targets' output and logs, so that they block once a pipe is full."""
 
     needs: ClassVar[str] = "output"
 
@@ -162,7 +162,7 @@ class StallOutput(Fault):
 
 
 class ClockSkew(Fault):
-    """Set the targets' wall clocks off, and let their clocks run too fast or too slow."""
+    """Offset the targets' wall clocks, and make their clocks run too fast or too slow."""
 
     needs: ClassVar[str] = "clocks"
     takes_out: ClassVar[bool] = False
@@ -188,11 +188,11 @@ class ClockSkew(Fault):
 
 
 class ClockJump(Fault):
-    """Let the targets' wall clocks jump again and again, each time to another offset, ahead or behind."""
+    """Make the targets' wall clocks jump repeatedly to a random offset, forward or backward."""
 
     needs: ClassVar[str] = "clocks"
     takes_out: ClassVar[bool] = False
-    offset_ms: Period = 60_000  # at most
+    offset_ms: Period = 60_000  # the maximum
     every_ms: Period = 200
 
     @classmethod
@@ -229,11 +229,11 @@ class ClockJump(Fault):
 
 
 class PowerFailure(Fault):
-    """Cut the targets' power: what no sync had returned for is lost or torn; start them again when it ends."""
+    """Cut the targets' power, so that unsynced writes are lost or torn, and restart them afterwards."""
 
     needs: ClassVar[str] = "power"
     crash: ClassVar[bool] = True
-    written_back_s: Annotated[float, msgspec.Meta(ge=0)] = WRITTEN_BACK_S  # on real processes
+    written_back_s: Annotated[float, msgspec.Meta(ge=0)] = WRITTEN_BACK_S  # applies to real processes
 
     async def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
         before = {node: cluster.node_state(node).incarnation for node in nodes}
@@ -247,12 +247,12 @@ class PowerFailure(Fault):
 
 
 class Ext4PowerFailure(Fault):
-    """Cut the targets' power on a real ext4: also mapped memory and new names are lost where nobody synced them."""
+    """Cut the targets' power on a real ext4, which also loses unsynced mapped memory and new file names."""
 
     name: ClassVar[str] = "ext4-power-failure"
     needs: ClassVar[str] = "images"
     crash: ClassVar[bool] = True
-    by_name: ClassVar[bool] = True  # so that `all` means the same to root as to anybody
+    by_name: ClassVar[bool] = True  # so that `all` means the same for root as for other users
 
     async def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
         effect = Effect()
@@ -263,7 +263,7 @@ class Ext4PowerFailure(Fault):
 
 
 class BitFlip(Fault):
-    """Kill the targets, flip a bit in one of their files that match, and start them again."""
+    """Kill the targets, flip a bit in one of their matching files, and restart them."""
 
     targets: ClassVar[tuple[Target, ...]] = (Target.ONE,)
     needs: ClassVar[str] = "files"
@@ -286,7 +286,7 @@ class BitFlip(Fault):
             await asyncio.gather(*(self._start(cluster, node, damages.get(node), effect) for node in nodes))
 
     async def _start(self, cluster: Cluster, node: int, damage: Damage | None, effect: Effect) -> None:
-        """A node may refuse a damaged file; it is started again without the damage then."""
+        """Restart a node. If it rejects the damaged file, repair the damage and start it again."""
         try:
             await cluster.start(node)
             await asyncio.sleep(GIVE_UP_S)
@@ -301,6 +301,6 @@ class BitFlip(Fault):
 
 
 class Truncate(BitFlip):
-    """Kill the targets, cut off the end of one of their files that match, and start them again."""
+    """Kill the targets, truncate one of their matching files, and restart them."""
 
     cut: ClassVar[bool] = True

@@ -1,7 +1,7 @@
-"""Faults of single messages: dropped, late, held, repeated or rewritten by the node's own filters, by type and count.
+"""Message-level faults, which the nodes' own filters apply by message type and count.
 
-The evidence is what the filters counted.  Rules are known by name alone; the node refuses one that it does not have,
-and says which there are.
+The evidence is the filters' counters. Rules are passed by name, and a node rejects an unknown one with the list of
+valid names.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.message_filters import FilterFault
 from seatrial.harness.faults.base import Effect, Fault, node_names
 
-# Rules that show within a second or two of ordinary traffic, and the least and most of each one's number.
+# Rules that take effect within a second or two of ordinary traffic, with the range of each rule's value.
 MESSAGE_RULES: Sequence[tuple[str, float, float]] = (
     ("drop-appends", 0, 10),
     ("lose-messages", 0.1, 0.6),
@@ -33,14 +33,14 @@ MESSAGE_RULES: Sequence[tuple[str, float, float]] = (
 
 
 class Messages(Fault):
-    """Drop, delay, hold, repeat or rewrite single Raft messages to or from the targets, by a rule's name and number.
+    """Drop, delay, hold, duplicate or rewrite individual Raft messages of the targets, by a rule and its value.
 
-    `direction`: what the targets send (`out`), what is sent to them (`in`), or both.
+    `direction` selects the messages that the targets send (`out`), those they receive (`in`), or both.
     """
 
     nodes_min: ClassVar[int] = 2
     needs: ClassVar[str] = "messages"
-    on_us: ClassVar[tuple[int, int] | None] = (2_000_000, 3_000_000)  # what these show takes traffic
+    on_us: ClassVar[tuple[int, int] | None] = (2_000_000, 3_000_000)  # the rules need some traffic to take effect
     rule: str = "drop-appends"
     value: float = 0
     direction: Literal["in", "out", "both"] = "both"
@@ -51,7 +51,7 @@ class Messages(Fault):
         return {
             "rule": rule,
             "value": round(rng.uniform(least, most), 3 if most < 2 else 0),
-            # Appends leave leaders, and answers followers: a node need not be either for a group that has traffic.
+            # Only leaders send appends and only followers respond, and the target's role is unknown.
             "direction": "both" if "append" in rule or "commit" in rule else rng.choice(("in", "out", "both")),
         }
 
@@ -59,7 +59,7 @@ class Messages(Fault):
         sides = {"out": ["send"], "in": ["receive"], "both": ["send", "receive"]}[self.direction]
         seed = rng.integer(0, 1 << 30)
         requests = [{"rule": self.rule, "value": self.value, "side": side, "seed": seed} for side in sides]
-        # As far as it matters who can be relied on to be connected, the targets are not.
+        # For the connected majority, the targets count as cut off.
         links = cluster.links_between(*([node] for node in nodes)) if cluster.has_links else ()
         what = {"out": "sent by", "in": "sent to", "both": "from and to"}[self.direction]
         effect = Effect(description=f"{self.rule} {self.value:g} of what is {what} {node_names(nodes)}")

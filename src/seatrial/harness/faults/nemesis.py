@@ -1,10 +1,10 @@
-"""The nemesis: carries out a plan on a real cluster, and leaves the cluster whole.
+"""The nemesis, which executes a fault plan on a cluster and heals the cluster afterwards.
 
-Rule: whatever happens (the plan ends, `stop` is set, we are cancelled, a fault fails), every fault is undone, and at
-the end all nodes are up and all links clean, or DeadlineExceeded says what is not.  Never more nodes are out at once
-than a minority, unless the plan says so.  Faults that name the same node begin in their order; where one of them is
-late, the next one is as late.
-Knows nothing of workloads and verdicts.
+Invariants:
+- However the plan ends (completion, `stop`, cancellation or a failed fault), every fault is undone. All nodes are then
+  up and all links healthy, or DeadlineExceeded reports what is not.
+- At most a minority of the nodes is out at once, unless the plan allows more.
+- Faults that name the same node start in their planned order. If one is late, the next is delayed as much.
 """
 
 from __future__ import annotations
@@ -27,13 +27,13 @@ from seatrial.history import FaultEvent
 from seatrial.inputs.cancellation import to_the_end
 
 HEAL_TIMEOUT_S = 30.0
-# How long a fault waits for those before it to be healed: on a slow machine a plan is late rather than thinned out.
+# How long a fault waits for earlier ones to heal. On a slow host, a plan runs late instead of skipping faults.
 PATIENCE_S = 15.0
-# What is left of the plan's calm, at least, between one fault's heal and the next that had to wait for it.
+# The minimum pause between one fault's heal and the next fault that had to wait for it.
 CALM_S = 0.3
 POLL_S = 0.01
-AGAIN_S = 0.2  # before a fault that could not begin is tried again
-CHANCES = 3  # more of them, on other nodes, for a kind that was injected and never left evidence that it bit
+AGAIN_S = 0.2  # retry interval for a fault that could not start
+CHANCES = 3  # extra attempts for a kind that was injected but never took effect
 
 
 async def run_plan(
@@ -47,12 +47,17 @@ async def run_plan(
     heal_timeout: float = HEAL_TIMEOUT_S,
     patience: float = PATIENCE_S,
 ) -> None:
-    """Carry out every fault of the plan at its time; return when all are healed and the cluster is whole.
+    """Execute every fault of the plan at its time, and return when the cluster is healed.
 
-    `now_ns`: nanoseconds since the run began, the clock of the plan and of the events.  `stop`: end early.
-    `patience`: how many seconds a fault waits for those before it to be healed, before it is skipped.
-    Raises ValueError, before anything is done, for a setting that a fault does not have, and DeadlineExceeded when the
-    cluster is not whole `heal_timeout` seconds, plus the driver's `start_timeout`, after the last fault.
+    Args:
+        now_ns: Returns the nanoseconds since the run began, the clock of the plan and the events.
+        stop: Ends the plan early when it is set.
+        patience: The seconds that a fault waits for earlier ones to heal before it is skipped.
+
+    Raises:
+        ValueError: A fault has an unknown setting. Nothing was injected.
+        DeadlineExceeded: The cluster was not healed within `heal_timeout` seconds, plus the driver's `start_timeout`,
+            after the last fault.
     """
     heal_timeout += cluster.driver.start_timeout or 0
     nemesis = _Nemesis(cluster, emit, now_ns, rng, stop or asyncio.Event(), patience)
@@ -61,7 +66,7 @@ async def run_plan(
     try:
         await asyncio.gather(*tasks)
         for _ in range(CHANCES):
-            # One after the other: what showed nothing in a crowd of faults may show something alone.
+            # Retry them one at a time, because a fault that had no effect among others may have one alone.
             for planned in nemesis.missed(plan):
                 tasks.append(asyncio.ensure_future(nemesis.carry_out(len(tasks), planned, planned.build())))
                 await tasks[-1]
@@ -78,15 +83,15 @@ async def _finish(tasks: Sequence[asyncio.Future[None]], cluster: Cluster, timeo
 
 
 class _Stopped(Exception):
-    """The run is over before the fault could begin."""
+    """The run ended before the fault could start."""
 
 
 class _Never(NothingToHit):
-    """This fault cannot be done to this cluster, however long it waits."""
+    """This fault cannot be injected into this cluster, however long it waits."""
 
 
 class _Nemesis:
-    """One run of a plan: who is out at this time, and the events."""
+    """One execution of a plan. It tracks which nodes are out and emits the events."""
 
     def __init__(
         self,
@@ -103,16 +108,16 @@ class _Nemesis:
         self._rng = rng
         self._stop = stop
         self._patience_s = patience_s
-        self._out: dict[int, tuple[int, ...]] = {}  # fault number -> nodes that it takes out, healing included
-        self._aiming = asyncio.Lock()  # two faults must not share the same room; it is given in order of arrival
+        self._out: dict[int, tuple[int, ...]] = {}  # fault number -> the nodes that it takes out, until healed
+        self._aiming = asyncio.Lock()  # allocates the budget to one fault at a time, in arrival order
         self._overlapped: set[int] = set()  # The faults that took out a node together with another fault.
         self._healed_ns = 0
-        self._planned_end_ns: dict[int, int] = {}  # of the faults by number
-        self._bit: dict[str, bool] = {}  # by kind of those that were injected
-        self._late_ns: dict[int, asyncio.Future[int]] = {}  # by node: how late the last fault that names it began
+        self._planned_end_ns: dict[int, int] = {}  # by fault number
+        self._bit: dict[str, bool] = {}  # by injected kind: whether any took effect
+        self._late_ns: dict[int, asyncio.Future[int]] = {}  # by node: the delay of the last fault that names it
 
     def missed(self, plan: FaultPlan) -> list[PlannedFault]:
-        """One of each kind that never bit, to be done now; not of those whose nodes the plan names."""
+        """Return a retry of each kind that never took effect, except faults for which the plan names nodes."""
         now_us = self._now_ns() // 1000
         found = {
             planned.kind: replace(planned, at_us=now_us)
@@ -122,7 +127,7 @@ class _Nemesis:
         return [] if self._stop.is_set() else list(found.values())
 
     async def carry_out(self, number: int, planned: PlannedFault, fault: Fault) -> None:
-        """Wait for its time, aim, inject, wait, heal; one `skip` event, or an `inject` and a `heal`."""
+        """Execute one fault at its time. This emits a `skip` event, or an `inject` and a `heal`."""
         named = () if isinstance(planned.target, str) else planned.target
         before = [self._late_ns[node] for node in named if node in self._late_ns]
         late_ns: asyncio.Future[int] = asyncio.get_running_loop().create_future()
@@ -136,10 +141,10 @@ class _Nemesis:
                 late_ns.set_result(0)
 
     async def _try(self, number: int, planned: PlannedFault, fault: Fault, late_ns: asyncio.Future[int]) -> None:
-        """Until it has been done or skipped.  late_ns: told when it begins."""
+        """Retry the fault until it is executed or skipped. `late_ns` receives its delay when it starts."""
         rng = self._rng.child(f"fault/{number}")
         deadline_ns = self._now_ns() + int(self._patience_s * 1e9)
-        skipped: dict[str, Any] | None = None  # why its last try failed
+        skipped: dict[str, Any] | None = None  # why its last attempt failed
         while not self._stop.is_set():
             targets: tuple[int, ...] = ()
             try:
@@ -155,7 +160,7 @@ class _Nemesis:
             except ClusterError as error:
                 what = f"{fault.name} {targets}" if targets else fault.name
                 skipped = {"description": what, "targets": targets, "reason": str(error)}
-                # A node that is just coming back cannot always be hit, and there will be a leader again.
+                # Retry, because a restarting node or a missing leader is temporary.
                 if isinstance(error, (_Never, FaultFailed)) or self._now_ns() >= deadline_ns:
                     break
             finally:
@@ -173,7 +178,7 @@ class _Nemesis:
         rng: Rng,
         late_ns: asyncio.Future[int],
     ) -> None:
-        """Do it, wait, undo it.  Raises ClusterError where it could not begin."""
+        """Inject the fault, wait and undo it. Raises ClusterError if it could not start."""
         injection: Injection | None = None
         reason: str | None = None
         halt: dict[str, Any] = {}
@@ -225,12 +230,12 @@ class _Nemesis:
     async def _choose(
         self, number: int, planned: PlannedFault, fault: Fault, rng: Rng, deadline_ns: int
     ) -> tuple[int, ...]:
-        """Choose targets within the budget, waiting a while for room.  Raises NothingToHit with the reason."""
+        """Choose targets within the budget, waiting for it if necessary. Raises NothingToHit with the reason."""
         if not fault.takes_out or planned.over_budget:
             if fault.takes_out:
                 await self._others_healed(planned)
             targets = await choose_nodes(planned.target, self._cluster, rng)
-            # What a node suffers that is out shows nothing; whoever names nodes means them as they are.
+            # A fault on a node that is already out has no effect. Explicitly named nodes are used regardless.
             while isinstance(planned.target, str) and not fault.takes_out and self._lost().issuperset(targets):
                 if self._stop.is_set():
                     raise _Stopped
@@ -244,7 +249,7 @@ class _Nemesis:
                 room = await self._room(needed, deadline_ns)
                 targets = await choose_nodes(planned.target, self._cluster, rng, room=room)
                 if self._hit().intersection(targets) and self._now_ns() < deadline_ns:
-                    # Each would undo what the other does: a node that one has started again would die of the other.
+                    # The faults would undo each other, for example by killing a node that the other has restarted.
                     if self._stop.is_set():
                         raise _Stopped
                     await asyncio.sleep(POLL_S)
@@ -266,8 +271,10 @@ class _Nemesis:
         return targets
 
     async def _others_healed(self, planned: PlannedFault) -> None:
-        """Wait a while for those that should be over: a node that comes back would be hit in that.  One that names its
-        nodes overlaps with others as it is written, however late they are.  Raises _Stopped."""
+        """Wait for the faults that should already be over, so that a recovering node is not hit. Raises _Stopped.
+
+        A fault that names its nodes overlaps with others exactly as planned, however late they are.
+        """
         deadline_ns = self._now_ns() + int(self._patience_s * 1e9)
         while self._now_ns() < deadline_ns:
             over_by_ns = self._now_ns() if isinstance(planned.target, str) else planned.at_us * 1000
@@ -278,7 +285,7 @@ class _Nemesis:
             await asyncio.sleep(POLL_S)
 
     async def _room(self, needed: int, deadline_ns: int) -> int:
-        """How many more nodes may go out, once that is enough and has been calm.  Raises NothingToHit, _Stopped."""
+        """Wait for enough budget and a calm period, and return the budget. Raises NothingToHit or _Stopped."""
         budget = budget_of(len(self._cluster.nodes))
         while (room := budget - len(self._lost())) < needed or self._now_ns() < self._healed_ns + int(CALM_S * 1e9):
             if self._stop.is_set():
@@ -289,7 +296,7 @@ class _Nemesis:
         return room
 
     def _lost(self) -> set[int]:
-        """Nodes that are out: hit by a fault that is not healed yet, or not running for another reason."""
+        """Return the nodes that are out, because of an unhealed fault or because they are not running."""
         return self._hit() | (set(self._cluster.nodes) - set(self._cluster.running()))
 
     def _hit(self) -> set[int]:

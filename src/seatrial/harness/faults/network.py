@@ -1,7 +1,7 @@
-"""Faults of the network between nodes: cut, slowed, dropped, reset.
+"""Faults of the network between nodes: partitions, delays, drops and resets.
 
-Rule: only links between nodes are touched, never those of clients; undoing delivers what a cut had kept.  The evidence
-is what the proxies counted: bytes held, delayed or dropped, connections closed or reset.
+Only links between nodes are affected, never those of clients. Undoing a cut delivers the data that it held. The
+evidence is the proxies' counters of held, delayed and dropped bytes and of closed and reset connections.
 """
 
 from __future__ import annotations
@@ -29,13 +29,13 @@ _Percent = Annotated[float, msgspec.Meta(ge=0, le=100)]
 
 
 class NetworkFault(Fault):
-    """What all faults of links share; a subclass says what it does to which links."""
+    """The base class of link faults. A subclass defines what it does to which links."""
 
     nodes_min: ClassVar[int] = 2
     needs: ClassVar[str] = "links"
 
     def begin(self, cluster: Cluster, rng: Rng, targets: tuple[int, ...]) -> tuple[str, LinkContext]:
-        """What it is, in words, and the context in which it is so."""
+        """Return the fault's description and the context that applies it."""
         raise NotImplementedError
 
     async def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
@@ -48,7 +48,7 @@ class NetworkFault(Fault):
 
 
 class Cut(NetworkFault):
-    """What all cuts share: the bytes are kept and delivered at the end (`hold`), or connections are reset (`reset`)."""
+    """The base class of cuts, which either hold bytes and deliver them afterwards (`hold`) or reset connections."""
 
     mode: CutMode = "hold"
 
@@ -58,7 +58,7 @@ class Cut(NetworkFault):
 
 
 class Partition(Cut):
-    """Split the cluster in two: the targets on one side, everyone else on the other."""
+    """Split the cluster in two, with the targets on one side and all other nodes on the other."""
 
     targets: ClassVar[tuple[Target, ...]] = SIDES
 
@@ -68,7 +68,7 @@ class Partition(Cut):
 
 
 class Isolate(Cut):
-    """Cut each target off from every other node, both ways."""
+    """Cut each target off from every other node in both directions."""
 
     def begin(self, cluster: Cluster, rng: Rng, targets: tuple[int, ...]) -> tuple[str, LinkContext]:
         links = cluster.links_between(*([node] for node in targets))
@@ -76,7 +76,7 @@ class Isolate(Cut):
 
 
 class OneWayCut(Cut):
-    """Cut one direction: the targets are heard by nobody (`out`), or hear nobody (`in`)."""
+    """Cut one direction: the targets' outgoing traffic (`out`) or their incoming traffic (`in`)."""
 
     name: ClassVar[str] = "cut"
     direction: Literal["out", "in"] = "out"
@@ -111,7 +111,7 @@ class Latency(NetworkFault):
 
 
 class Bandwidth(NetworkFault):
-    """Let only so many kilobytes a second through each link of the targets."""
+    """Limit each link of the targets to a rate in kilobytes per second."""
 
     takes_out: ClassVar[bool] = False
     kilobytes_per_second: Annotated[int, msgspec.Meta(ge=0)] = 64
@@ -126,7 +126,7 @@ class Bandwidth(NetworkFault):
 
 
 class PacketLoss(NetworkFault):
-    """Lose some of the packets between the targets and the other nodes, TCP's and all others."""
+    """Drop a percentage of the packets between the targets and the other nodes, of any protocol."""
 
     takes_out: ClassVar[bool] = False
     needs: ClassVar[str] = "packets"
@@ -142,7 +142,7 @@ class PacketLoss(NetworkFault):
 
 
 class PacketDuplication(NetworkFault):
-    """Deliver some of the packets between the targets and the other nodes twice."""
+    """Duplicate a percentage of the packets between the targets and the other nodes."""
 
     takes_out: ClassVar[bool] = False
     needs: ClassVar[str] = "packets"
@@ -158,7 +158,7 @@ class PacketDuplication(NetworkFault):
 
 
 class BlackHole(NetworkFault):
-    """Let everything between the targets and the others vanish; the connections look alive, and close at the end."""
+    """Drop all traffic between the targets and the other nodes; connections look alive and close at the end."""
 
     name: ClassVar[str] = "timeout"
     targets: ClassVar[tuple[Target, ...]] = SIDES
@@ -168,7 +168,7 @@ class BlackHole(NetworkFault):
 
 
 class ResetConnections(NetworkFault):
-    """Break every connection between the targets and the other nodes with an RST, and each new one until it ends."""
+    """Reset every existing and new connection between the targets and the other nodes with an RST."""
 
     name: ClassVar[str] = "reset"
     on_us: ClassVar[tuple[int, int] | None] = (50_000, 200_000)
@@ -178,7 +178,7 @@ class ResetConnections(NetworkFault):
 
 
 class Flapping(NetworkFault):
-    """Cut the targets off and let them back, again and again: half of each period they are cut off."""
+    """Repeatedly cut the targets off and reconnect them, each for half of the period."""
 
     targets: ClassVar[tuple[Target, ...]] = SIDES
     period_ms: Annotated[int, msgspec.Meta(gt=0, le=CENTURY_MS)] = 200
@@ -192,10 +192,10 @@ class Flapping(NetworkFault):
 
     @asynccontextmanager
     async def _flapping(self, cluster: Cluster, targets: tuple[int, ...]) -> AsyncIterator[LinkFault]:
-        """Flap in the background; the evidence of all cuts together."""
+        """Flap in the background, and collect the evidence of all cuts."""
         total = LinkFault("hold", cluster.links_between(targets))
         cuts: list[LinkFault] = []
-        # Cut for the whole time, as far as it matters who can be relied on to be connected.
+        # For the connected majority, the links count as cut the whole time.
         cluster.links.cuts.add(total.links)
         flapping = asyncio.ensure_future(self._flap(cluster, targets, cuts))
         try:
@@ -207,7 +207,7 @@ class Flapping(NetworkFault):
             total.observed = all(cut.observed for cut in cuts)
             total.evidence = dict(sum((Counter(cut.evidence) for cut in cuts), Counter({"cuts": len(cuts)})))
         if not flapping.cancelled():
-            flapping.result()  # it ended by itself: raise why
+            flapping.result()  # it failed, so raise its error
 
     async def _flap(self, cluster: Cluster, targets: Sequence[int], cuts: list[LinkFault]) -> None:
         half_period_s = self.period_ms / 2000
@@ -219,7 +219,7 @@ class Flapping(NetworkFault):
 
 
 class Bridge(Cut):
-    """Split the cluster in two sides that both still reach one node, the bridge."""
+    """Split the cluster into two sides that both still reach one node, the bridge."""
 
     nodes_min: ClassVar[int] = 3
     targets: ClassVar[tuple[Target, ...]] = (Target.HALF,)
@@ -233,7 +233,7 @@ class Bridge(Cut):
 
 
 class MajoritiesRing(Cut):
-    """Let every node reach a majority, and no two of them the same one: each talks to its neighbours in a ring."""
+    """Let every node reach a different majority, by connecting each only to its neighbors in a ring."""
 
     nodes_min: ClassVar[int] = 4
     targets: ClassVar[tuple[Target, ...]] = (Target.ALL,)
@@ -247,12 +247,12 @@ class MajoritiesRing(Cut):
 
 
 def links_touching(cluster: Cluster, targets: Sequence[int]) -> tuple[Link, ...]:
-    """Every directed link that begins or ends at a target, those between targets included."""
+    """Return every directed link that starts or ends at a target, including those between targets."""
     return tuple(link for link in cluster.all_links() if link[0] in targets or link[1] in targets)
 
 
 def links_across_ring(ring: Sequence[int]) -> tuple[Link, ...]:
-    """The links to cut so that each node reaches only itself and its nearest, as few as make a majority."""
+    """Return the links to cut so that each node reaches only as many of its neighbors as it needs for a majority."""
     count = len(ring)
     reach = (count // 2 + 1) // 2
     at = {node: place for place, node in enumerate(ring)}

@@ -1,9 +1,9 @@
-"""Plans: when which fault strikes, as data made from a seed.
+"""Fault plans, which schedule faults as data generated from a seed.
 
-A plan names kinds, target words and settings; which nodes they hit is decided when they strike, from the stream of the
-fault's own number, so that leaving one fault out moves no other.
+A plan lists kinds, targets and settings. The actual nodes are chosen at injection time from a random stream per fault
+number, so that omitting one fault does not change the others. A plan can be written as JSON or TOML and read back.
 
-Rule: the same kinds, nodes, duration and seed give the same plan; a plan can be written as JSON or TOML and read back.
+Invariant: the same kinds, nodes, duration and seed give the same plan.
 """
 
 from __future__ import annotations
@@ -28,10 +28,12 @@ SECOND_US = 1_000_000
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PlannedFault:
-    """One fault of a plan.  Times in microseconds since the run began; `settings` are the fault's fields; `target` is a
-    word, or the nodes themselves.
+    """One fault of a plan. Times are in microseconds since the run began.
 
-    `over_budget`: it may take out more nodes than a minority, because it was asked for by name.
+    Attributes:
+        target: A target name, or the nodes themselves.
+        settings: The values of the fault's fields.
+        over_budget: It may take out more than a minority, because that was explicitly requested.
     """
 
     at_us: int
@@ -46,12 +48,12 @@ class PlannedFault:
             object.__setattr__(self, "kind", fault_name(self.kind))
 
     def build(self) -> Fault:
-        """The fault that is meant.  Raises ValueError."""
+        """Return the fault object. Raises ValueError."""
         return build_fault(self.kind, self.settings)
 
 
 def build_fault(kind: str, settings: Mapping[str, Any]) -> Fault:
-    """The fault of this name.  Raises ValueError for a setting that it does not have, or of another type."""
+    """Create a fault by name. Raises ValueError for an unknown setting or one of the wrong type."""
     fault = by_name(kind)
     for name in settings:
         if name not in fault.__struct_fields__:
@@ -64,19 +66,19 @@ def build_fault(kind: str, settings: Mapping[str, Any]) -> Fault:
 
 @dataclass(frozen=True, slots=True)
 class FaultPlan:
-    """Faults in the order in which they strike."""
+    """Faults in the order of their injection."""
 
     faults: tuple[PlannedFault, ...] = ()
 
     def to_data(self) -> list[dict[str, Any]]:
-        """Lists, dicts, strings, numbers and booleans, for JSON or TOML."""
+        """Return the plan as plain data for JSON or TOML."""
         return [
             {**asdict(fault), "target": _written(fault.target), "settings": dict(fault.settings)}
             for fault in self.faults
         ]
 
     def require_nodes(self, count: int) -> None:
-        """Raises ValueError where a fault names another node than 1 to `count`."""
+        """Raise ValueError if a fault names a node outside 1 to `count`."""
         for fault in self.faults:
             for node in () if isinstance(fault.target, str) else fault.target:
                 if not 1 <= node <= count:
@@ -84,7 +86,7 @@ class FaultPlan:
 
     @classmethod
     def from_data(cls, data: Iterable[Mapping[str, Any]]) -> Self:
-        """Read a plan back.  Raises ValueError that names the fault and what is wrong with it."""
+        """Parse a plan. Raises ValueError that names the fault and its problem."""
         faults = [_read(number, raw) for number, raw in enumerate(data)]
         return cls(tuple(sorted(faults, key=lambda fault: fault.at_us)))
 
@@ -113,26 +115,26 @@ class Pace:
 
 
 STEADY = Pace(on_us=(1_200_000, 1_800_000), calm_us=(600_000, 1_000_000))
-# Crashes alone, about one a second: what it takes to hit a bug between two writes to a disk.
+# The pace for crashes only, about one per second, which is needed to hit a bug between two disk writes.
 RAPID = Pace(on_us=(200_000, 500_000), calm_us=(500_000, 800_000))
 FIRST_AT_US = (500_000, 1_000_000)
 LONG_FIRST_KINDS_MAX = 4  # with at most this many kinds, the first outage of each kind is a long one
-QUICKEST = 40  # percent of a pace's times: what is shorter hardly shows
+QUICKEST = 40  # the minimum percentage of a pace's times; shorter faults rarely have an effect
 
 
 @dataclass(frozen=True, slots=True)
 class Choice:
-    """A kind, and the target it was asked to have (None: one of its own)."""
+    """A fault kind and its requested target. None lets the fault choose."""
 
     kind: str
     target: Target | None = None
 
 
-ALL_KINDS, NO_KINDS = "all", "none"  # said instead of a list of kinds
+ALL_KINDS, NO_KINDS = "all", "none"  # accepted in place of a list of kinds
 
 
 def every_kind(*, nodes: int, has: Collection[str]) -> tuple[str, ...]:
-    """The kinds that a cluster of so many nodes can suffer and has to stand.  has: those of the needs that it meets."""
+    """Return the kinds that a cluster of this size supports and must tolerate. `has` lists its capabilities."""
     return tuple(
         name
         for name, fault in FAULTS.items()
@@ -141,7 +143,7 @@ def every_kind(*, nodes: int, has: Collection[str]) -> tuple[str, ...]:
 
 
 def parse_kinds(text: str) -> tuple[Choice, ...]:
-    """Read "partition,kill:leader,mine.py:Snapshots".  Raises ValueError that says what there is to choose from."""
+    """Parse a list such as "partition,kill:leader,mine.py:Snapshots". Raises ValueError with the valid choices."""
     choices = []
     for word in filter(None, (part.strip() for part in text.split(","))):
         kind, _, target = word.partition(":")
@@ -161,7 +163,7 @@ def wide_pace(shortest_s: float, longest_s: float) -> Pace:
 
 
 def pace_of(choices: Sequence[Choice]) -> Pace:
-    """Rapid where all there is are crashes, else steady."""
+    """Return RAPID if all choices are crashes, and STEADY otherwise."""
     return RAPID if choices and all(by_name(choice.kind).crash for choice in choices) else STEADY
 
 
@@ -175,13 +177,14 @@ def generate(
     tells_leader: bool = True,
     may_quicken: bool = True,
 ) -> FaultPlan:
-    """A plan for a run of this length: one fault after the other, every kind about equally often, in shuffled order.
+    """Generate a plan of sequential faults, with every kind about equally often and in shuffled order.
 
-    While one lasts that leaves its nodes at work (slow, or with a wrong clock), a node crashes, if crashes were asked
-    for: who acknowledges too early is seen where writes take long, and many bugs take two faults.  The last fault ends
-    before the run does.  Where a kind would have no place, faults come and go more quickly (`QUICKEST`).
-    tells_leader: whether anybody can say who leads.  Raises ValueError for a kind that needs more nodes than there are,
-    and for a target that needs a leader to be known where it is not.
+    If crashes were requested, a node also crashes during each fault that leaves its targets working, such as a slow
+    disk or a skewed clock. Slow writes expose early acknowledgements, and many bugs need two faults. The last fault
+    ends before the run does. If a kind would not fit, the pace is increased, down to `QUICKEST`.
+
+    `tells_leader` says whether the system reports its leader. Raises ValueError for a kind that needs more nodes, or
+    for a target that needs a leader if the system reports none.
     """
     for choice in choices:
         if choice.target in NEED_LEADER and not tells_leader:
@@ -203,7 +206,7 @@ def generate(
         plan = _generate(choices, crashes, nodes, duration_us, seed, pace.quickened(percent / 100), tells_leader)
         if kinds <= {fault.kind for fault in plan.faults}:
             return plan
-    # The crashes meanwhile take time too, and a place for every kind comes first.
+    # Overlapping crashes take time too, and fitting every kind has priority.
     plain = _generate(choices, (), nodes, duration_us, seed, pace.quickened(QUICKEST / 100), tells_leader)
     return plain if kinds <= {fault.kind for fault in plain.faults} else plan
 
@@ -285,7 +288,7 @@ def _plan_one(choice: Choice, at_us: int, pace: Pace, rng: Rng, tells_leader: bo
     )
 
 
-PLANNED_KEYS = ("at_us", "duration_us", "kind", "target", "settings", "over_budget")  # of a plan's file; four needed
+PLANNED_KEYS = ("at_us", "duration_us", "kind", "target", "settings", "over_budget")  # the first four are required
 
 
 def _read(number: int, raw: Mapping[str, Any]) -> PlannedFault:

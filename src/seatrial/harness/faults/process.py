@@ -1,7 +1,8 @@
-"""Faults of processes: killed, ended politely, frozen, restarted.
+"""Process faults: kill, terminate, pause and restart.
 
-Rule: a fault leaves every node that it hit running again.  The evidence is what the operating system says: the exit
-status of the old process and the id of the new one, or the state of the frozen one.
+The evidence comes from the operating system: the old process's exit status and the new pid, or the stopped state.
+
+Invariant: every node that a fault affected is running again afterwards.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ ALONE_MS = (1_000, 3_000)
 
 
 class Kill(Fault):
-    """Kill nodes without warning (SIGKILL), and start them again when it ends."""
+    """Kill nodes with SIGKILL, and restart them afterwards."""
 
     crash: ClassVar[bool] = True
 
@@ -36,11 +37,11 @@ class Kill(Fault):
         return await cluster.kill(node)
 
     def proves(self, report: ExitReport) -> bool:
-        """Whether this exit is what the fault wanted."""
+        """Return whether this exit shows that the fault took effect."""
         return report.exit_status == -signal.SIGKILL
 
     async def come_back(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> list[ExitReport]:
-        """What happens before those that are down are all started; gives the exits that it caused."""
+        """Run any steps that precede the restart of all stopped nodes, and return the exits that they caused."""
         return []
 
     async def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
@@ -62,10 +63,10 @@ class Kill(Fault):
 
 
 class KillAll(Kill):
-    """Kill every node at once, and start them again when it ends; what they wrote is kept, as no power failure does.
+    """Kill every node at once, and restart them afterwards; unlike in a power failure, all writes are kept.
 
-    in_turns: a majority comes back first and goes on alone, until its leader is killed as the others come back: what
-    was acknowledged meanwhile has to be kept by nodes of which most were not there.
+    With `in_turns`, a majority restarts first and runs alone. Its leader is then killed as the others return, so the
+    writes acknowledged meanwhile must survive among nodes that mostly missed them.
     """
 
     in_turns: bool = False
@@ -91,7 +92,7 @@ class KillAll(Kill):
 
 
 class Terminate(Kill):
-    """End nodes politely (SIGTERM), and start them again when it ends."""
+    """Stop nodes gracefully with SIGTERM, and restart them afterwards."""
 
     crash: ClassVar[bool] = False
 
@@ -103,13 +104,13 @@ class Terminate(Kill):
 
 
 class Restart(Terminate):
-    """End nodes politely and start them again at once, as a rolling upgrade does."""
+    """Stop nodes gracefully and restart them immediately, as in a rolling upgrade."""
 
     on_us: ClassVar[tuple[int, int] | None] = (0, 0)
 
 
 class Pause(Fault):
-    """Freeze nodes (SIGSTOP) with their connections open and their clocks running on, and thaw them when it ends."""
+    """Freeze nodes with SIGSTOP while their connections stay open and their clocks advance, then resume them."""
 
     async def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
         effect = Effect()
@@ -118,7 +119,7 @@ class Pause(Fault):
             await asyncio.gather(*(cluster.pause(node) for node in nodes))
             yield effect
         finally:
-            # Read at the last moment: it was frozen for all of the time, not only at first.
+            # Read the state at the end, to show that the process stayed stopped throughout.
             states = {str(node): cluster.process_state(node) for node in nodes}
             paused = [node for node in nodes if cluster.node_state(node).state == "paused"]
             await asyncio.gather(*(cluster.resume(node) for node in paused))
@@ -128,7 +129,7 @@ class Pause(Fault):
 
 
 class Cpu(Fault):
-    """Let the targets run for a share of the time only: in each period they are stopped, and continued."""
+    """Limit the targets to a share of the CPU time by stopping and continuing them in each period."""
 
     share: Annotated[float, msgspec.Meta(gt=0, lt=1)] = 0.2
     period_ms: Period = 100
@@ -149,13 +150,13 @@ class Cpu(Fault):
 
     async def _take_turns(self, cluster: Cluster, node: int, over: asyncio.Event, effect: Effect) -> None:
         now = asyncio.get_running_loop().time
-        # It has to stop for so long: at once, or a short fault of a long period would do nothing.  What a busy harness
-        # did too late is made up for in the next turn.
+        # The time that the node must still be stopped. It stops first, or a short fault with a long period would do
+        # nothing. Delays of a busy harness are made up in the next period.
         owed_s = (1 - self.share) * self.period_ms / 1000
         while not over.is_set():
             if owed_s > 0 and cluster.node_state(node).state == "running":
                 stopped = now()
-                with contextlib.suppress(ClusterError):  # another fault has killed it at this moment
+                with contextlib.suppress(ClusterError):  # another fault has just killed it
                     await cluster.pause(node)
                     await _wait(over, owed_s)
                     if cluster.node_state(node).state == "paused":
@@ -168,7 +169,7 @@ class Cpu(Fault):
 
 
 async def _leader(cluster: Cluster, among: Sequence[int]) -> int | None:
-    """None where nobody says who leads, or nobody does: that may take more nodes, or be a finding of its own."""
+    """Return the leader, or None if there is none or the system reports none. That may itself be a finding."""
     if not cluster.driver.tells_leader:
         return None
     try:
@@ -183,7 +184,7 @@ async def _wait(over: asyncio.Event, seconds: float) -> None:
 
 
 def _replaced(cluster: Cluster, report: ExitReport) -> dict[str, Any]:
-    """Old and new process of a node that was ended."""
+    """Describe the old and the new process of a restarted node."""
     return {
         "node": report.node,
         "pid": report.pid,
@@ -193,6 +194,6 @@ def _replaced(cluster: Cluster, report: ExitReport) -> dict[str, Any]:
 
 
 async def start_again(cluster: Cluster, targets: Sequence[int]) -> None:
-    """Start those of the nodes that are down, at once: some take requests only when a majority is there."""
+    """Start all stopped targets concurrently, because some systems are only ready once a majority is up."""
     down = [node for node in targets if cluster.node_state(node).state == "down"]
     await asyncio.gather(*(cluster.start(node) for node in down))

@@ -1,4 +1,4 @@
-"""The faults there are, by name: built in, or brought by a user as `file.py:Name`."""
+"""The registry of faults: the built-in ones by name, and a user's as `file.py:Name`."""
 
 from __future__ import annotations
 
@@ -74,7 +74,7 @@ def names() -> tuple[str, ...]:
 
 
 def by_name(name: str) -> type[Fault]:
-    """The fault's class.  Raises ValueError that says what there is."""
+    """Return a fault's class. Raises ValueError with the valid names."""
     if isinstance(name, str) and fault_name(name) in FAULTS:
         return FAULTS[fault_name(name)]
     if not isinstance(name, str) or not plugins.is_reference(name):
@@ -86,7 +86,7 @@ def by_name(name: str) -> type[Fault]:
 
 
 def entries() -> tuple[FaultEntry, ...]:
-    """Every built-in fault, for people."""
+    """Return an entry for every built-in fault."""
     return tuple(
         FaultEntry(
             name=name,

@@ -1,7 +1,6 @@
-"""Which nodes a fault hits: a word, a view of the cluster and a stream of randomness give node ids.  PURE.
+"""Selects the nodes that a fault affects from a target name, a view of the cluster and a random stream.
 
-Rule: the same word, view and stream give the same nodes; only nodes that run are hit.
-Knows nothing of faults.
+Invariant: the same inputs give the same nodes, and only running nodes are selected.
 """
 
 from __future__ import annotations
@@ -14,7 +13,7 @@ from seatrial.harness.cluster.status import majority_of
 
 
 class Target(StrEnum):
-    """Words for "which nodes"."""
+    """The names by which a fault's nodes are selected."""
 
     ONE = "one"  # any node
     LEADER = "leader"
@@ -25,16 +24,16 @@ class Target(StrEnum):
     ALL = "all"
 
 
-# Targets that leave no majority untouched; a plan has them only where they were asked for by name.
+# Targets that leave no majority unaffected. A plan uses them only if they were explicitly requested.
 LEAVE_NO_MAJORITY = frozenset({Target.FOLLOWERS, Target.MAJORITY, Target.ALL})
 NEED_LEADER = frozenset({Target.LEADER, Target.FOLLOWERS})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class View:
-    """What is known when a target is chosen: all nodes, those that run, who leads (None: nobody knows).
+    """The cluster state from which targets are chosen. `leader` is None if unknown.
 
-    `room`: how many nodes may be hit at most, by the budget; None: as many as the word says.
+    `room` is the maximum number of nodes that the budget allows, or None for no limit.
     """
 
     nodes: tuple[int, ...]
@@ -44,12 +43,12 @@ class View:
 
 
 def budget_of(nodes: int) -> int:
-    """How many nodes may be out at once: a minority; one, where even one is a majority."""
+    """Return how many nodes may be out at once: a minority, but at least one."""
     return max(1, (nodes - 1) // 2)
 
 
 def choose(target: Target, view: View, rng: Rng) -> tuple[int, ...]:
-    """The nodes to hit, in order; empty when there is none of the kind (no leader, nothing runs)."""
+    """Return the selected nodes in order. The result is empty if none matches, for example without a leader."""
     running = sorted(view.running)
     if target in NEED_LEADER and view.leader not in running:
         return ()
