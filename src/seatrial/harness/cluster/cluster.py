@@ -1,8 +1,7 @@
-"""A running cluster: its nodes can be started, killed, paused and cut off, asked for their state, and waited for.
+"""A running cluster, whose nodes can be started, killed, paused, partitioned, queried and waited for.
 
-Rule: every wait has a deadline, and says what it last saw of every node when it expires.  Whatever is done to links is
-undone by leaving its context.
-Knows nothing of workloads, plans and verdicts.
+Invariant: every wait has a deadline and reports the last state of every node when it expires. A link fault is undone
+when its context is left.
 """
 
 from __future__ import annotations
@@ -31,39 +30,39 @@ LinkContext: TypeAlias = AbstractAsyncContextManager[LinkFault]
 
 POLL_S = 0.02
 STATUS_TIMEOUT_S = 1.0
-# The last look before a deadline may outlast it by this much: its answers are what the error is about.
+# The last poll may exceed the deadline by this much, because its results go into the error message.
 LAST_LOOK_S = 0.5
 NO_PACKETS = "single packets are lost in network namespaces only: use --env netns, in pytest --cluster-env=netns"
 
 
 class LinkControl(Protocol):
-    """What is done to the links of one cluster.  `cuts` are those that are severed now."""
+    """The interface for link faults. `cuts` holds the links that are currently cut."""
 
     cuts: Cuts
 
     @property
     def has_clients(self) -> bool:
-        """Whether there are links between clients (`links.CLIENTS`) and nodes too."""
+        """Whether there are also links between clients (`links.CLIENTS`) and nodes."""
 
     def applied(
         self, kind: str, attributes: Mapping[str, int | float], links: Sequence[Link]
     ) -> AbstractAsyncContextManager[LinkFault]:
-        """Do it to these links; undo it at the end, and gather what it did.  The kinds are the proxy's toxics."""
+        """Apply one of the proxy's toxics to these links. On exit, remove it and collect its evidence."""
 
     async def clean(self) -> None:
-        """Make every link whole, whatever was done to it."""
+        """Remove all faults from all links."""
 
 
 class Cluster(NodeGroup):
-    """Nodes, the links between them, and what they say.  `spawn_cluster` (cluster/spawn.py) makes one of processes.
+    """The nodes, the links between them and their status. `local.spawn.spawn_cluster` creates one of processes.
 
-    answers_at_once: a node is asked without waiting for it (in the simulator), so no deadline has to watch over that,
-    and nodes that are asked one after the other are asked at the same time.
+    `answers_at_once` means that status queries return without waiting, as in the simulator. They then need no timeout,
+    and consecutive queries see the same instant.
     """
 
     driver: Driver
     answers_at_once = False
-    has_packets = False  # whether nodes have a network whose packets can be lost, each by itself
+    has_packets = False  # whether the network supports faults of individual packets
     machines: Machines
 
     def __init__(self) -> None:
@@ -72,9 +71,9 @@ class Cluster(NodeGroup):
         self.may_exit: Counter[int] = Counter()  # For each node, the active faults that would excuse its exit.
 
     def lacks(self, need: str) -> str | None:
-        """Why what needs this cannot be done here; None where it can.
+        """Return why this cluster lacks a capability, or None if it has it.
 
-        need: links, packets, clients, messages, or one of `machines`.
+        `need` is "links", "packets", "clients", "messages", or a key of `machine_faults.NEEDS`.
         """
         if need == "packets":
             return None if self.has_packets else NO_PACKETS
@@ -89,14 +88,14 @@ class Cluster(NodeGroup):
             return None if self.driver.test_hooks else f"the nodes of {name} do not filter their messages: {how}"
         return self.machines.lacks(need)
 
-    # -- nodes that end by themselves
+    # -- unexpected exits
 
     def exits_of(self, node: int) -> int:
-        """How often the node has ended by itself so far."""
+        """Return how often the node has exited by itself."""
         return sum(exited.who == f"node {node}" for exited in self.unexpected_exits)
 
     def excuse_exits(self, node: int, since: int) -> None:
-        """The node's exits from this number on were caused by a fault that a node may give up for."""
+        """Attribute the node's exits from number `since` on to a fault that allows exits."""
         self._excused |= {(f"node {node}", number) for number in range(since, self.exits_of(node))}
 
     def excuse_exit(self, exited: NodeExited) -> None:
@@ -105,7 +104,7 @@ class Cluster(NodeGroup):
         self._excused.add((exited.who, same.index(exited)))
 
     def crashes(self) -> list[NodeExited]:
-        """Exits that nothing excuses."""
+        """Return the unexpected exits that no fault excuses."""
         numbers: Counter[str] = Counter()
         found = []
         for exited in self.unexpected_exits:
@@ -118,14 +117,14 @@ class Cluster(NodeGroup):
         """Return whether a process that is not part of the node, and that no fault reaches, listens at its address."""
         return False
 
-    # -- for clients of a test's or a fault's own
+    # -- for the clients of tests and faults
 
     @abstractmethod
     def open_http(self) -> Any:
-        """A new HTTP client, httpx's or one that answers and raises as it does; who opens it closes it (`aclose`)."""
+        """Return a new httpx client, or one with the same behavior. The caller must close it with `aclose`."""
 
     def http_url(self, node: int) -> str:
-        """ "http://host:port" of the node.  Raises ClusterError where the system has none."""
+        """Return the node's base URL, "http://host:port". Raises ClusterError if it has none."""
         url = self.addresses(node).http
         if url is None:
             raise ClusterError(f"the nodes of {self.driver.name} speak no HTTP")
@@ -133,19 +132,19 @@ class Cluster(NodeGroup):
 
     @abstractmethod
     async def _ask(self, node: int, *, digest: bool) -> tuple[NodeStatus, ...]:
-        """What a node that runs says of each of its groups.  Raises NoAnswer."""
+        """Return a running node's status for each of its groups. Raises NoAnswer."""
 
     @abstractmethod
     def filtered(
         self, nodes: Sequence[int], requests: Sequence[Mapping[str, Any]]
     ) -> AbstractAsyncContextManager[FilterFault]:
-        """Filter messages on these nodes, each by these requests (the bodies that `--test-hooks` takes)."""
+        """Attach message filters to these nodes. `requests` are bodies for the `--test-hooks` API."""
 
     # -- links
 
     @property
     def links(self) -> LinkControl:
-        """Raises ClusterError for a cluster without proxies."""
+        """The link control. Raises ClusterError if the cluster has no links."""
         if self._links is None:
             raise ClusterError("this cluster has no links to break: start it with ClusterSpec(links=True)")
         return self._links
@@ -155,57 +154,57 @@ class Cluster(NodeGroup):
         return self._links is not None
 
     async def sent_messages(self) -> list[Message]:
-        """Between nodes, since this was asked last; none where nobody notes them.  Raises ClusterError."""
+        """Return the messages between nodes since the last call, if they are recorded. Raises ClusterError."""
         return []
 
     def all_links(self) -> tuple[Link, ...]:
         return tuple(permutations(self.nodes, 2))
 
     def links_of(self, node: int) -> tuple[Link, ...]:
-        """Every directed link to and from one node."""
+        """Return every directed link to and from one node."""
         return links_of(self.nodes, node)
 
     def links_between(self, *groups: Collection[int]) -> tuple[Link, ...]:
-        """Every directed link between nodes of different groups; nodes in no group are one more group together."""
+        """Return every directed link between different groups. The remaining nodes form one more group."""
         return links_between_groups(self.nodes, groups)
 
     def partition(self, *groups: Collection[int], mode: CutMode = "hold") -> LinkContext:
-        """Cut all links between the groups.  Nodes that are in none of them form one more group together."""
+        """Cut all links between the groups. The remaining nodes form one more group."""
         return self.cut_links(self.links_between(*groups), mode=mode)
 
     def isolate(self, node: int, mode: CutMode = "hold") -> LinkContext:
-        """Cut one node off from all others, both ways."""
+        """Cut one node off from all others in both directions."""
         return self.cut_links(self.links_of(node), mode=mode)
 
     def cut(self, source: int, target: int, mode: CutMode = "hold") -> LinkContext:
-        """Cut one way: what `source` sends does not reach `target`; what `target` sends still reaches `source`."""
+        """Cut the traffic from `source` to `target`. The opposite direction still works."""
         return self.cut_links([(source, target)], mode=mode)
 
     def cut_links(self, links: Sequence[Link], mode: CutMode = "hold") -> LinkContext:
         """Cut these directed links.
 
-        `hold` keeps the bytes and delivers them when the cut ends, as TCP does across a broken network; `reset` breaks
-        every connection, and each new one, with an RST.
+        `hold` keeps the bytes and delivers them when the cut ends, as TCP does across a partition. `reset` breaks every
+        existing and new connection with an RST.
         """
         if mode == "hold":
             return self.links.applied("hold", {}, links)
         return self.reset(links)
 
     def latency(self, links: Sequence[Link], latency_ms: int, jitter_ms: int = 0) -> LinkContext:
-        """Delay the bytes on these links by `latency_ms`, give or take up to `jitter_ms`."""
+        """Delay the bytes on these links by `latency_ms`, plus or minus up to `jitter_ms`."""
         return self.links.applied("latency", {"latency": latency_ms, "jitter": jitter_ms}, links)
 
     def bandwidth(self, links: Sequence[Link], kilobytes_per_second: int) -> LinkContext:
-        """Let no more than this through each of these links."""
+        """Limit each of these links to this rate."""
         return self.links.applied("bandwidth", {"rate": kilobytes_per_second}, links)
 
     def packet_loss(self, links: Sequence[Link], percent: float) -> LinkContext:
-        """Lose so many of the packets on these links."""
+        """Drop this percentage of the packets on these links."""
         self._check_packets()
         return self.links.applied("loss", {"percent": percent}, links)
 
     def packet_duplication(self, links: Sequence[Link], percent: float) -> LinkContext:
-        """Deliver so many of the packets on these links twice."""
+        """Duplicate this percentage of the packets on these links."""
         self._check_packets()
         return self.links.applied("duplicate", {"percent": percent}, links)
 
@@ -214,22 +213,22 @@ class Cluster(NodeGroup):
             raise Unavailable(reason)
 
     def timeout(self, links: Sequence[Link]) -> LinkContext:
-        """A black hole: bytes on these links vanish; the connections close when it ends."""
+        """Drop all bytes on these links, and close their connections when the fault ends."""
         return self.links.applied("timeout", {"timeout": 0}, links)
 
     def reset(self, links: Sequence[Link]) -> LinkContext:
-        """Break every connection that carries these links, and each new one, with an RST."""
+        """Reset every existing and new connection on these links with an RST."""
         return self.links.applied("reset_peer", {"timeout": 0}, links)
 
     def connected_majority(self) -> tuple[int, ...] | None:
-        """Nodes that run, are not paused and all reach each other both ways, where they are a majority; else None."""
+        """Return a majority of running nodes that are all connected in both directions, or None if there is none."""
         running = self.running()
         if self.has_links:
             return connected_majority(self.nodes, running, self.links.cuts)
         return running if len(running) >= majority_of(len(self.nodes)) else None
 
     async def heal_everything(self, timeout: float) -> None:
-        """Whatever was done: every link whole, every node resumed or started.  Raises DeadlineExceeded."""
+        """Heal every link, and resume or start every node. Raises DeadlineExceeded."""
         try:
             async with asyncio.timeout(timeout):
                 if self.has_links:
@@ -241,14 +240,14 @@ class Cluster(NodeGroup):
                 raise
             raise DeadlineExceeded("healed cluster", timeout, self._last_seen()) from None
 
-    # -- what the nodes say
+    # -- node status
 
     async def status(
         self, node: int, *, digest: bool = False, timeout: float = STATUS_TIMEOUT_S
     ) -> tuple[NodeStatus, ...]:
-        """What the node says of each of its Raft groups; one entry with `error` if it says nothing.  Never raises.
+        """Return the node's status for each Raft group, or one entry with `error` if it does not respond.
 
-        `digest`: also a digest of the node's state, even where asking for it costs the node something (etcd).
+        This never raises. `digest` requests a digest of the node's state even if that is expensive, as in etcd.
         """
         state = self.node_state(node)
         try:
@@ -269,14 +268,14 @@ class Cluster(NodeGroup):
         )
 
     async def statuses(self, *, digest: bool = False, timeout: float = STATUS_TIMEOUT_S) -> StatusByNode:
-        """Every node's status, asked at once."""
+        """Query every node's status concurrently."""
         if self.answers_at_once:
             return {node: await self.status(node, digest=digest, timeout=timeout) for node in self.nodes}
         answers = await asyncio.gather(*(self.status(node, digest=digest, timeout=timeout) for node in self.nodes))
         return dict(zip(self.nodes, answers, strict=True))
 
     async def leader(self, group: str | None = None) -> int | None:
-        """The node that leads now, by its own word and that of a majority; None if there is none."""
+        """Return the node that claims to lead and that a majority confirms, or None."""
         return agreed_leader(await self.statuses(), group or self.driver.group, self.nodes)
 
     async def wait_for_leader(
@@ -287,9 +286,9 @@ class Cluster(NodeGroup):
         other_than: int | Collection[int] | None = None,
         group: str | None = None,
     ) -> int:
-        """The node that leads `group`, by its own word and that of a majority of the cluster.
+        """Wait for a node that claims to lead `group` and that a majority of the cluster confirms, and return it.
 
-        `among`, `other_than`: only these nodes count, or only others.
+        `among` restricts the result to these nodes, and `other_than` excludes nodes.
         """
         if not self.driver.tells_leader:
             raise ClusterError(f"nobody can say who leads: {self.driver.name} has no [status] in its description")
@@ -305,7 +304,7 @@ class Cluster(NodeGroup):
         return await self.wait_until(f"leader of group {name}{whom}", timeout, decide)
 
     async def wait_for_consensus(self, timeout: float) -> None:
-        """All nodes answer; every group has one leader, and the same term, commit and applied index on all of them."""
+        """Wait until all nodes respond and agree on each group's leader, term, commit index and applied index."""
 
         def decide(statuses: StatusByNode) -> bool | None:
             return True if disagreement(statuses, self.nodes) is None else None
@@ -313,7 +312,7 @@ class Cluster(NodeGroup):
         await self.wait_until("consensus of all nodes", timeout, decide)
 
     async def wait_until(self, what: str, timeout: float, decide: Callable[[StatusByNode], T | None]) -> T:
-        """Ask all nodes again and again until `decide` makes something of their answers.  Raises DeadlineExceeded."""
+        """Poll all nodes until `decide` returns something other than None, and return it. Raises DeadlineExceeded."""
         loop = asyncio.get_running_loop()
         deadline = loop.time() + timeout
         while True:
@@ -327,9 +326,9 @@ class Cluster(NodeGroup):
             await asyncio.sleep(POLL_S)
 
     def _last_said(self, statuses: StatusByNode) -> dict[int, str]:
-        """For each node its process and what it said of each group."""
+        """Describe each node's process and its status for each group."""
         return {
-            # Of a node that does not run, its status says no more than its process does.
+            # The status of a node that is not running adds nothing to its process state.
             node: "; ".join([self._seen(node), *(s.describe() for s in said if node in self.running())])
             for node, said in sorted(statuses.items())
         }

@@ -1,8 +1,7 @@
-"""Which nodes can talk with each other, from what was cut.  PURE.
+"""Computes which nodes can communicate, given the cut links.
 
-Rule: a link is directed; two nodes are connected when neither direction is cut; cuts are counted, so that two faults on
-one link both have to end before it is whole.
-Knows nothing of proxies and processes.
+Links are directed, and two nodes are connected if neither direction is cut. Cuts are counted, so a link with two faults
+works again only after both have ended.
 """
 
 from __future__ import annotations
@@ -18,7 +17,7 @@ Link: TypeAlias = tuple[int, int]  # (from, to): the direction in which the byte
 
 
 class Cuts:
-    """The links that are cut at this time, each as often as it was cut."""
+    """The currently cut links, each with its number of cuts."""
 
     __slots__ = ("_counts",)
 
@@ -40,14 +39,14 @@ class Cuts:
         return tuple(sorted(link for link, count in self._counts.items() if count))
 
     def connected(self, a: int, b: int) -> bool:
-        """Both ways."""
+        """Return whether neither direction between the nodes is cut."""
         return not self._counts[a, b] and not self._counts[b, a]
 
 
 def connected_majority(nodes: Collection[int], up: Collection[int], cuts: Cuts) -> tuple[int, ...] | None:
-    """The largest set of `up` nodes that are all connected with each other, if it is a majority of `nodes`.
+    """Return the largest fully connected set of `up` nodes if it is a majority of `nodes`, or None.
 
-    Of several equally large sets, the one with the lowest numbers.
+    Ties go to the set with the lowest node numbers.
     """
     candidates = sorted(up)
     for size in range(len(candidates), majority_of(len(nodes)) - 1, -1):
@@ -58,10 +57,10 @@ def connected_majority(nodes: Collection[int], up: Collection[int], cuts: Cuts) 
 
 
 def links_between_groups(nodes: Collection[int], groups: Sequence[Collection[int]]) -> tuple[Link, ...]:
-    """Every directed link from a node of one group to a node of another.
+    """Return every directed link from a node of one group to a node of another.
 
-    Nodes in no group form one more group together: `[[1]]` of three nodes cuts 1 off from 2 and 3, which keep each
-    other.  Raises ValueError for an unknown node, or one in two groups.
+    The remaining nodes form one more group, so with three nodes `[[1]]` separates 1 from 2 and 3. Raises ValueError for
+    an unknown node or one in two groups.
     """
     group_of: dict[int, int] = {}
     for number, group in enumerate(groups):
@@ -76,5 +75,5 @@ def links_between_groups(nodes: Collection[int], groups: Sequence[Collection[int
 
 
 def links_of(nodes: Collection[int], node: int) -> tuple[Link, ...]:
-    """Every directed link to and from one node."""
+    """Return every directed link to and from one node."""
     return links_between_groups(nodes, [[node]])

@@ -1,7 +1,7 @@
-"""What a driver is: how one system is started, where its addresses are, and how it tells its state.
+"""The driver interface, which describes how to start a system, where it listens and how to query its state.
 
-Rule: a driver describes and asks; it starts no process and keeps no file open, so that all faults work on all systems.
-Knows nothing of faults, workloads or the other drivers.
+Invariant: a driver only describes and queries. It starts no process and keeps no file open, so that all faults work on
+all systems.
 """
 
 from __future__ import annotations
@@ -21,22 +21,23 @@ from seatrial.harness.node import Address, KafkaLogin, Node
 
 
 class LinkStyle(StrEnum):
-    """How a system lets proxies stand between its nodes."""
+    """The way in which proxies can be placed between a system's nodes."""
 
-    PER_LINK = "per_link"  # each node is told its own list of peers' addresses: one proxy for each directed link
-    PER_DESTINATION = "per_destination"  # one advertised address a node: one proxy each, callers told apart by pid
+    PER_LINK = "per_link"  # each node has its own peer addresses: one proxy per directed link
+    PER_DESTINATION = "per_destination"  # one advertised address and proxy per node; callers are identified by pid
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodePlace:
-    """Where one node lives: its directory and its addresses ("host:port").
+    """One node's directory and addresses, each as "host:port".
 
-    `listen`: service name -> where it listens; always has "peer", the one the other nodes talk to.
-    `peers`: for every node, itself included, the peer address under which this node is to reach it.
-    `advertised`: of a node that joins a cluster which runs already, the peer address that all others are told; "" of
-    those with which the cluster begins.
-    `others`: likewise for each further port that the nodes talk to each other by (`Driver.linked_ports`).
-    `clients`: service name -> where clients reach it, if not where it listens (`ClusterSpec.clients`).
+    Attributes:
+        listen: The listen address of each service. It always includes "peer", which the other nodes connect to.
+        peers: The address at which this node reaches each node's peer port, including its own.
+        advertised: The peer address that the others use for a node that joins a running cluster. It is "" for the
+            initial nodes.
+        others: The same as `peers` for each further port between nodes (`Driver.linked_ports`).
+        clients: The client address of each service, if it differs from the listen address (`ClusterSpec.clients`).
     """
 
     node: int
@@ -50,7 +51,7 @@ class NodePlace:
     def as_node(
         self, *, http: str | None = None, kafka: str | None = None, endpoints: Mapping[str, str] | None = None
     ) -> Node:
-        """The node as users' drivers and clients are given it."""
+        """Return the node in the form that user drivers and clients receive."""
         return Node(
             id=self.node,
             ports={name: Address.of(address) for name, address in self.listen.items()},
@@ -68,7 +69,7 @@ class NodePlace:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Command:
-    """What to run; `environment` is added to the harness's own, without what could configure the system by accident."""
+    """A command to run. `environment` is added to the harness's, minus variables that could configure the system."""
 
     argv: tuple[str, ...]
     environment: Mapping[str, str] = field(default_factory=dict)
@@ -76,11 +77,12 @@ class Command:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeAddresses:
-    """Where clients reach one node; None for what the system does not speak.
+    """The addresses at which clients reach one node. A protocol that the system does not support is None.
 
-    `ready`: URL that answers 200 when the node takes requests, where the system names one.
-    `sessions`: the system does a write once however often it comes under one Seatrial-Client-Id and -Sequence.  Clients
-    send a write again only where this is said: a server that ignores the headers would do it twice.
+    Attributes:
+        ready: A URL that returns 200 when the node is ready, if the system has one.
+        sessions: Whether the system deduplicates writes by Seatrial-Client-Id and Seatrial-Sequence. Clients retry
+            writes only if this is set, because a server that ignores the headers would apply them twice.
     """
 
     node: int
@@ -90,22 +92,22 @@ class NodeAddresses:
     ready: str | None = None
     sessions: bool = False
     rack: str | None = None
-    peer: str = ""  # the node's own peer address, past all proxies
-    endpoints: Mapping[str, str] = field(default_factory=dict)  # of any protocol, by the names that the system gives
+    peer: str = ""  # the node's own peer address, bypassing all proxies
+    endpoints: Mapping[str, str] = field(default_factory=dict)  # for any protocol, under the system's own names
     clients: Mapping[str, str] = field(default_factory=dict)  # as in `NodePlace`
-    at: Node | None = None  # all of its ports, where the environment tells them
+    at: Node | None = None  # all of its ports, if the environment provides them
 
 
 class NoAnswer(Exception):
-    """The node did not answer, or its answer cannot be understood; the message says which, in a few words."""
+    """The node did not respond, or its response is unintelligible. The message briefly says which."""
 
 
 class NotReady(NoAnswer):
-    """The node answers, and says that it does not serve yet: it may be waiting for the others."""
+    """The node responded that it is not ready yet. It may be waiting for other nodes."""
 
 
 class Driver(Protocol):
-    """One system that can be put through trials."""
+    """A system under test."""
 
     @property
     def name(self) -> str: ...
@@ -118,15 +120,15 @@ class Driver(Protocol):
 
     @property
     def ports(self) -> Mapping[str, int]:
-        """Service name -> port that it listens on; "peer" is required."""
+        """The port of each service. "peer" is required."""
 
     @property
     def linked_ports(self) -> tuple[str, ...]:
-        """Of `ports`, those that the nodes talk to each other by: faults of the network act on them all."""
+        """The names of the ports between nodes. Network faults act on all of them."""
 
     @property
     def clients(self) -> Mapping[str, type]:
-        """Workload -> a client for it, where the harness has none; the first is tried where no workload is named."""
+        """The system's own clients by workload. The first workload is the default."""
 
     @property
     def failover_time(self) -> float | None:
@@ -134,55 +136,55 @@ class Driver(Protocol):
 
     @property
     def start_timeout(self) -> float | None:
-        """Seconds for a node to take requests after its start; None: as the cluster's specification says."""
+        """Seconds for a node to become ready after its start. None uses the cluster spec's timeout."""
 
     @property
     def group(self) -> str:
-        """The Raft group that `wait_for_leader` means when it is told none."""
+        """The default Raft group for `wait_for_leader`."""
 
     @property
     def gives_digests(self) -> bool:
-        """Whether a node tells a digest of its state, by which replicas can be compared."""
+        """Whether nodes report a digest of their state, by which replicas can be compared."""
 
     @property
     def status_is_atomic(self) -> bool:
-        """Whether one status is what the node held at one instant: leader, term and indexes read together."""
+        """Whether a status is an atomic snapshot of the node's leader, term and indexes."""
 
     @property
     def tells_leader(self) -> bool:
-        """Whether its nodes say who leads."""
+        """Whether the nodes report their leader."""
 
     @property
     def test_hooks(self) -> bool:
-        """Whether its nodes filter their messages on demand, as `seatrial serve --test-hooks` does."""
+        """Whether the nodes support message filters, as `seatrial serve --test-hooks` does."""
 
     def unavailable(self) -> str | None:
-        """Why this machine cannot run it, and what to install; None when it can.  Quick, and without the network."""
+        """Return why this host cannot run the system and what to install, or None. It must be fast and offline."""
 
     def prepare(self) -> None:
-        """Fetch or find what is needed, before the first start.  May take seconds.  Raises Unavailable."""
+        """Download or locate what is needed before the first start. This may take seconds. Raises Unavailable."""
 
     def command(self, place: NodePlace) -> Command: ...
 
     def addresses(self, place: NodePlace) -> NodeAddresses: ...
 
     async def check_ready(self, place: NodePlace, http: httpx.AsyncClient) -> None:
-        """Return when the node accepts connections.  Raises NoAnswer while it does not, NotReady where it says so."""
+        """Return if the node accepts connections. Raises NoAnswer if not, or NotReady if it reports being unready."""
 
     async def status(self, place: NodePlace, http: httpx.AsyncClient, *, digest: bool) -> tuple[NodeStatus, ...]:
-        """What the node says of each of its groups.  Raises NoAnswer.
+        """Return the node's status for each of its groups. Raises NoAnswer.
 
-        `digest`: also the digest of its state, where asking for it costs the node something.
+        `digest` also requests the digest of its state, which may be expensive.
         """
 
 
 async def get_json(http: httpx.AsyncClient, url: str, body: object = None) -> object:
-    """The JSON at a URL.  Raises NoAnswer for everything else."""
+    """Return the JSON at a URL. Raises NoAnswer on any failure."""
     return await _json_of(http, "GET", url, body)
 
 
 async def post_json(http: httpx.AsyncClient, url: str, body: object) -> object:
-    """The JSON that answers a JSON request.  Raises NoAnswer for everything else."""
+    """Post JSON and return the JSON response. Raises NoAnswer on any failure."""
     return await _json_of(http, "POST", url, body)
 
 
@@ -209,7 +211,7 @@ async def _json_of(http: httpx.AsyncClient, method: str, url: str, body: object)
 
 
 async def accepts(address: str) -> None:
-    """Return when a connection to "host:port" is accepted.  Raises NoAnswer."""
+    """Return if "host:port" accepts a connection. Raises NoAnswer otherwise."""
     host, port = split_address(address)
     try:
         _, writer = await asyncio.open_connection(host, port)
@@ -219,5 +221,5 @@ async def accepts(address: str) -> None:
 
 
 def client_ports(driver: Driver) -> list[str]:
-    """The ports that clients alone use."""
+    """Return the names of the ports that only clients use."""
     return [name for name in driver.ports if name not in driver.linked_ports]

@@ -1,7 +1,6 @@
-"""What can go wrong with a cluster that is not a finding about it: each error says what was seen and what to do.
+"""Cluster errors that are not findings about the system. Each says what was observed and what to do.
 
-Rule: an error here means the trial could not be carried out as asked, never that the system under test is wrong.
-Knows nothing of how nodes run.
+Invariant: these errors mean that the trial could not run as requested, never that the system under test is wrong.
 """
 
 from __future__ import annotations
@@ -10,18 +9,15 @@ from collections.abc import Mapping
 
 
 class ClusterError(Exception):
-    """Something outside this program kept the cluster from doing what it was told."""
+    """Something outside this program prevented a cluster operation."""
 
 
 class Unavailable(ClusterError):
-    """This machine cannot run what was asked; the message says what to install or to change."""
+    """This host cannot run what was requested. The message says what to install or change."""
 
 
 class DeadlineExceeded(ClusterError, TimeoutError):
-    """A wait ended without what it waited for.
-
-    `last_seen` has one line for every node, as it was at the last look.
-    """
+    """A wait timed out. `last_seen` describes each node as of the last poll."""
 
     def __init__(self, waited_for: str, timeout: float, last_seen: Mapping[int, str]) -> None:
         self.waited_for = waited_for

@@ -1,4 +1,4 @@
-"""Damages a file of a node that is down, as a disk does, and can take that back.
+"""Corrupts a file of a stopped node, as a faulty disk would, and can undo the corruption.
 
 Invariant: only written data is damaged, never preallocated space and never a configuration file.
 """
@@ -50,7 +50,7 @@ def _modified(directory: Path) -> set[tuple[Path, int]]:
 
 @dataclass(frozen=True, slots=True)
 class Damage:
-    """What stands in a file in place of what stood there, and how long the file was."""
+    """A change to a file: the bytes before and after it, and the file's original length."""
 
     file: Path
     offset: int
@@ -59,7 +59,7 @@ class Damage:
     length: int
 
     def repair(self) -> bool:
-        """Whether the damage was still there, as it was made, and is gone."""
+        """Undo the damage if it is still there unchanged, and return whether it was."""
         with self.file.open("r+b") as file:
             file.seek(self.offset)
             if file.read(len(self.after) or 1) != self.after:

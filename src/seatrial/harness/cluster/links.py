@@ -1,13 +1,13 @@
-"""The links between nodes: one set of proxies, and what is done to the bytes that flow along each directed link.
+"""The proxies between nodes, and the faults on the bytes that flow along each directed link.
 
-A link (i, j) is the flow of bytes from node i to node j, whoever dialled the connection.  With one proxy for each
-directed pair (`per_link`) those bytes pass `i-j` upstream and `j-i` downstream; with one proxy for each destination
-(`per_destination`) they pass `to-j` upstream on connections that i dialled, and `to-i` downstream on those that j did.
+A link (i, j) is the flow of bytes from node i to node j, whichever opened the connection. With one proxy per directed
+pair (`per_link`), those bytes pass `i-j` upstream and `j-i` downstream. With one proxy per destination
+(`per_destination`), they pass `to-j` upstream on connections that i opened, and `to-i` downstream on those that j
+opened. Clients are node 0, so (0, j) is what they send through the proxies of node j's client ports.
 
-Clients are node 0 here: (0, j) is what they send to node j, through the proxies of that node's ports for clients.
+This module uses only the Toxiproxy API.
 
-Rule: what was done is undone by the same object, and says afterwards how many bytes and connections it touched.
-Knows nothing of processes; talks the Toxiproxy API alone.
+Invariant: the object that applies a fault also removes it, and then reports the bytes and connections it affected.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from seatrial.harness.cluster.errors import ClusterError, Unavailable
 from seatrial.harness.proxy.client import ProxyClient, ProxyError
 from seatrial.inputs.cancellation import to_the_end
 
-# Any of these above zero proves that a toxic acted; the others of its counters only say that it was there.
+# A nonzero value of any of these counters proves that a toxic took effect. The others only show that it was present.
 PROOF = (
     *("connections_closed", "connections_reset", "bytes_held", "bytes_delayed", "bytes_dropped"),
     *("segments_held", "segments_delayed"),  # of the simulated network
@@ -37,7 +37,7 @@ CLIENTS = 0
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """Where a toxic has to sit: the stream of a proxy, for the connections of one caller (None: of all)."""
+    """The location of a toxic: a proxy's stream, for one caller's connections or, with None, for all."""
 
     proxy: str
     stream: str
@@ -46,7 +46,7 @@ class Place:
 
 @dataclass(slots=True)
 class LinkFault:
-    """One thing done to some links.  `evidence`, in all and by link, is complete once it was undone."""
+    """A fault on some links. `evidence` and `by_link` are complete once it is undone."""
 
     kind: str  # the toxic's type
     links: tuple[Link, ...]
@@ -57,15 +57,15 @@ class LinkFault:
 
     @property
     def bit(self) -> bool | None:
-        """Whether it touched any byte or connection; None where the proxy server counts nothing (a real Toxiproxy)."""
+        """Whether it affected any byte or connection. None with a real Toxiproxy, which has no counters."""
         return any(self.evidence.get(name) for name in PROOF) if self.observed else None
 
 
 def places_of(style: LinkStyle, link: Link, newcomers: Sequence[int] = ()) -> tuple[Place, Place]:
-    """The two places that bytes from one node to another can pass.
+    """Return the two places through which bytes from one node to another can pass.
 
-    newcomers: nodes that joined while the cluster ran, in that order.  Those who were there before are all told one
-    address of theirs; they know a proxy of their own for each of those.
+    `newcomers` lists the nodes that joined the running cluster, in order. All earlier nodes reach a newcomer at one
+    shared address, and the newcomer has its own proxy for each of them.
     """
     source, target = link
     order = {node: number for number, node in enumerate(newcomers, start=1)}
@@ -80,20 +80,20 @@ def places_of(style: LinkStyle, link: Link, newcomers: Sequence[int] = ()) -> tu
 
 
 def proxy_names(style: LinkStyle, nodes: Iterable[int]) -> dict[str, tuple[int | None, int]]:
-    """Each proxy with the node that dials it (None: any) and the node it leads to."""
+    """Map each proxy's name to the node that connects to it (None for any) and the node that it leads to."""
     if style is LinkStyle.PER_LINK:
         return {f"{source}-{target}": (source, target) for source, target in permutations(sorted(nodes), 2)}
-    targets = sorted(nodes)  # a node alone is at its own address
+    targets = sorted(nodes)  # a single node needs no proxy
     return {f"to-{target}": (None, target) for target in targets} if len(targets) > 1 else {}
 
 
 def suffix_of(port: str) -> str:
-    """What the proxies of a further port have behind their name."""
+    """Return the suffix of the proxy names for a port."""
     return "" if port == "peer" else f".{port}"
 
 
 def client_proxy(node: int, port: str) -> str:
-    """The name of the proxy through which clients reach this port of the node."""
+    """Return the name of the proxy through which clients reach this port of the node."""
     return f"clients-{node}.{port}"
 
 
@@ -102,7 +102,7 @@ def caller_name(node: int) -> str:
 
 
 class Message(NamedTuple):
-    """Bytes from one node to another, by the machine's monotonic clock.  arrived_us: None: never."""
+    """Bytes sent between two nodes, timed by the host's monotonic clock. `arrived_us` is None if they were lost."""
 
     source: int
     target: int
@@ -114,7 +114,7 @@ class Message(NamedTuple):
 def message_of(
     proxy: str, stream: str, caller: str | None, came_us: int, went_us: int | None, size: int
 ) -> Message | None:
-    """Of what passed a proxy; None where nobody knows who called."""
+    """Convert a proxy's segment to a message, or return None if its caller is unknown."""
     dialled_by, _, dialled = proxy.partition(".")[0].partition("-")
     source = caller.removeprefix("n") if dialled_by == "to" and caller else dialled_by
     if not source.isdecimal():
@@ -124,7 +124,7 @@ def message_of(
 
 
 class Links:
-    """All links of one cluster.  `cuts` are those that are severed now."""
+    """All links of one cluster. `cuts` holds those that are currently cut."""
 
     def __init__(
         self,
@@ -150,7 +150,7 @@ class Links:
         self.cuts = Cuts()
 
     async def set_caller(self, node: int, pids: Sequence[int]) -> None:
-        """Tell the proxy which processes are this node now, where it needs to know callers."""
+        """Register a node's current processes with the proxy, if it needs to identify callers."""
         self._callers[caller_name(node)] = list(pids)
         if self._style is LinkStyle.PER_DESTINATION or self._newcomers:
             await _all([self._client.set_callers(self._callers)])
@@ -165,7 +165,7 @@ class Links:
             await _all(self._client.update(name, enabled=not down) for name in names)
 
     async def add_node(self, node: int, proxies: Sequence[Mapping[str, Any]]) -> None:
-        """A node has come that was not there at first, with the proxies (`newcomer_proxies`) to and from it."""
+        """Add a node that joined later, with the proxies to and from it."""
         if not self._ours:
             raise Unavailable("a real Toxiproxy cannot tell callers apart, which links to a new node need")
         self._followed += [str(proxy["name"]) for proxy in proxies]
@@ -177,13 +177,13 @@ class Links:
     async def applied(
         self, kind: str, attributes: Mapping[str, int | float], links: Sequence[Link]
     ) -> AsyncIterator[LinkFault]:
-        """Put a toxic on these links; take it off again at the end, and gather what it did."""
+        """Add a toxic to these links. On exit, remove it and collect its evidence."""
         known = set(permutations((CLIENTS, *self._nodes) if self._client_ports else self._nodes, 2))
         for link in links:
             if link not in known:
                 raise ValueError(f"there is no link {link}; the cluster has nodes {list(self._nodes)}")
         if kind == "hold" and not self._ours:
-            # A real Toxiproxy has no `hold`; the nearest thing it has drops the bytes, and closes in the end.
+            # A real Toxiproxy has no `hold`. Its closest toxic drops the bytes and closes the connections afterwards.
             kind, attributes = "timeout", {"timeout": 0}
         self._number += 1
         fault = LinkFault(kind, tuple(links), observed=self._ours)
@@ -208,12 +208,12 @@ class Links:
                     self.cuts.remove(between_nodes)
 
     async def follow(self) -> None:
-        """Note from now on when messages between the nodes leave and arrive, on connections that are made later."""
+        """Start logging when messages between nodes are sent and delivered, on connections opened from now on."""
         if self._ours:
             await _all([self._client.follow(self._followed)])
 
     async def sent_messages(self) -> list[Message]:
-        """Those since this was asked last."""
+        """Return the messages since the last call."""
         if not self._followed or not self._ours:
             return []
         try:
@@ -224,11 +224,11 @@ class Links:
 
     @property
     def has_clients(self) -> bool:
-        """Whether clients reach the nodes through proxies as well."""
+        """Whether clients also reach the nodes through proxies."""
         return bool(self._client_ports)
 
     def _places(self, link: Link) -> Iterator[Place]:
-        """Of every port that the nodes, or clients and nodes, talk to each other by."""
+        """Yield a link's places on every port between its two ends."""
         if CLIENTS in link:
             stream = "upstream" if link[0] == CLIENTS else "downstream"
             for port in self._client_ports:
@@ -246,7 +246,7 @@ class Links:
         added: list[tuple[Link, Place, str]],
     ) -> None:
         async def add(link: Link, place: Place, name: str) -> None:
-            added.append((link, place, name))  # before it is asked for: a cancelled request may have been carried out
+            added.append((link, place, name))  # first, because a cancelled request may still take effect
             await self._client.add_toxic(place.proxy, kind, place.stream, attributes, name=name, caller=place.caller)
 
         await _all(add(*one) for one in placed)
@@ -256,7 +256,7 @@ class Links:
             try:
                 await self._client.remove_toxic(place.proxy, name)
             except ProxyError as error:
-                if error.status != 404:  # not there: `clean` was quicker, or adding it had failed
+                if error.status != 404:  # `clean` removed it, or adding it failed
                     raise
             counters = await self._client.counters(place.proxy)
             count(fault, link, counters.get("toxics", {}).get(name, {}))
@@ -264,20 +264,20 @@ class Links:
         await _all(undo(*one) for one in added)
 
     async def delete(self) -> None:
-        """Take the proxies away again, from a server that is not ours to end."""
+        """Delete the proxies from an external server, which keeps running."""
         names = [name + suffix for name in proxy_names(self._style, self._nodes) for suffix in self._suffixes]
         names += [client_proxy(node, port) for node in self._nodes for port in self._client_ports]
         await _all(map(self._client.delete, names))
 
     async def clean(self) -> None:
-        """Make every link whole, whatever was done to it."""
+        """Remove all faults from all links."""
         await _all([self._client.reset()])
 
 
 def count(fault: LinkFault, link: Link, counters: Mapping[str, Any]) -> None:
-    """Add one toxic's counters to the evidence, in all and, as far as they prove anything, of its link.
+    """Add one toxic's counters to the total evidence, and those in PROOF to its link's.
 
-    What is zero, and gauges, are left out.
+    Zeros and gauges are omitted.
     """
     of_link = fault.by_link.setdefault(f"{link[0]}->{link[1]}", {})
     for name, value in counters.items():
@@ -288,7 +288,7 @@ def count(fault: LinkFault, link: Link, counters: Mapping[str, Any]) -> None:
 
 
 async def _all(requests: Iterable[Any]) -> None:
-    """Run requests at once, each to its end; raise ClusterError with the first that failed."""
+    """Run requests concurrently to completion, and raise ClusterError with the first failure."""
     failed = [r for r in await asyncio.gather(*requests, return_exceptions=True) if isinstance(r, BaseException)]
     if failed:
         raise ClusterError(f"the proxy refused {len(failed)} requests; the first: {failed[0]!r}") from failed[0]

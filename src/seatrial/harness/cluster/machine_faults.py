@@ -1,6 +1,6 @@
-"""What the machines of a cluster's nodes can be made to suffer beyond their links and processes: disks, clocks, power.
+"""The interface for host-level faults: disks, clocks, resource limits and power.
 
-Rule: what an environment does not have is refused with the reason, and never replaced by something weaker.
+Invariant: an unsupported fault is rejected with a reason and never replaced by a weaker one.
 """
 
 from __future__ import annotations
@@ -29,12 +29,12 @@ NEEDS: Final = {
 
 CallKind: TypeAlias = Literal["write", "sync", "fsync", "fdatasync", "ftruncate", "fallocate"]
 
-# A kernel writes back what nobody syncs, within 30 s; how early is its own affair.
+# A kernel writes back unsynced data within 30 s, and may do so much earlier.
 WRITTEN_BACK_S: Final = 1.0
 
 
 def simulation_lacks(need: str) -> str | None:
-    """Why simulated nodes cannot have this; None where they can."""
+    """Return why simulated nodes lack this capability, or None if they have it."""
     if need not in ("limits", "calls", "files", "output", "images"):
         return None
     return f"{NEEDS[need]} takes real processes: use --env local, in pytest --cluster-env=local"
@@ -50,33 +50,33 @@ class PowerCut:
 
 
 class Machines(ABC):
-    """Each node's disk, clock, power and limits, though its machine may be that of all.
+    """Faults of each node's disk, clock, power and limits, even if all nodes share a host.
 
-    `counted`: where each context counts what it did, complete when it was left.
+    Each context adds its evidence to `counted`, which is complete after the context is left.
     """
 
     @abstractmethod
     def lacks(self, need: str) -> str | None:
-        """Why this cannot be had (a word of `NEEDS`); None where it can."""
+        """Return why a capability (a key of `NEEDS`) is missing, or None if it is available."""
 
     def check(self, need: str) -> None:
-        """Raises Unavailable where this cannot be had."""
+        """Raise Unavailable if the capability is missing."""
         if reason := self.lacks(need):
             raise Unavailable(reason)
 
     @abstractmethod
     def full_disk(self, node: int, counted: Counter[str]) -> AbstractAsyncContextManager[None]:
-        """No write to the node's disk succeeds."""
+        """Fail every write to the node's disk."""
 
     @abstractmethod
     def slow_disk(self, node: int, delay_ms: float, counted: Counter[str]) -> AbstractAsyncContextManager[None]:
-        """Each sync of the node's disk takes so much longer."""
+        """Delay each sync of the node's disk."""
 
     @abstractmethod
     def failing_disk(
         self, node: int, on: Literal["write", "sync"], counted: Counter[str]
     ) -> AbstractAsyncContextManager[None]:
-        """The next write to the node's disk, or the next sync, fails with EIO."""
+        """Fail the next write or sync of the node's disk with EIO."""
 
     @abstractmethod
     def hit_calls(
@@ -91,35 +91,37 @@ class Machines(ABC):
         delay_ms: float = 0,
         error: str = "",
     ) -> AbstractAsyncContextManager[None]:
-        """These calls of the node's, on files below its directory that match the pattern, wait so long, or fail with
-        the error of this name ("EIO"): from the nth on, so many times (0: all)."""
+        """Delay the node's calls on matching files below its directory, or fail them with an errno name such as "EIO".
+
+        The fault applies from the `nth` call on, to `times` calls, or to all of them if `times` is 0.
+        """
 
     @abstractmethod
     def damage(self, node: int, files: str, rng: Rng, *, cut: bool) -> Damage:
-        """Flip a bit in a file of the node, which is down, or cut off the file's end.  Raises ClusterError."""
+        """Flip a bit in a file of a stopped node, or truncate the file. Raises ClusterError."""
 
     @abstractmethod
     def skewed_clock(
         self, node: int, counted: Counter[str], *, offset_ms: float, drift_ppm: int
     ) -> AbstractAsyncContextManager[None]:
-        """The node's wall clock is off by so much, and its clocks run so much too fast (or slow)."""
+        """Offset the node's wall clock and change the rate of its clocks."""
 
     @abstractmethod
     def limited(
         self, node: int, what: Literal["memory", "files"], counted: Counter[str]
     ) -> AbstractAsyncContextManager[None]:
-        """The node's process, as it runs now, gets no more memory, or no more open files."""
+        """Limit the node's process to its current memory or number of open files."""
 
     @abstractmethod
     def stalled_output(self, node: int, counted: Counter[str]) -> AbstractAsyncContextManager[None]:
-        """Nobody reads what the node writes to its output and its log: it waits once a pipe is full."""
+        """Stop reading the node's output and log, so that it blocks once a pipe is full."""
 
     @abstractmethod
     async def power_off(self, nodes: Sequence[int], written_back_s: float = WRITTEN_BACK_S) -> int:
-        """These nodes, which all run, lose their power at once; they stay down until they are started.
+        """Cut the power of these running nodes at once, and return the number of lost writes. They stay down.
 
-        What they wrote more than `written_back_s` seconds before is on their disks, synced or not; what is there in the
-        simulator is up to its own chance.  How many writes are lost.
+        Writes older than `written_back_s` seconds are kept even if unsynced. The simulator decides that at random
+        instead.
         """
 
     async def cut_power(self, nodes: Sequence[int], written_back_s: float) -> PowerCut:
@@ -127,5 +129,5 @@ class Machines(ABC):
         return PowerCut(Counter(writes_lost=await self.power_off(nodes, written_back_s)))
 
     async def power_off_images(self, nodes: Sequence[int]) -> int:
-        """As `power_off`, where the kernel's own ext4 decides what is lost.  How many files are not as they were."""
+        """Like `power_off`, with the kernel's ext4 deciding what is lost. Return the number of changed files."""
         raise Unavailable(simulation_lacks("images"))

@@ -1,8 +1,7 @@
-"""Message filters of real nodes: attached and taken away over the HTTP API of a system that has such hooks.
+"""Attaches and detaches message filters on real nodes through the HTTP API of `seatrial serve --test-hooks`.
 
-Rule: what was attached is taken away by the same context, and its counters are the evidence.  A process takes its
-filters with it: they are attached again when the node is back, and what they counted is summed over its lives.
-Knows the API as documented (`seatrial serve --test-hooks`) and nothing of the server's code.
+The context that attaches a filter also detaches it, and the filter's counters are the evidence. Filters end with their
+process, so they are attached again after a restart, and their counters are summed over all incarnations.
 """
 
 from __future__ import annotations
@@ -24,15 +23,15 @@ HARMLESS = frozenset({"seen", "passed"})
 
 @dataclass(slots=True)
 class FilterFault:
-    """One filter on some nodes.  `counters`, in all and by node, are complete once it was taken away."""
+    """A filter on some nodes. `counters` and `by_node` are complete once it is detached."""
 
     counters: Counter[str] = field(default_factory=Counter)
     by_node: dict[int, dict[str, int]] = field(default_factory=dict)
-    lost: list[str] = field(default_factory=list)  # nodes whose counters could not be had, and why
+    lost: list[str] = field(default_factory=list)  # nodes whose counters could not be read, with the reason
 
     @property
     def bit(self) -> bool:
-        """Whether any message did not simply pass."""
+        """Whether the filter affected any message."""
         return any(count for name, count in self.counters.items() if name not in HARMLESS)
 
     def count(self, node: int, counters: Mapping[str, int]) -> None:
@@ -44,17 +43,17 @@ class FilterFault:
 
 
 class NodeFilters:
-    """The filters of one fault on its nodes, in every life of theirs while the fault lasts."""
+    """The filters of one fault, kept on every incarnation of its nodes while the fault lasts."""
 
     def __init__(self, http: httpx.AsyncClient, urls: Mapping[int, str], requests: Sequence[Mapping[str, Any]]) -> None:
         self.fault = FilterFault()
         self._http = http
         self._urls = urls
         self._requests = requests
-        self._attached: dict[int, list[int]] = {}  # by node, the filters' numbers in its present life
+        self._attached: dict[int, list[int]] = {}  # by node: the filter IDs in its current incarnation
 
     async def attach(self) -> None:
-        """On every node.  Raises ClusterError."""
+        """Attach the filters to every node. Raises ClusterError."""
         for node in self._urls:
             await self._attach_to(node)
 
@@ -64,7 +63,7 @@ class NodeFilters:
             numbers.append(await _attach(self._http, node, self._urls[node], request))
 
     async def ending(self, node: int) -> None:
-        """The node is about to be killed: ask what its filters did, for that goes with the process."""
+        """Read a node's counters before it is killed, because they are lost with the process."""
         numbers = self._attached.pop(node, [])
         if not numbers:
             return
@@ -77,7 +76,7 @@ class NodeFilters:
             self.fault.lost.append(f"node {node}, before it was ended: {error or type(error).__name__}")
 
     async def started(self, node: int) -> None:
-        """The node is back, without filters: give it the same ones."""
+        """Attach the filters again to a restarted node."""
         if node not in self._urls:
             return
         if self._attached.pop(node, None):
@@ -88,7 +87,7 @@ class NodeFilters:
             self.fault.lost.append(f"node {node}, started again: {error}")
 
     async def detach(self) -> None:
-        """Take them all away; what they counted is in `fault` then."""
+        """Detach all filters and add their counters to `fault`."""
         for node, numbers in self._attached.items():
             for number in numbers:
                 await self._detach_from(node, number)
@@ -107,7 +106,7 @@ class NodeFilters:
 
 @asynccontextmanager
 async def filtered(filters: NodeFilters, under_way: list[NodeFilters]) -> AsyncIterator[FilterFault]:
-    """Attach them, and have them among those `under_way`, whose nodes are told of.  Raises ClusterError."""
+    """Attach the filters and list them in `under_way`, so that they learn of node restarts. Raises ClusterError."""
     under_way.append(filters)
     try:
         await filters.attach()

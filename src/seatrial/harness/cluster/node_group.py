@@ -1,7 +1,6 @@
-"""The nodes of a cluster as faults and waits see them, wherever they run: processes, or hosts of a simulator.
+"""The interface to a cluster's nodes for faults and waits, whether they are processes or simulated hosts.
 
-Rule: a call returns when what it asks for is so, or raises and says what it last saw.
-Knows nothing of how nodes run, of links, and of what the nodes say of Raft.
+Invariant: a call returns only when its effect has been observed, or raises with its last observation.
 """
 
 from __future__ import annotations
@@ -21,7 +20,7 @@ TERMINATE_TIMEOUT_S = 10.0
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeState:
-    """What the operating system knows of a node.  `pid` and `incarnation` are of its last start; 0: none yet."""
+    """A node's process state. `pid` and `incarnation` are those of its last start, or 0 if there was none."""
 
     node: int
     state: Literal["running", "paused", "down"]
@@ -37,7 +36,7 @@ class NodeState:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ExitReport:
-    """How an incarnation ended.  `exit_status` is minus the signal's number where a signal ended it."""
+    """The end of an incarnation. `exit_status` is the negated signal number if a signal ended it."""
 
     node: int
     pid: int
@@ -48,7 +47,7 @@ class ExitReport:
 
 
 class NodeGroup(ABC):
-    """The nodes, by id.  `unexpected_exits`: whatever ended without being told to, oldest first."""
+    """The nodes by ID. `unexpected_exits` lists the exits that were not requested, oldest first."""
 
     nodes: tuple[int, ...]
     unexpected_exits: list[NodeExited]
@@ -58,71 +57,71 @@ class NodeGroup(ABC):
 
     @abstractmethod
     def process_state(self, node: int) -> str:
-        """What the operating system says of the node's process now: "running", "sleeping", "stopped", …, "gone"."""
+        """Return the kernel's state of the node's process, such as "running", "sleeping", "stopped" or "gone"."""
 
     @abstractmethod
     def addresses(self, node: int) -> NodeAddresses:
-        """Where clients reach the node."""
+        """Return the node's client addresses."""
 
     @abstractmethod
     async def start(self, node: int, timeout: float | None = None) -> None:
-        """Start a node that is down; returns when it accepts connections.
+        """Start a stopped node and wait until it accepts connections.
 
-        Raises NodeExited with the end of its log when it ends first, DeadlineExceeded when it does neither.
+        Raises NodeExited with the end of its log if it exits first, or DeadlineExceeded on timeout.
         """
 
     @abstractmethod
     async def kill(self, node: int) -> ExitReport:
-        """End it without warning, and wait until it has ended.  Raises ClusterError if it is down already."""
+        """Kill the node and wait for its exit. Raises ClusterError if it is already down."""
 
     @abstractmethod
     async def terminate(self, node: int, timeout: float = TERMINATE_TIMEOUT_S) -> ExitReport:
-        """Ask it to end (a paused node is resumed first), and wait until it has."""
+        """Stop the node gracefully and wait for its exit. A paused node is resumed first."""
 
     @abstractmethod
     async def pause(self, node: int) -> None:
-        """Freeze it."""
+        """Freeze the node."""
 
     @abstractmethod
     async def resume(self, node: int) -> None:
-        """Let it go on."""
+        """Resume a paused node."""
 
     @abstractmethod
     async def wipe(self, node: int) -> None:
-        """Remove everything the node has stored.  It has to be down; it stays down."""
+        """Delete all of the node's data. The node must be down and stays down."""
 
     @abstractmethod
     def _seen(self, node: int) -> str:
-        """What can be said of the node's process, in a line or more."""
+        """Describe the node's process in one or more lines."""
 
-    # -- who is there
+    # -- node state
 
     def others(self, *nodes: int) -> list[int]:
-        """All nodes but these."""
+        """Return all nodes except these."""
         return [node for node in self.nodes if node not in nodes]
 
     def running(self) -> tuple[int, ...]:
-        """Nodes whose process is there and not paused."""
+        """Return the nodes that are up and not paused."""
         return tuple(node for node in self.nodes if self.node_state(node).state == "running")
 
     def overdue_nodes(self) -> dict[int, str]:
         """Return the nodes whose current incarnation did not become ready in time, each with the error message."""
         return {}
 
-    # -- all at once
+    # -- operations on all nodes
 
     async def restart(self, node: int, timeout: float | None = None) -> None:
-        """Terminate it if it is up, then start it."""
+        """Terminate the node if it is up, then start it."""
         if self.node_state(node).state != "down":
             await self.terminate(node)
         await self.start(node, timeout)
 
     async def start_all(self, timeout: float | None = None) -> None:
-        """Start every node that is down, all at once."""
+        """Start all stopped nodes concurrently."""
         await _each(self.start(node, timeout) for node in self.nodes if self.node_state(node).state == "down")
 
     async def kill_all(self) -> tuple[ExitReport, ...]:
-        """Kill every node that is up, all at once."""
+        """Kill all nodes that are up, concurrently."""
         return await _each(self.kill(node) for node in self._up())
 
     async def terminate_all(self, timeout: float = TERMINATE_TIMEOUT_S) -> tuple[ExitReport, ...]:
@@ -135,7 +134,7 @@ class NodeGroup(ABC):
         await _each(self.resume(node) for node in self.nodes if self.node_state(node).state == "paused")
 
     async def restart_all(self, timeout: float | None = None) -> None:
-        """All down, then all up."""
+        """Terminate all nodes, then start all."""
         await self.terminate_all()
         await self.start_all(timeout)
 
@@ -147,7 +146,7 @@ class NodeGroup(ABC):
 
 
 async def _each(actions: Iterable[Awaitable[T]]) -> tuple[T, ...]:
-    """All at once, each to its end; then the first error, if there was one."""
+    """Run the actions concurrently to completion, then raise the first error, if any."""
     results = await asyncio.gather(*actions, return_exceptions=True)
     for result in results:
         if isinstance(result, BaseException):

@@ -1,12 +1,12 @@
-"""Addresses that no other process on this machine uses, without asking anybody.
+"""Allocates addresses that no other process on this host uses, without any coordination service.
 
-On Linux all of 127.0.0.0/8 can be bound: a cluster leases one /24 of it, and every node has its own address with
-well-known ports.  The lease is a listening socket inside the /24, so the kernel ends it however this process ends.
-Where only 127.0.0.1 exists (macOS), each port is held by a bound, never listening socket with SO_REUSEADDR for as long
-as the cluster lives; a server that sets SO_REUSEADDR itself, as servers do, can bind it all the same.
+On Linux, all of 127.0.0.0/8 can be bound. A cluster leases one /24 of it, and every node has its own address with the
+usual ports. The lease is a listening socket inside the /24, so the kernel ends it however this process exits.
 
-Rule: an address that was handed out stays the same, and ours, until `close`.
-Knows nothing of nodes and services: it hands out (slot, port) pairs.
+If only 127.0.0.1 exists, as on macOS, each port is held by a bound socket with SO_REUSEADDR that never listens. A
+server that sets SO_REUSEADDR too, as servers usually do, can still bind it.
+
+Invariant: an allocated address stays the same and stays reserved until `close`.
 """
 
 from __future__ import annotations
@@ -25,22 +25,22 @@ from seatrial.harness.cluster.errors import Unavailable
 LEASE_SLOT = 254
 LEASE_PORT = 7999
 SLOT_MAX = 253
-CLAIMS = "127.63.255.254"  # in no lease
+CLAIMS = "127.63.255.254"  # outside every lease
 ATTEMPTS_MAX = 200
-TRIES, TRY_EVERY_S = 10, 0.1  # of the addresses of before
+TRIES, TRY_EVERY_S = 10, 0.1  # attempts to reclaim the previous addresses
 
 
 class AddressLease(Protocol):
-    """Addresses that are ours until `close`."""
+    """A set of addresses that are reserved until `close`."""
 
     def address(self, slot: int, port: int) -> str:
-        """ "host:port" for this slot (1 to 253) and this port; the same each time."""
+        """Return the stable "host:port" for a slot (1 to 253) and a port."""
 
     def close(self) -> None: ...
 
 
 class LoopbackNetwork:
-    """One leased /24 of 127.0.0.0/8: slot N is its address .N, and ports are what was asked for."""
+    """One leased /24 of 127.0.0.0/8. Slot N is its address .N, and ports are used as requested."""
 
     def __init__(self, lease: socket.socket, prefix: str) -> None:
         self._lease = lease
@@ -55,7 +55,7 @@ class LoopbackNetwork:
 
 
 class HeldPorts:
-    """Ports of 127.0.0.1 that the system chose, each held by a bound socket that never listens."""
+    """Ephemeral ports of 127.0.0.1, each held by a bound socket that never listens."""
 
     def __init__(self) -> None:
         self._sockets: dict[tuple[int, int], socket.socket] = {}
@@ -76,11 +76,11 @@ class HeldPorts:
 
 
 def lease_addresses() -> AddressLease:
-    """A /24 of our own where the system has them, else held ports of 127.0.0.1.
+    """Lease a /24 if the system supports that, or else hold ports of 127.0.0.1.
 
-    Raises Unavailable when 200 networks in a row are taken.
+    Raises Unavailable if 200 networks in a row are taken.
     """
-    # Which network it is must not depend on the trial's seed: two runs of one seed may be alive at once.
+    # The network must not depend on the trial's seed, because two runs of one seed may be active at once.
     rng = Rng(fresh_seed())
     for _ in range(ATTEMPTS_MAX):
         prefix = f"127.{rng.integer(64, 127)}.{rng.integer(0, 255)}"
@@ -100,25 +100,25 @@ def lease_addresses() -> AddressLease:
 
 
 def split_address(address: str) -> tuple[str, int]:
-    """("host", port) of "host:port"."""
+    """Split "host:port" into (host, port)."""
     host, _, port = address.rpartition(":")
     return host, int(port)
 
 
 class ClientAddresses:
-    """Addresses of 127.0.0.1 for each node's ports; no other cluster of this machine takes one of them until `close`.
+    """Addresses on 127.0.0.1 for each node's ports, which no other cluster on this host takes until `close`.
 
-    Between the choice and a proxy's first listen on them, only a second socket can keep them: one of the same port at
-    CLAIMS, which exists on Linux alone.
+    Until a proxy listens on one, it is reserved by a second socket with the same port on CLAIMS, which exists only on
+    Linux.
     """
 
     def __init__(self, by_node: dict[int, dict[str, str]], added: int) -> None:
         self.by_node = by_node
-        self.added = added  # to the first node's port numbers
+        self.added = added  # the offset of the first node's port numbers
         self._claims: list[socket.socket] = []
 
     def claim(self) -> bool:
-        """Whether all are free, and ours from now on."""
+        """Reserve all addresses, and return whether they were all free."""
         if all(self._take(address) for by_name in self.by_node.values() for address in by_name.values()):
             return True
         self.close()
@@ -144,10 +144,10 @@ class ClientAddresses:
 
 
 def claim_for_clients(ports: Mapping[str, int], nodes: int, *, before: int | None = None) -> ClientAddresses:
-    """Well-known ports where they are free, else the same ones higher up.
+    """Claim the well-known ports if they are free, or else the same ports plus an offset.
 
-    before: what was added the last time, tried first, and for a moment: another cluster that looks for ports takes some
-    in passing.  Raises Unavailable.
+    `before` is the previous offset. It is tried first and repeatedly, because another cluster's search briefly takes
+    ports. Raises Unavailable.
     """
     numbers = sorted(ports.values())
     step = 1 if all(above - below >= nodes for below, above in pairwise(numbers)) else 100

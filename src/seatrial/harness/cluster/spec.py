@@ -1,7 +1,6 @@
-"""What cluster to start, as data.
+"""The specification of a cluster to start.
 
-Rule: two equal specs start clusters that differ in nothing but addresses, process ids and time.
-Knows nothing of how it is done.
+Invariant: equal specs start clusters that differ only in addresses, process IDs and timing.
 """
 
 from __future__ import annotations
@@ -20,17 +19,20 @@ NODES_MAX = 50
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClusterSpec:
-    """A cluster: which system, how many nodes, where, and with which settings.
+    """The system, size, environment and settings of a cluster.
 
-    `system`: a driver's name (`own`, `etcd`), or the path of a TOML file (drivers/template.py).
-    `version`: of the system; None takes what is installed.  `options`: the driver's own, see there.
-    `environment`: "local" on loopback, "netns" each node in a network namespace of its own.
-    `links`: whether the nodes of "local" talk through proxies, which network faults need.
-    `needs`: what faults of the nodes' machines will need, of `machines.NEEDS`: some has to be there when a node starts.
-    `toxiproxy`: URL of a running Toxiproxy server to use instead of the built-in one.
-    `clients`: whether clients reach the nodes through proxies as well; `well_known`: at 127.0.0.1 and the system's own
-    port numbers, or 10,000 higher where these are taken, and so on, and at the same ones as before in one directory.
-    `directory`: the run directory; None makes a temporary one, which is removed at the end.
+    Attributes:
+        system: A driver's name, such as `own` or `etcd`, or the path of a TOML file (see `systems.toml_driver`).
+        version: The system's version. None uses the installed one.
+        environment: "local" for loopback, or "netns" for a network namespace per node.
+        options: The driver's options.
+        links: Whether "local" nodes communicate through proxies, which network faults need.
+        needs: The capabilities from `machine_faults.NEEDS` that faults will use. Some must be set up at startup.
+        clients: Whether clients also reach the nodes through proxies.
+        well_known: Whether those proxies listen on 127.0.0.1 at the system's usual ports. If these are taken, multiples
+            of 10,000 are added. A reused directory gets the same ports as before.
+        toxiproxy: The URL of a running Toxiproxy server to use instead of the built-in proxy.
+        directory: The run directory. None creates a temporary one, which is removed at the end.
     """
 
     system: str = "own"
@@ -45,7 +47,7 @@ class ClusterSpec:
     toxiproxy: str | None = None
     seed: int = 0
     directory: Path | None = None
-    start_timeout: float = 20.0  # seconds for a node to answer after its start
+    start_timeout: float = 20.0  # seconds for a node to respond after its start
 
     def __post_init__(self) -> None:
         if not 1 <= self.nodes <= NODES_MAX:

@@ -1,8 +1,7 @@
-"""What nodes say of themselves, and what follows from all their answers together.  PURE.
+"""Node statuses, and the conclusions that can be drawn from all of them together.
 
-Rule: one node's claim proves nothing: a leader is a node that a majority names in the same term.  An answer is about
-the moment it was given, never about now.
-Knows nothing of processes, sockets or time.
+One node's claim proves nothing: a leader is a node that a majority names in the same term. A status describes the
+moment at which it was taken, not the present.
 """
 
 from __future__ import annotations
@@ -11,14 +10,14 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final, TypeAlias
 
-UP: Final = "up"  # the role of a node that answers, where the system does not tell who leads
+UP: Final = "up"  # the role of a responding node if the system does not report leaders
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeStatus:
-    """What one node said of one Raft group, or why it said nothing (`error`; then `role` is None).
+    """One node's status for one Raft group. If it did not respond, `error` is set and `role` is None.
 
-    Fields as in history.StatusSample, without the time.  `incarnation` counts the starts of the node's process, from 1.
+    The fields are those of history.StatusSample without the time. `incarnation` counts the node's starts from 1.
     """
 
     node: int
@@ -34,7 +33,7 @@ class NodeStatus:
     error: str | None = None
 
     def describe(self) -> str:
-        """One line for people."""
+        """Format the status as one line."""
         if self.error is not None:
             return f"{self.group}: {self.error}"
         parts = [f"{self.group}: {self.role}", f"leader {self.leader or 'unknown'}"]
@@ -48,12 +47,12 @@ StatusByNode: TypeAlias = Mapping[int, Sequence[NodeStatus]]
 
 
 def majority_of(count: int) -> int:
-    """The smallest number of `count` voters that is more than half of them."""
+    """Return the smallest majority of `count` voters."""
     return count // 2 + 1
 
 
 def of_group(statuses: StatusByNode, group: str) -> dict[int, NodeStatus]:
-    """Each node's answer about one group; without those that gave none."""
+    """Return each responding node's status for one group."""
     return {
         node: status
         for node, answers in sorted(statuses.items())
@@ -63,10 +62,10 @@ def of_group(statuses: StatusByNode, group: str) -> dict[int, NodeStatus]:
 
 
 def agreed_leader(statuses: StatusByNode, group: str, nodes: Collection[int]) -> int | None:
-    """The node that leads `group`: it says so itself, and a majority of `nodes` names it in its term.
+    """Return the node that claims to lead `group` and that a majority of `nodes` names in its term, or None.
 
-    A cut-off leader of an old term still calls itself leader, but a majority no longer names it.  Where a system does
-    not tell terms, all of them count as equal.
+    An isolated leader of an old term still claims to lead, but no majority names it. If a system reports no terms, all
+    terms count as equal.
     """
     answers = of_group(statuses, group)
     for node, status in answers.items():
@@ -79,11 +78,11 @@ def agreed_leader(statuses: StatusByNode, group: str, nodes: Collection[int]) ->
 
 
 def disagreement(statuses: StatusByNode, nodes: Collection[int]) -> str | None:
-    """Why the nodes are not in consensus, or None when they are.
+    """Return why the nodes are not in consensus, or None if they are.
 
-    Consensus: every node answers, and in every group one leader, the same term, commit index and applied index on all
-    nodes that hold the group, and all that any of them has in its log committed and applied: after a restart nodes
-    agree for a while on less than was acknowledged.
+    Consensus means that every node responds, and that each group has one leader and the same term, commit index and
+    applied index on all its replicas. Every entry in their logs must also be committed and applied, because after a
+    restart nodes can briefly agree on less than was acknowledged.
     """
     for node in sorted(nodes):
         answers = statuses.get(node, ())
