@@ -1,6 +1,7 @@
-"""`seatrial zoo`: lists known bugs, and shows one: the trial until the bug is found, then its control.
+"""`seatrial zoo`: lists known bugs, or reproduces one by running its trial until it fails and then its control.
 
-Rule: only an anomaly that the entry names counts as the bug; what could not run is told, and counts as nothing.
+Invariant: only an anomaly that the entry names counts as the bug. A trial that could not run is reported and does not
+count.
 """
 
 from __future__ import annotations
@@ -26,12 +27,12 @@ from seatrial.harness.trial.model import BadTrial, Trial
 from seatrial.harness.zoo import page
 from seatrial.harness.zoo.entry import Entry, by_name, entries
 
-TRIES: Final = 5  # seeds until a bug is found, where nobody says how many
+TRIES: Final = 5  # the default maximum number of seeds
 
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """How one trial ended, and after how many seconds.  `found`: the anomalies' names and messages."""
+    """The result and duration of one trial. `found` maps anomaly names to messages."""
 
     validity: str
     reason: str
@@ -40,9 +41,10 @@ class Outcome:
 
 
 def zoo_command(name: str | None, *, seeds: int | None, save: Path | None, json: bool) -> int:
-    """List the bugs, or show one.  0: found, and its control is clean; 1: not so; 2: it could not run.
+    """List the bugs or reproduce one, and return the exit status. Raises BadTrial.
 
-    seeds: run so many of both and tell the figures; None: until it is found.  Raises BadTrial.
+    The status is 0 if the bug was found and its control passed, 2 if it could not run, and 1 otherwise. With `seeds`,
+    both trials run that many times. Otherwise the trial runs until the bug is found.
     """
     if name is None:
         _list(json=json)
@@ -89,7 +91,7 @@ def zoo_command(name: str | None, *, seeds: int | None, save: Path | None, json:
 
 
 def found(entry: Entry, outcome: Outcome) -> bool:
-    """Whether the run is INVALID for what the entry says."""
+    """Return whether the run is INVALID with an anomaly that the entry names."""
     return outcome.validity == "INVALID" and not outcome.found.keys().isdisjoint(entry.shows)
 
 
@@ -104,7 +106,7 @@ def _list(*, json: bool) -> None:
 
 
 def _run(trial: Trial, packages: Packages, seed: int, out: Path, say: Callable[[str], None]) -> Outcome:
-    """One trial in a process of its own, which finds the packages.  Raises CannotInstall."""
+    """Run one trial in a separate process that has the packages. Raises CannotInstall."""
     where = environment(packages, say)
     out.parent.mkdir(parents=True, exist_ok=True)
     file = out.with_suffix(".toml")

@@ -1,4 +1,4 @@
-"""docs/zoo.md: a table of the known bugs with what was measured, each row replaced when its bug is measured again."""
+"""Generates docs/zoo.md, the table of known bugs. A row is replaced when its bug is measured again."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ ROW = re.compile(r"^\| \[(\S+)\].*\|$", re.MULTILINE)
 
 
 class Figures(msgspec.Struct, frozen=True, kw_only=True):
-    """What was measured: in how many runs of how many."""
+    """The measured numbers of runs that found the bug and of controls that passed."""
 
     found: int
     of: int
@@ -40,7 +40,7 @@ class Figures(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def write(path: Path, entries: Iterable[Entry], measured: Mapping[str, Figures]) -> None:
-    """The page anew, with the rows that it has of entries that were not measured."""
+    """Rewrite the page, keeping the existing rows of entries that were not measured."""
     before = {row[1]: row[0] for row in ROW.finditer(path.read_text())} if path.exists() else {}
     rows = [
         _row(entry, measured[entry.name]) if entry.name in measured else before[entry.name]
