@@ -1,1 +1,1 @@
-"""One page for a cluster: one that runs (`seatrial up`), is on trial (`run --view`), or was (`seatrial view DIR`)."""
+"""The web page of a cluster, for `seatrial up`, `seatrial run --view` and `seatrial view DIR`."""

@@ -1,4 +1,4 @@
-"""The page of a run that goes on: `python -m seatrial.harness.view DIRECTORY SOCKET`, until its standard input ends."""
+"""`python -m seatrial.harness.view DIRECTORY SOCKET` serves the page of a running trial until its stdin ends."""
 
 import asyncio
 import sys

@@ -1,13 +1,13 @@
-"""What the page shows of one moment of a run, made of its records.  PURE.
+"""Computes the page's data for one moment of a run from its records.
 
     {"now_ns", "nodes": [{"node", "state", "leads", "groups": {"kv": {"role", "term", …}}}],
-     "faults": [{"fault", "description", "targets", "links": [[1, 2]], "slows"}],      under way now
-     "events": [{"time_ns", "type", "description"}],                                   the last ones
-     "messages": as `report.spacetime` draws the last ones,
+     "faults": [{"fault", "description", "targets", "links": [[1, 2]], "slows"}],      currently active
+     "events": [{"time_ns", "type", "description"}],                                   the most recent
+     "messages": the most recent, as `report.spacetime` draws them,
      "rates": {"what", "begin_ns", "end_ns", "bin_ns", "ok", "fail", "info", "p50", "p99",
                "faults": [[begin_ns, end_ns, description]]}}
 
-Rule: `seatrial up` tells its page the same of a cluster that runs now, so that there is one page.
+`seatrial up` sends the same structure for a live cluster, so that both use one page.
 """
 
 from __future__ import annotations
@@ -22,13 +22,13 @@ from seatrial.harness.report.timeline import FAMILY
 from seatrial.history import FaultEvent, OpType, StatusSample
 
 EVENTS_SHOWN = 50
-MESSAGES_NS = 1_000_000_000  # of so long messages are drawn
-SHOWN = ("role", "term", "commit_index", "last_applied")  # of a node's status in a group
+MESSAGES_NS = 1_000_000_000  # the window of messages that is drawn
+SHOWN = ("role", "term", "commit_index", "last_applied")  # the status fields that are shown
 SLOWING = frozenset({"latency", "bandwidth", "slow", "packet"})
 
 
 class Ended(NamedTuple):
-    """An operation's end.  latency_ns: None where it says nothing of the cluster (a poll waits for data)."""
+    """The completion of an operation. `latency_ns` is None if it is not meaningful, as for a poll that waits."""
 
     time_ns: int
     outcome: OpType
@@ -36,7 +36,7 @@ class Ended(NamedTuple):
 
 
 def nodes_at(statuses: Sequence[StatusSample], at_ns: int, nodes: Iterable[int]) -> list[dict[str, Any]]:
-    """What each node had last said.  statuses: in the order of their time."""
+    """Return each node's last status at a time. `statuses` must be sorted by time."""
     last: dict[int, dict[str, StatusSample]] = {node: {} for node in nodes}
     silent: dict[int, StatusSample | None] = {}
     for sample in statuses[: bisect_right(statuses, at_ns, key=lambda sample: sample.time_ns)]:
@@ -59,7 +59,7 @@ def _state(silent: StatusSample | None) -> str:
 
 
 def faults_at(events: Sequence[FaultEvent], at_ns: int, nodes: Collection[int]) -> list[dict[str, Any]]:
-    """Those under way."""
+    """Return the faults that are active at a time."""
     ends = {event.id: event for event in events if event.type == "heal"}
     return [
         told_of(event, nodes, ends.get(event.id))
@@ -71,7 +71,7 @@ def faults_at(events: Sequence[FaultEvent], at_ns: int, nodes: Collection[int]) 
 
 
 def told_of(began: FaultEvent, nodes: Collection[int], healed: FaultEvent | None = None) -> dict[str, Any]:
-    """A fault, with the links that it acts on."""
+    """Describe a fault and the links that it acts on."""
     told = {"fault": began.fault, "description": began.description, "targets": list(began.targets)}
     evidence = (healed.evidence if healed is not None else None) or {}
     links = [[int(node) for node in link.split("->")] for link in evidence.get("links", {})]
@@ -81,7 +81,7 @@ def told_of(began: FaultEvent, nodes: Collection[int], healed: FaultEvent | None
 def on_links(
     fault: str, targets: Collection[int], nodes: Collection[int], links: Sequence[Sequence[int]] = ()
 ) -> dict[str, Any]:
-    """links: where it is not known which, all between its targets and the others."""
+    """Return a fault's links. Without `links`, assume all links between its targets and the other nodes."""
     if (FAMILY.get(fault.split("-")[0]) != "network" or fault.endswith("-clients")) and not links:
         return {"links": [], "slows": False}
     others = [node for node in nodes if node not in targets] or nodes
@@ -91,7 +91,7 @@ def on_links(
 
 
 def events_at(events: Sequence[FaultEvent], at_ns: int) -> list[dict[str, Any]]:
-    """What was done last."""
+    """Return the most recent fault events at a time."""
     until = bisect_right(events, at_ns, key=lambda event: event.time_ns)
     return [
         {"time_ns": event.time_ns, "type": event.type, "description": event.description}
@@ -100,15 +100,17 @@ def events_at(events: Sequence[FaultEvent], at_ns: int) -> list[dict[str, Any]]:
 
 
 def shades(events: Sequence[FaultEvent], begin_ns: int, end_ns: int) -> list[tuple[int, int, str]]:
-    """When faults were on, between these two moments."""
+    """Return the periods within this range in which faults were active."""
     ends = {event.id: event.time_ns for event in events if event.type == "heal"}
     found = [(e.time_ns, ends.get(e.id, end_ns), e.description) for e in events if e.type == "inject"]
     return [(max(a, begin_ns), min(b, end_ns), what) for a, b, what in found if a < end_ns and b > begin_ns]
 
 
 def commit_rates(totals: Sequence[tuple[int, int]], begin_ns: int, end_ns: int) -> dict[str, Any]:
-    """Entries committed a second, of a cluster whose clients are not ours.  totals: (time, committed so far), at least
-    one; what was committed between two of them came evenly."""
+    """Return the entries committed per second, for a cluster whose clients are not the harness's.
+
+    `totals` holds at least one (time, total committed) sample. Values between samples are interpolated.
+    """
     told = rates([], begin_ns, end_ns)
 
     def total_at(time_ns: int) -> float:
@@ -123,9 +125,9 @@ def commit_rates(totals: Sequence[tuple[int, int]], begin_ns: int, end_ns: int) 
 
 
 def rates(ended: Sequence[Ended], begin_ns: int, end_ns: int) -> dict[str, Any]:
-    """Operations a second, by how they ended, and the latency of those that were acknowledged."""
+    """Return the operations per second by outcome, and the latencies of acknowledged ones."""
     bin_ns = max(bin_width_ns(end_ns - begin_ns), 250_000_000)
-    begin_ns -= begin_ns % bin_ns  # so that the bins of a live page stay where they are
+    begin_ns -= begin_ns % bin_ns  # keeps the bins of a live page stable
     count = max(1, -(-(end_ns - begin_ns) // bin_ns))
     columns: Mapping[str, list[float]] = {kind: [0.0] * count for kind in ("ok", "fail", "info")}
     latencies: list[list[float]] = [[] for _ in range(count)]

@@ -90,7 +90,7 @@ def url_of(listening: socket.socket) -> str:
 
 
 class _Server(uvicorn.Server):
-    """Leaves signals to the command."""
+    """A uvicorn server that leaves signal handling to the command."""
 
     @contextlib.contextmanager
     def capture_signals(self) -> Iterator[None]:
@@ -99,7 +99,7 @@ class _Server(uvicorn.Server):
 
 @contextlib.asynccontextmanager
 async def served(app: Starlette, listening: socket.socket) -> AsyncIterator[None]:
-    """It answers on this socket, until this is left."""
+    """Serve `app` on this socket during the block."""
     # Java's HTTP client offers HTTP/2 with each request, and uvicorn's other parser then drops the body.
     config = uvicorn.Config(
         app, http="h11", ws="none", log_config=None, log_level="error", lifespan="off", timeout_graceful_shutdown=1

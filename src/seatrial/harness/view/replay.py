@@ -1,6 +1,6 @@
-"""`seatrial view DIR`: a run on the page, at any of its moments; also of one that is not over (`seatrial run --view`).
+"""`seatrial view DIR`: shows any moment of a finished run, or of a running one (`seatrial run --view`).
 
-Rule: the run directory is the whole input, so that nothing here can disturb what runs.
+Invariant: the run directory is the only input, so the page cannot disturb a running trial.
 """
 
 from __future__ import annotations
@@ -30,18 +30,18 @@ from seatrial.harness.view.frame import MESSAGES_NS, events_at, faults_at, nodes
 from seatrial.harness.view.http import PAGE, listen, refusal, refused, served, url_of
 from seatrial.harness.view.tail import Growing
 
-WINDOW_NS = 60_000_000_000  # of a run that is not over
-LAST_LOOK_S = 1.5  # so long a run that is over is still told to the page
+WINDOW_NS = 60_000_000_000  # the chart's window for a running trial
+LAST_LOOK_S = 1.5  # how long the page is still served after the run ends
 
 
 class RunView:
-    """The routes.  `GET /state?at=NS` tells one moment; without it, the last."""
+    """The routes. `GET /state?at=NS` returns one moment, and the latest without `at`."""
 
     def __init__(self, run: RunDirectory, token: str = "") -> None:
         self._run = run
         self._token = token
         self._records = Growing(run)
-        self._rates: tuple[int, dict[str, Any]] = 0, {}  # of a run that is over, and of how many operations
+        self._rates: tuple[int, dict[str, Any]] = 0, {}  # cached rates, with the number of operations they cover
         self.app = Starlette(routes=[*PAGE, Route("/state", self.state)])
 
     async def state(self, request: Request) -> Response:
@@ -92,7 +92,7 @@ class RunView:
 
 
 def view_command(run: RunDirectory, address: str, token: str) -> int:
-    """Serve the page until Ctrl-C.  Raises FileNotFoundError, ValueError, OSError."""
+    """Serve the page until Ctrl-C. Raises FileNotFoundError, ValueError or OSError."""
     if not any(path.exists() for path in (run.history, run.faults, run.status)):
         raise FileNotFoundError(
             f"{run.root} is no run directory: it has no history.jsonl, faults.jsonl or status.jsonl"
@@ -114,7 +114,7 @@ async def _until_ended(run: RunDirectory, listening: socket.socket, token: str =
 
 @contextmanager
 def shown(run: RunDirectory) -> Iterator[str]:
-    """A page of this run, served by a process of its own while this lasts; its address.  Raises OSError."""
+    """Serve this run's page from a separate process during the block, and yield its URL. Raises OSError."""
     with socket.create_server(("127.0.0.1", 0)) as listening:
         url, number = url_of(listening), listening.fileno()
         program = [sys.executable, "-m", "seatrial.harness.view", str(run.root), str(number)]
@@ -123,12 +123,12 @@ def shown(run: RunDirectory) -> Iterator[str]:
         yield url
     finally:
         assert process.stdin is not None
-        process.stdin.close()  # as it is, too, if this process is killed
+        process.stdin.close()  # it also closes if this process is killed
         process.wait()
 
 
 async def until_stdin_ends(directory: str, number: int) -> None:
-    """What that process does."""
+    """Serve the page until standard input ends. This is the body of the page's process."""
     listening = socket.socket(fileno=number)
     async with served(RunView(RunDirectory(Path(directory))).app, listening):
         await asyncio.to_thread(os.read, 0, 1)

@@ -1,6 +1,6 @@
-"""A run directory as far as it is written, read on as it grows.
+"""Reads a run directory incrementally while it is being written.
 
-Rule: what is read was written whole: each record is a line, and the last one may still be on its way.
+Each record is a line. An incomplete last line is left for the next read.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from seatrial.history import FaultEvent, MessageSeen, Op, OpType, StatusSample
 
 
 class Growing:
-    """All records of a run that a page shows.  end_ns: the time of the last."""
+    """The records of a run that the page shows. `end_ns` is the time of the latest."""
 
     def __init__(self, run: RunDirectory) -> None:
         self.statuses: list[StatusSample] = []
@@ -32,7 +32,7 @@ class Growing:
         self._begun: dict[int, Op] = {}  # by client
 
     def read_on(self) -> None:
-        """Raises MalformedRecord, OSError."""
+        """Read the new records. Raises MalformedRecord or OSError."""
         statuses, events, ops = (self._files[0].more(), self._files[1].more(), self._files[2].more())
         self.statuses += statuses
         self.events += events
