@@ -1,4 +1,4 @@
-"""What clients do to a cluster, how it is recorded, and how each workload's operations are judged."""
+"""Workloads: the operations that clients perform, how they are recorded, and how they are checked."""
 
 from seatrial.harness.workloads.base import (
     Client,

@@ -1,7 +1,6 @@
-"""What a workload is: clients that turn operations into answers, and how their answers are checked.
+"""The workload interface: clients that perform operations, and the checkers for their results.
 
-Rule: clients are third-party libraries; trials never import the server's codec.
-Knows nothing of how nodes are started or broken: it is given their addresses.
+Invariant: clients use third-party libraries. A trial never imports the built-in server's codec.
 """
 
 from __future__ import annotations
@@ -18,28 +17,28 @@ from seatrial.history import Json, OpType
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Endpoint:
-    """Where clients reach one node; None for what the system does not speak."""
+    """The addresses at which clients reach one node. A protocol that the system does not support is None."""
 
     node: int
     kafka: str | None = None  # "host:port"
     kafka_login: KafkaLogin = field(default_factory=KafkaLogin)
-    http: str | None = None  # "http://host:port": our HTTP API, or etcd's JSON gateway
-    ready: str | None = None  # URL that answers 200 when the node takes requests; None: the protocol's own
-    sessions: bool = False  # the node does a write once however often it comes under one client id and sequence
+    http: str | None = None  # "http://host:port" of the built-in HTTP API or etcd's JSON gateway
+    ready: str | None = None  # URL that returns 200 when the node is ready; None uses the protocol's own check
+    sessions: bool = False  # the node deduplicates writes by client ID and sequence number
     rack: str | None = None
-    at: Node | None = None  # all of its ports, where the environment tells them
+    at: Node | None = None  # all of its ports, if the environment provides them
 
     def as_node(self) -> Node:
-        """The node as users' clients are given it."""
+        """Return the node in the form that user clients receive."""
         return self.at or Node(id=self.node, http=self.http, kafka=self.kafka)
 
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """One operation to try; `node` pins it.
+    """One operation to attempt. `node` pins it to a node.
 
-    With `keys` one request reads many keys at once: its completion's value maps each key to what was read, and it is
-    recorded as one operation per key, each under a client number of its own, all over the same interval.
+    With `keys`, one request reads many keys at once, and its completion's value maps each key to its value. It is
+    recorded as one operation per key, each with its own client number and all over the same interval.
     """
 
     f: str
@@ -51,7 +50,7 @@ class Request:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Completion:
-    """How a request ended.  When in doubt, INFO."""
+    """The outcome of a request. Use INFO if it is uncertain."""
 
     type: OpType
     value: Json = None
@@ -60,60 +59,62 @@ class Completion:
 
 
 class Client(Protocol):
-    """One logical client: one operation at a time; never raises for what the cluster does to it."""
+    """One logical client. It performs one operation at a time and never raises because of the cluster's behavior."""
 
     async def perform(self, request: Request) -> Completion:
-        """Try it once, within the client's own time limit."""
+        """Attempt the request once, within the client's own time limit."""
 
     async def reconnect(self) -> None:
-        """Drop what the last error may have spoilt."""
+        """Discard any state that the last error may have corrupted."""
 
     async def close(self) -> None: ...
 
 
 class Generator(Protocol):
-    """Decides what each client does next; all of its choices come from its stream."""
+    """The source of each client's next request. All its choices come from its random stream."""
 
     def next(self, client: int) -> Request | None:
-        """None: this client has nothing to do now.  `client` is its place among the workload's clients, from 0."""
+        """Return the next request, or None if the client is idle. `client` is its 0-based index in the workload."""
 
     def completed(self, request: Request, completion: Completion) -> None:
-        """Told how each request ended, so that later choices can build on it (a compare-and-set on a value read)."""
+        """Receive the outcome of a request, which later choices can use, such as a compare-and-set on a value read."""
 
 
 class Workload(Protocol):
-    """Clients, what they do, what they do at the end, and how it is judged."""
+    """A set of clients with their operations, final reads and checkers."""
 
     @property
     def name(self) -> str: ...
 
     @property
     def clients(self) -> int:
-        """How many clients run at once."""
+        """The number of concurrent clients."""
 
     @property
     def rate(self) -> float:
-        """Operations a second, over all clients; 0: as fast as they can."""
+        """Operations per second over all clients, or 0 for no limit."""
 
     async def setup(self, endpoints: Sequence[Endpoint], *, timeout: float) -> None:
-        """Create topics, fill keys; retried until the deadline.  Raises SetupFailed that says what it
-        last saw, or Unsupported."""
+        """Create topics or fill keys, retrying until the timeout.
+
+        Raises SetupFailed with the last observation, or Unsupported.
+        """
 
     def generator(self, rng: Rng) -> Generator: ...
 
     def client(self, endpoints: Sequence[Endpoint], number: int, rng: Rng) -> Client:
-        """The client at place `number` (from 0 up to `clients`); called after `setup`."""
+        """Return the client with index `number`, counted from 0. This is called after `setup`."""
 
     def final(self, endpoints: Sequence[Endpoint]) -> Sequence[Request]:
-        """Reads after everything is healed, some of every node; each is retried until it is `ok` or time is up."""
+        """Return the reads to make after all faults are healed. Each is retried until it is `ok` or time runs out."""
 
     def checkers(self) -> Sequence[Checker]:
-        """Judges of this workload's operations; each picks them out of the whole run's history itself."""
+        """Return the workload's checkers. Each selects its own operations from the run's history."""
 
 
 class SetupFailed(TimeoutError):
-    """A workload could not be prepared before its deadline, so that nothing was tried."""
+    """A workload could not be set up before its deadline, so no operation was attempted."""
 
 
 class Unsupported(ValueError):
-    """The system does not speak what the workload's clients speak; no waiting will help."""
+    """The system does not support the workload's protocol, so retrying cannot help."""

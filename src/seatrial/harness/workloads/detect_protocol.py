@@ -1,6 +1,6 @@
-"""Finds out which key-value protocol a cluster speaks over HTTP, and waits until one of its nodes answers.
+"""Detects which key-value protocol a cluster serves over HTTP, waiting until a node responds.
 
-Rule: asked of the nodes themselves, never guessed from ports or names.
+The protocol is determined by querying the nodes, never from ports or names.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from seatrial.harness.workloads.base import Endpoint, SetupFailed, Unsupported
 from seatrial.harness.workloads.http_outcomes import open_client
 
 RETRY_S = 0.1
-A_KEY = "/api/v1/kv/is-anybody-there"  # which nobody writes
+A_KEY = "/api/v1/kv/is-anybody-there"  # a key that is never written
 NO_SUCH_VERSION = 1 << 60
 
 
@@ -27,7 +27,7 @@ class Dialect(StrEnum):
 
 
 def with_http(endpoints: Sequence[Endpoint], workload: str) -> list[Endpoint]:
-    """The nodes that speak HTTP.  Raises Unsupported when none does."""
+    """Return the nodes that have an HTTP address. Raises Unsupported if there are none."""
     found = [endpoint for endpoint in endpoints if endpoint.http is not None]
     if not found:
         raise Unsupported(f"workload {workload} needs HTTP, and no node of this system has an HTTP address")
@@ -35,7 +35,7 @@ def with_http(endpoints: Sequence[Endpoint], workload: str) -> list[Endpoint]:
 
 
 async def find_dialect(endpoints: Sequence[Endpoint], *, timeout: float) -> Dialect:
-    """Ask node after node until one tells.  Raises SetupFailed with what each answered last."""
+    """Query the nodes in turn until one reveals its protocol. Raises SetupFailed with their last responses."""
     deadline = asyncio.get_running_loop().time() + timeout
     last: dict[int, str] = {}
     async with open_client() as http:
@@ -52,9 +52,9 @@ async def find_dialect(endpoints: Sequence[Endpoint], *, timeout: float) -> Dial
 
 
 async def compares_versions(endpoints: Sequence[Endpoint], key: str, *, timeout: float) -> bool:
-    """Whether a PUT under `If-Match` is refused where the key, which is not there, has not that version.
+    """Return whether a PUT with `If-Match` is rejected for a key that does not exist.
 
-    Many frameworks add an ETag to every answer and never look at If-Match: a compare-and-set would then be none.
+    Many frameworks add an ETag to every response but ignore If-Match, which would make a compare-and-set unconditional.
     """
     deadline = asyncio.get_running_loop().time() + timeout
     async with open_client() as http:
@@ -72,14 +72,14 @@ async def compares_versions(endpoints: Sequence[Endpoint], key: str, *, timeout:
 
 
 async def _ask(http: httpx.AsyncClient, endpoint: Endpoint) -> tuple[Dialect | None, str]:
-    """The dialect, or what was answered instead."""
+    """Return the node's dialect, or None and a description of its response."""
     try:
         version = await http.get(f"{endpoint.http}/version")
         if version.status_code == 200 and "etcdserver" in version.text:
             return Dialect.ETCD, ""
         ready = await http.get(endpoint.ready or f"{endpoint.http}/readyz")
         if ready.status_code == 404 and endpoint.ready is None:
-            # It has no such page; whoever answers a read takes requests.
+            # There is no readiness route, so treat a response to a read as ready.
             ready = await http.get(f"{endpoint.http}{A_KEY}")
             if ready.status_code == 404:
                 return Dialect.SEATRIAL, ""

@@ -1,7 +1,7 @@
-"""Decides what the clients of a register do next: reads, writes and compare-and-sets over keys that rotate.
+"""Generates reads, writes and compare-and-sets over a rotating set of register keys.
 
-Rule: every choice comes from the generator's own stream, and no value is written twice, so that a read names the
-write it saw.  Knows nothing of clients or clusters.
+Invariant: every choice comes from the generator's own random stream. No value is written twice, so a read identifies
+the write that it saw.
 """
 
 from __future__ import annotations
@@ -12,25 +12,25 @@ from seatrial.env import Rng
 from seatrial.harness.workloads.base import Completion, Request
 from seatrial.history import Json, OpType
 
-READ, WRITE = 0.4, 0.45  # shares; the rest are compare-and-sets
-OUTAGE = 3  # operations in a row that got no answer of the store
+READ, WRITE = 0.4, 0.45  # fractions; the rest are compare-and-sets
+OUTAGE = 3  # consecutive failed operations that count as an outage
 
 
 @dataclass(slots=True)
 class _Key:
     name: str
     operations: int = 0
-    latest: Json = None  # the last value that any client saw or wrote here: a guess, never a claim
+    latest: Json = None  # the last value that a client saw or wrote; it may be stale
 
 
 class RegisterGenerator:
-    """Mixes reads, writes and compare-and-sets over `active` keys; a key is replaced after `per_key` operations.
-    `reads` is the share of reads; of the rest, writes have the same share whatever it is.
+    """A mix of reads, writes and compare-and-sets over `active` keys, each replaced after `per_key` operations.
 
-    Bounded histories per key keep every check near-linear, whatever the run's length.
+    Bounding each key's history keeps checking near-linear for any run length. `reads` is the fraction of reads, and the
+    ratio of writes to compare-and-sets is constant.
 
-    `sets_aside`: at an outage the key of the last acknowledged write is replaced too.  That write is the likeliest to
-    be lost, and the next one would hide it from the final reads.
+    With `sets_aside`, an outage also retires the key of the last acknowledged write. That write is the most likely to
+    be lost, and the next write would hide its loss from the final reads.
     """
 
     def __init__(
@@ -49,15 +49,15 @@ class RegisterGenerator:
         self._prefix = prefix
         self._per_key = per_key
         self._sets_aside = sets_aside
-        self._written: _Key | None = None  # by the last acknowledged write
-        self._unanswered = 0  # in a row
+        self._written: _Key | None = None  # the key of the last acknowledged write
+        self._unanswered = 0  # consecutive failures
         self._values = 0
         self._keys: dict[str, _Key] = {}
         self._active = [self._new_key() for _ in range(active)]
 
     @property
     def keys(self) -> tuple[str, ...]:
-        """Every key that was ever used, in the order of first use."""
+        """Every key used so far, in order of first use."""
         return tuple(self._keys)
 
     def next(self, client: int) -> Request:
@@ -71,7 +71,7 @@ class RegisterGenerator:
         return Request(f="cas", key=key.name, value=[key.latest, value])
 
     def fresh_value(self) -> int:
-        """One that was never written."""
+        """Return a value that has not been written yet."""
         self._values += 1
         return self._values
 

@@ -1,8 +1,7 @@
-"""Shows a checker only the operations of one workload, by the keys that the workload owns.
+"""Restricts a checker to one workload's operations, selected by key prefix.
 
-Rule: ownership is readable from the history alone (a key's prefix), so that a stored run can be judged again; indexes
-stay those of the whole run.
-Knows nothing of what is checked.
+Invariant: ownership follows from the history alone, so a stored run can be checked again. Operations keep their indexes
+in the whole run.
 """
 
 from __future__ import annotations

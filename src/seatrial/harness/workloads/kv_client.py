@@ -1,9 +1,10 @@
-"""A client of the server's key-value API over HTTP: read, write, compare-and-set, each tried within its time limit.
+"""A client for the key-value HTTP API, with read, write and compare-and-set operations under a time limit.
 
-Rule: a write is sent again only under the same session and sequence number, which the server promises to apply once;
-without a session an unknown outcome stays `info`.
-Knows the API as documented (`GET|PUT /api/v1/kv/{key}`, ETag, If-Match, Seatrial-Client-Id and -Sequence) and nothing
-of the server's code.
+It relies only on the documented API: `GET|PUT /api/v1/kv/{key}`, ETag, If-Match, Seatrial-Client-Id and
+Seatrial-Sequence.
+
+Invariant: a write is retried only with the same session and sequence number, which the server applies at most once.
+Without a session, an unknown outcome stays `info`.
 """
 
 from __future__ import annotations
@@ -21,19 +22,21 @@ from seatrial.harness.workloads.node_choice import NodeChoice
 from seatrial.harness.workloads.payload import Payload
 from seatrial.history import Json, OpType
 
-SERVER_TIMEOUT_MS = 1200  # asked of the server; shorter than ours, so that its answer is heard
-ATTEMPTS = 3  # of one write, under a session
+SERVER_TIMEOUT_MS = 1200  # sent to the server; shorter than the client's timeout so that its error arrives
+ATTEMPTS = 3  # per write, with a session
 MISMATCH = "mismatch"
 NO_VERSION = "the node gives no version (ETag) to compare with, or does not compare it (If-Match)"
-WRITTEN = frozenset({200, 201, 204})  # RFC 9110, 9.3.4: a PUT that was done
+WRITTEN = frozenset({200, 201, 204})  # a successful PUT (RFC 9110, 9.3.4)
 
 
 class KvClient:
-    """One logical client.  With `session` it retries unknown writes under their sequence number.
+    """One logical client. Values are integers, and a missing key reads as None.
 
-    Values are integers, written as `payload` says: as decimal text alone, unless there is one; a key that is absent
-    reads as None.  `compares`: whether the nodes compare versions where they are told to.  `open_http` opens the HTTP
-    client: httpx's, or one that answers and raises as it does.
+    Args:
+        session: Retry writes with an unknown outcome under the same sequence number.
+        compares: Whether the nodes honor If-Match.
+        open_http: Opens an httpx client, or one with the same responses and exceptions.
+        payload: The encoding of values. The default is plain decimal text.
     """
 
     def __init__(
@@ -81,7 +84,7 @@ class KvClient:
         await self._http.aclose()
 
     async def _read(self, request: Request) -> tuple[Completion, str]:
-        """The completion, and the version that was read ("" when none was)."""
+        """Return the completion and the version that was read, or "" if there is none."""
         try:
             node, response = await self._send("GET", request, None, {})
         except httpx.HTTPError as error:
@@ -95,15 +98,15 @@ class KvClient:
         )
 
     async def _compare_and_set(self, request: Request) -> Completion:
-        """Read, and write only over the version that was read: If-Match makes the server compare again."""
+        """Read the key, then write with If-Match so that the server rejects a changed version."""
         old, new = request.value
         seen, version = await self._read(request)
         if seen.type is not OpType.OK:
-            # Nothing was written yet, so it surely did not happen.
+            # Nothing was written yet, so the operation definitely failed.
             return Completion(type=OpType.FAIL, error=seen.error)
         if seen.value != old:
             return Completion(type=OpType.FAIL, error=MISMATCH, node=seen.node)
-        if not version or not self._compares:  # it surely did not happen, but nothing was compared either
+        if not version or not self._compares:  # a definite failure, but not a mismatch
             return Completion(type=OpType.FAIL, error=NO_VERSION, node=seen.node)
         return await self._write(request, new, {"If-Match": version})
 
@@ -117,7 +120,7 @@ class KvClient:
             attempts += 1
             self._nodes.move_on()
             again = await self._write_once(request, value, headers)
-            # A refused retry says nothing of the first attempt, which may still be under way.
+            # A rejected retry says nothing about the first attempt, which may still be in flight.
             completion = completion if again.type is OpType.FAIL and again.error != MISMATCH else again
         return completion
 
@@ -161,6 +164,6 @@ class KvClient:
 
 
 def _refused(f: str, node: int, response: httpx.Response) -> Completion:
-    """An error status: definite when the server says so, or when the request was wrong in itself."""
+    """Classify an error status. It is definite if the server says so or if it rejected the request itself."""
     text, definite = kv_api.read_error(response)
     return ended(f, definite=definite or response.status_code in REFUSALS, error=f"node {node}: {text}")

@@ -1,9 +1,10 @@
-"""The workload `kv`: read, write and compare-and-set over registers that rotate, on our HTTP API or on etcd; and `set`,
-which writes each register once, so that no later write hides that one was lost.
+"""The `kv` and `set` workloads, for the built-in HTTP API or etcd.
 
-Values are unique integers.  Where the system says that it knows sessions, half of the clients send a write that nobody
-answered again under theirs; otherwise no write is sent twice.  At the end every register is read, linearizably, from
-every node.
+`kv` reads, writes and compares-and-sets rotating registers. `set` writes each register once, so that no later write
+hides a lost one. Values are unique integers.
+
+If the system supports sessions, half of the clients retry unanswered writes in their session. Otherwise no write is
+sent twice. At the end, every register is read linearizably from every node.
 """
 
 from __future__ import annotations
@@ -28,11 +29,13 @@ SET: Mapping[str, Any] = {"name": "set", "prefix": "set.", "active": 1, "per_key
 
 
 class KvWorkload:
-    """Registers behind HTTP; which client is used is found out at set-up.
+    """A register workload over HTTP. The protocol is detected during setup.
 
-    `open_http` opens the HTTP client of our own API's clients: httpx's, or one that answers and raises as it does.
-    `prefix`: of its keys.  `dialect`: what the nodes speak, where that is known; else they are asked.  `reads`: the
-    share of reads while it runs.
+    Args:
+        open_http: Opens the HTTP client for the built-in API: httpx's, or one with the same responses and exceptions.
+        prefix: The prefix of the workload's keys.
+        reads: The fraction of reads during the run.
+        dialect: The nodes' protocol. If None, it is detected.
     """
 
     def __init__(
@@ -65,7 +68,7 @@ class KvWorkload:
         if self._dialect is None:
             self._dialect = await find_dialect(speaking, timeout=timeout)
             if self._dialect is Dialect.SEATRIAL:
-                key = f"{self._prefix}compares"  # no generator names it
+                key = f"{self._prefix}compares"  # a key that no generator uses
                 self._compares = await compares_versions(speaking, key, timeout=timeout)
 
     def generator(self, rng: Rng) -> Generator:

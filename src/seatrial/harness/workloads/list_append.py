@@ -1,9 +1,10 @@
-"""The workload `txn`: transactions that append to lists and read them, several keys at once, as Jepsen's list-append.
+"""The `txn` workload: transactions that append to and read several lists, like Jepsen's list-append.
 
-Every read tells all writes before it and their order, so that the checker finds any cycle.  Keys are few, so that
-transactions meet, and are replaced before their lists grow long.  At the end all lists are read from every node.
+Every read reveals all earlier appends and their order, so the checker can find any cycle. There are few keys, so that
+transactions conflict, and they are replaced before their lists grow long. At the end, all lists are read from every
+node.
 
-On etcd a transaction reads first, and then writes on condition that no key that it read has changed since.
+On etcd, a transaction reads first and then writes on the condition that no key it read has changed.
 """
 
 from __future__ import annotations
@@ -27,17 +28,17 @@ from seatrial.history import Json
 from seatrial.inputs.plugins import BadExtension
 
 ACTIVE: Final = 5  # keys in use at a time
-APPENDS_MAX: Final = 60  # to one key
-OPERATIONS_MAX: Final = 4  # in one transaction
-READ_AT_ONCE: Final = 10  # lists, at the end
-ATTEMPTS: Final = 5  # on etcd, where another transaction came first
+APPENDS_MAX: Final = 60  # per key
+OPERATIONS_MAX: Final = 4  # per transaction
+READ_AT_ONCE: Final = 10  # lists per final read
+ATTEMPTS: Final = 5  # on etcd, after a conflict
 
 
 class EtcdLists(Client):
-    """A list is the text of its numbers under one key."""
+    """The etcd client for `txn`. A list is stored as space-separated numbers under one key."""
 
     async def require_etcd(self) -> None:
-        """Raises Unsupported where the node speaks something else."""
+        """Raise Unsupported if the node is not etcd."""
         at = Endpoint(node=self.node.id, http=self.node.http)
         if self.node.http is None or await find_dialect([at], timeout=self.timeout) is not Dialect.ETCD:
             raise Unsupported(
@@ -61,11 +62,11 @@ class EtcdLists(Client):
         raise Failed("other transactions came first")
 
     def unchanged(self, revisions: Mapping[str, str], changed: Collection[str]) -> Mapping[str, str]:
-        """Which keys have to be as they were for the writes to be done: all that were read."""
+        """Return the keys and revisions that the writes are conditional on, which is all that were read."""
         return revisions
 
     async def _write(self, lists: Mapping[str, Sequence[int]], revisions: Mapping[str, str]) -> bool:
-        """Whether they were written, because these keys are still at these revisions."""
+        """Write the lists if the keys still have these revisions, and return whether they did."""
         compare = [
             {"key": encode(key), "target": "MOD", "result": "EQUAL", "mod_revision": revision}
             for key, revision in revisions.items()
@@ -81,7 +82,7 @@ class EtcdLists(Client):
             raise
 
     async def _read(self, keys: Sequence[str]) -> tuple[dict[str, list[int]], dict[str, str]]:
-        """The lists, and the revisions that they were last written at, all at one moment."""
+        """Read the lists and their modification revisions atomically."""
         ranges = [{"requestRange": {"key": encode(key)}} for key in keys]
         answer = await post(self.http, self.node.http or "", "kv/txn", {"success": ranges})
         lists, revisions = {key: list[int]() for key in keys}, dict.fromkeys(keys, "0")
@@ -94,7 +95,7 @@ class EtcdLists(Client):
 
 
 class Txn(Workload):
-    """Transactions of appends and reads; a client has the method `txn(operations)`, which returns them with answers."""
+    """Transactions of appends and reads. A client's `txn(operations)` returns the operations with their results."""
 
     client = EtcdLists
     methods = (TRANSACTION,)
@@ -105,7 +106,7 @@ class Txn(Workload):
 
     def __init__(self) -> None:
         self._keys: list[str] = []
-        self._active: dict[str, int] = {}  # keys in use, and how often each was appended to
+        self._active: dict[str, int] = {}  # keys in use, with their number of appends
         self._values = 0
 
     async def setup(self, client: Any) -> None:

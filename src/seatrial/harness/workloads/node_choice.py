@@ -1,6 +1,6 @@
-"""Chooses which node a client speaks to: one that it keeps while it answers, another after an error, or the pinned one.
+"""Chooses the node that a client talks to. It stays with one node until an error, unless a request is pinned.
 
-Rule: choices come from the client's own stream.  Knows nothing of protocols.
+All choices come from the client's own random stream.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from seatrial.harness.workloads.base import Endpoint
 
 
 class NodeChoice:
-    """A client's current node among those it may use.  Raises ValueError when there is none."""
+    """A client's current node. Raises ValueError if there are no endpoints."""
 
     def __init__(self, endpoints: Sequence[Endpoint], rng: Rng) -> None:
         if not endpoints:
@@ -22,11 +22,11 @@ class NodeChoice:
         self._current = rng.choice(list(endpoints)).node
 
     def pick(self, pinned: int | None) -> Endpoint:
-        """The pinned node's endpoint, or that of the node now preferred."""
+        """Return the pinned node's endpoint, or else the current node's."""
         return self._endpoints[self._current if pinned is None else pinned]
 
     def move_on(self) -> None:
-        """Prefer another node from now on, where there is one."""
+        """Switch to another node if there is one."""
         others = [node for node in self._endpoints if node != self._current]
         if others:
             self._current = self._rng.choice(others)

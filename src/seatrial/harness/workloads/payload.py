@@ -1,9 +1,8 @@
-"""What a number looks like as a value: its digits, and behind them filler up to the size that belongs to this number.
+"""Encodes a number as a value: its digits, followed by filler up to the size assigned to that number.
 
     written(42), 16 bytes:   42 456789abcdefg
 
-Rule: the same number is always written the same way, so that whoever reads it can tell whether all of it is there, in
-order.  Knows nothing of clients.
+Invariant: a number always has the same encoding, so a reader can verify that a value is complete and in order.
 """
 
 from __future__ import annotations
@@ -15,17 +14,17 @@ from typing import Final
 from seatrial.env import Rng
 from seatrial.history import Json
 
-_PATTERN: Final = b"0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXY"  # 61: no power of two divides it
-SHOWN: Final = 40  # characters of a value that nobody wrote
+_PATTERN: Final = b"0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXY"  # 61 bytes, coprime to powers of two
+SHOWN: Final = 40  # characters shown of an unrecognized value
 
 
 def digits_alone(number: int) -> int:
-    """The size of values without filler."""
+    """Return the size for a value without filler."""
     return 0
 
 
 def sometimes_large(rng: Rng, *, usual: int, largest: int, one_in: int) -> Callable[[int], int]:
-    """A size for each number, always the same: `usual` bytes, but one in so many log-uniform up to `largest`."""
+    """Return a deterministic size function: `usual` bytes, or for one in `one_in`, log-uniform up to `largest`."""
 
     def size_of(number: int) -> int:
         if largest <= usual or not (own := rng.child(str(number))).chance(1 / one_in):
@@ -36,7 +35,7 @@ def sometimes_large(rng: Rng, *, usual: int, largest: int, one_in: int) -> Calla
 
 
 class Payload:
-    """Writes and reads numbers.  size_of: how many bytes a number has, at least its digits."""
+    """An encoder and decoder of numbers. `size_of` returns a number's size in bytes, and its digits always fit."""
 
     def __init__(self, size_of: Callable[[int], int] = digits_alone) -> None:
         self.size_of = size_of
@@ -49,14 +48,14 @@ class Payload:
         return b"%b %b" % (digits, filler[len(digits) + 1 : size])
 
     def read(self, content: bytes) -> Json:
-        """The number, also as a web framework writes it: in quotes, or with a newline behind it.
+        """Decode a number, also accepting the quotes or trailing newline that web frameworks add.
 
-        What nobody wrote is told as text, for the checker to wonder at.
+        An unrecognized value is returned as text, so that the checker reports it.
         """
         bare = content.strip()
         if len(bare) > 2 and bare[:1] == bare[-1:] == b'"':
             bare = bare[1:-1]
-        for text in (content, bare):  # as it was written first: filler may end in a blank
+        for text in (content, bare):  # try the exact bytes first, because a value may end in a space
             digits = text.partition(b" ")[0]
             if digits.isdigit() and len(digits) < SHOWN and text == self.written(int(digits)):
                 return int(digits)

@@ -1,6 +1,6 @@
-"""The workloads `queue` and `stream`: numbers that are put into a system by a user's client, and have to come out.
+"""The `queue` and `stream` workloads, which put numbers into a system through a user's client and read them back.
 
-Each number is put in once.  A queue is drained at the end, and a stream read whole from every node.
+Each number is put in once. At the end, a queue is drained and a stream is read in full from every node.
 """
 
 from __future__ import annotations
@@ -14,12 +14,12 @@ from seatrial.env import Rng
 from seatrial.harness.workloads.base import Completion, Request
 from seatrial.harness.workloads.user_workload import Workload, integer
 
-NAME: Final = "main"  # of the one queue or stream
-ENQUEUES: Final = 0.55  # share: a little more goes in than comes out
+NAME: Final = "main"  # the name of the only queue or stream
+ENQUEUES: Final = 0.55  # fraction; slightly more goes in than comes out
 
 
 class Queue(Workload):
-    """A client has `enqueue(key, value)`, `dequeue(key)`, which gives None where nothing is there, and `drain(key)`."""
+    """A queue. Its client has `enqueue(key, value)`, `dequeue(key)`, which returns None if empty, and `drain(key)`."""
 
     methods = (ENQUEUE, DEQUEUE, DRAIN)
     first = Request(DRAIN, NAME)
@@ -47,8 +47,10 @@ class Queue(Workload):
 
 
 class Stream(Workload):
-    """A client has `append(key, value)`, which may give the record's offset, and `final_read(key)`, which gives all
-    values in their order, or pairs of offset and value.
+    """An append-only stream.
+
+    Its client has `append(key, value)`, which may return the record's offset, and `final_read(key)`, which returns all
+    values in order or (offset, value) pairs.
     """
 
     methods = ("append", "final_read")

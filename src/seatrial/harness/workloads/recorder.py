@@ -1,8 +1,7 @@
-"""Writes down what clients do: every operation of every workload into one history, on one clock.
+"""Records the operations of all workloads in one history, on one monotonic clock.
 
-Rule: each invocation is recorded before it is sent and each completion after it is known, in the order of one
-monotonic clock; a client number that ended as `info` is never used again.
-Knows nothing of what the operations mean.
+Invariant: an invocation is recorded before it is sent, and a completion after it is known. A client number is never
+reused after an `info`.
 """
 
 from __future__ import annotations
@@ -16,10 +15,10 @@ from seatrial.history import History, Json, Op, OpType
 
 
 class Recorder:
-    """The one writer of a run's history; used from one event loop, never from a thread.
+    """The only writer of a run's history. Use it from one event loop and never from a thread.
 
-    `sink` gets each event as it is recorded (rundir.RecordWriter.write).  Times are nanoseconds since this object was
-    made, or since `begin_us` of the same clock.
+    `sink` receives each event as it is recorded (`rundir.RecordWriter.write`). Times are nanoseconds since the recorder
+    was created, or since `begin_us` on the same clock.
     """
 
     def __init__(self, clock: Clock, sink: Callable[[Op], None] | None = None, *, begin_us: int | None = None) -> None:
@@ -27,21 +26,21 @@ class Recorder:
         self.counts: Counter[tuple[str, OpType]] = Counter()  # events so far by (f, type)
         self._clock = clock
         self._sink = sink
-        self._sunk = 0  # events; where an interrupt kept one from the sink, none follows: that would leave a gap
+        self._sunk = 0  # events sent to the sink; if an interrupt skips one, none follows, to avoid a gap
         self._begin_us = clock.now_us() if begin_us is None else begin_us
         self._clients = 0
         self._open: dict[int, Request] = {}
 
     def now_ns(self) -> int:
-        """Nanoseconds since the run began."""
+        """Return the nanoseconds since the run began."""
         return self.since_begin_ns(self._clock.now_us())
 
     def since_begin_ns(self, clock_us: int) -> int:
-        """A moment of the same clock, as the records have it."""
+        """Convert a reading of the clock to the time base of the records."""
         return (clock_us - self._begin_us) * 1000
 
     def new_client(self) -> int:
-        """A client number that was never used."""
+        """Return an unused client number."""
         self._clients += 1
         return self._clients - 1
 
@@ -52,13 +51,13 @@ class Recorder:
         self._append(client, OpType.INVOKE, request, value=request.value, error=None, node=request.node)
 
     def complete(self, client: int, completion: Completion) -> None:
-        """Record how the client's open operation ended."""
+        """Record the outcome of the client's open operation."""
         request = self._open.pop(client)
         node = completion.node if completion.node is not None else request.node
         self._append(client, completion.type, request, value=completion.value, error=completion.error, node=node)
 
     def total(self, kind: OpType) -> int:
-        """How many events of this type were recorded."""
+        """Return the number of recorded events of this type."""
         return sum(count for (_, counted), count in self.counts.items() if counted is kind)
 
     def _append(
@@ -81,6 +80,6 @@ class Recorder:
             try:
                 self._sink(op)
             except Exception:
-                self._sunk += 1  # a sink that fails says so to every client
+                self._sunk += 1  # a failing sink keeps raising for every client
                 raise
             self._sunk += 1

@@ -1,4 +1,4 @@
-"""The workloads by name: for `--workload log,kv` and `seatrial list workloads`."""
+"""The registry of workloads, for `--workload log,kv` and `seatrial list workloads`."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from seatrial.inputs import plugins
 from seatrial.inputs.suggestions import unknown
 
 T = TypeVar("T")
-_SIMULATED_RATE: Final = 40.0  # operations a second: as many as a simulation keeps up with
+_SIMULATED_RATE: Final = 40.0  # operations per second that a simulation can sustain
 
 _MAKERS: Mapping[str, tuple[Callable[[], Workload], str]] = {
     "log": (LogWorkload, "append unique values to a Kafka topic, poll them, read everything from every node"),
@@ -47,7 +47,7 @@ _MAKERS: Mapping[str, tuple[Callable[[], Workload], str]] = {
     "watch": (WatchWorkload, "change keys of etcd and watch them: every change comes once, whole and in order"),
 }
 
-# Made as users make theirs, and driven through a client of theirs where there is one.
+# These are written against the public API and use the user's client if there is one.
 _BROUGHT: Mapping[str, tuple[Callable[[], BroughtWorkload], str]] = {
     "txn": (Txn, "transactions that append to lists and read them, on etcd or a client of yours: Adya's anomalies"),
     "queue": (Queue, "enqueue, dequeue and at last drain, with a client of yours: what goes in comes out"),
@@ -56,7 +56,7 @@ _BROUGHT: Mapping[str, tuple[Callable[[], BroughtWorkload], str]] = {
 
 _REGISTERS: Mapping[str, Mapping[str, Any]] = {"kv": {}, "set": SET}
 
-# For one thread and virtual time.
+# Settings for one thread and virtual time.
 _SIMULATED_REGISTERS: Mapping[str, Mapping[str, Any]] = {
     "kv": {"clients": 6, "rate": _SIMULATED_RATE, "per_key": 150},
     "set": {**SET, "clients": 6, "rate": _SIMULATED_RATE},
@@ -76,11 +76,12 @@ _SIMULATED: Mapping[str, Callable[[Callable[[], Any], ReadFrom], Workload]] = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Settings:
-    """What is chosen beside a workload's name.  `client`: a user's, for `kv` and users' own workloads.
+    """The options that apply to the chosen workloads.
 
-    `clients`: those that the system has, by workload.
-
-    `open_http`: opens the HTTP client of the simulator; None where the clients run on real sockets and threads.
+    Attributes:
+        client: A reference to a user's client, for `kv` and user workloads.
+        clients: The system's own clients, by workload.
+        open_http: Opens the simulator's HTTP client. None means real sockets and threads.
     """
 
     read_from: ReadFrom = "leader"
@@ -90,16 +91,16 @@ class Settings:
 
 
 class UnknownWorkload(ValueError):
-    """No workload has this name; the message lists those there are."""
+    """No workload has this name. The message lists the valid names."""
 
 
 def names() -> dict[str, str]:
-    """Each workload's name with one line on what it does."""
+    """Return each workload's name with a one-line description."""
     return {name: line for name, (_, line) in (*_MAKERS.items(), *_BROUGHT.items())}
 
 
 def by_name(name: str) -> Workload:
-    """A fresh workload.  Raises UnknownWorkload."""
+    """Return a new workload. Raises UnknownWorkload."""
     return _made(name, Settings())
 
 
@@ -110,9 +111,9 @@ def by_names(
     client: str | None = None,
     clients: Mapping[str, type[UserClient]] | None = None,
 ) -> tuple[Workload, ...]:
-    """Fresh workloads for "log,kv,mine.py:Sets"; `read_from` is about the log, the others are as in `Settings`.
+    """Return new workloads for a list such as "log,kv,mine.py:Sets". See `Settings` for the options.
 
-    Raises UnknownWorkload, also when nothing or one of them twice is named.
+    `read_from` applies to `log`. Raises UnknownWorkload, also if the list is empty or repeats a name.
     """
     return _chosen(spec, Settings(read_from=read_from, client=client, clients=clients or {}))
 
@@ -120,7 +121,7 @@ def by_names(
 def simulated(
     spec: str, open_http: Callable[[], Any], *, read_from: ReadFrom = "leader", client: str | None = None
 ) -> tuple[Workload, ...]:
-    """The same for the simulator.  `open_http` opens an HTTP client that is cheap there.  Raises UnknownWorkload."""
+    """Like `by_names`, for the simulator. `open_http` opens a lightweight HTTP client. Raises UnknownWorkload."""
     return _chosen(spec, Settings(read_from=read_from, client=client, open_http=open_http))
 
 
@@ -165,7 +166,7 @@ def _made(name: str, settings: Settings) -> Workload:
 
 
 def found(reference: str, base: type[T], what: str) -> type[T]:
-    """The class that a user's `file.py:Name` names, which has to extend `base`.  Raises ValueError."""
+    """Load the class for a `file.py:Name` reference, which must extend `base`. Raises ValueError."""
     if not plugins.is_reference(reference):
         raise UnknownWorkload(f"there is no {what} {reference!r}: write FILE.py:NAME")
     brought = plugins.find(reference)

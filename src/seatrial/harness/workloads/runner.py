@@ -1,12 +1,11 @@
 """Runs a workload's clients against a cluster and records everything they do.
 
-Rule: the event loop is never blocked, a client has one operation at a time, nothing waits without a deadline, and an
-operation that was begun is always completed in the history (as `info` when nobody knows).
+Clients are closed loops: each waits for a response before it sends the next request. A stalled cluster therefore causes
+fewer operations, not more slow ones (coordinated omission). Measure a stall by the gap between acknowledgements, not by
+latency percentiles. A client that falls behind its schedule does not catch up.
 
-Clients are closed loops: each waits for its answer before it asks again.  While the cluster is stalled there are
-therefore *fewer* operations, not more slow ones (coordinated omission): judge a stall by the gap between acknowledged
-operations, not by the latency percentiles.  A client that fell behind its schedule does not try to catch up.
-Knows nothing of what the operations mean, nor of faults.
+Invariant: the event loop is never blocked, a client has one operation at a time, every wait has a deadline, and every
+invocation gets a completion, which is `info` if the outcome is unknown.
 """
 
 from __future__ import annotations
@@ -24,15 +23,15 @@ from seatrial.inputs.cancellation import ended
 IDLE_S = 0.01
 ERROR_PAUSE_MIN_S = 0.005
 ERROR_PAUSE_MAX_S = 0.1
-GRACE_S = 5.0  # after the stop, for operations in flight: more than any client's own time limit
-FINAL_CLIENTS_PER_NODE = (4, 24)  # at least and at most; between them one for so many reads:
+GRACE_S = 5.0  # for operations in flight at the stop; longer than any client's time limit
+FINAL_CLIENTS_PER_NODE = (4, 24)  # minimum and maximum
 FINAL_READS_PER_CLIENT = 40
 FINAL_PAUSE_MAX_S = 1.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FinalOutcome:
-    """How the final reads ended: how many are complete, and which are not, each with its last error."""
+    """The number of completed final reads, and the missing ones with their last errors."""
 
     complete: int
     missing: tuple[tuple[Request, str], ...] = ()
@@ -41,9 +40,9 @@ class FinalOutcome:
 async def run_workload(
     workload: Workload, endpoints: Sequence[Endpoint], *, record: Recorder, rng: Rng, stop: asyncio.Event
 ) -> None:
-    """Drive all clients of a prepared workload until `stop` is set, then let what is in flight end.
+    """Run all clients of a prepared workload until `stop` is set, then wait for operations in flight.
 
-    A client that raises is a defect of the harness: the others are stopped and the exception is raised here.
+    An exception in a client is a harness bug. The other clients are stopped and the exception is raised here.
     """
     generator = workload.generator(rng.child("generator"))
     interval_s = workload.clients / workload.rate if workload.rate else 0.0
@@ -54,7 +53,7 @@ async def run_workload(
             generator=generator,
             record=record,
             interval_s=interval_s,
-            # Spread over one interval, so that clients do not march in step.
+            # Stagger the clients over one interval.
             offset_s=interval_s * number / workload.clients,
         )
         for number in range(workload.clients)
@@ -71,7 +70,7 @@ async def run_workload(
 
 
 async def _all_ended(tasks: Sequence[asyncio.Task[None]], stop: asyncio.Event) -> None:
-    """Return when all tasks have ended, one has failed, or the grace after `stop` is over."""
+    """Return when all tasks have finished, one has failed, or the grace period after `stop` is over."""
 
     async def grace() -> None:
         await stop.wait()
@@ -91,7 +90,7 @@ async def _all_ended(tasks: Sequence[asyncio.Task[None]], stop: asyncio.Event) -
 
 @dataclass(slots=True, kw_only=True)
 class _Slot:
-    """One client's place: it survives reconnects and changes of the logical client number."""
+    """One client's loop, which continues across reconnects and changes of the logical client number."""
 
     number: int
     client: Client
@@ -123,12 +122,12 @@ class _Slot:
 
 
 def _pause_s(errors: int) -> float:
-    """How long to wait after so many errors in a row: a dead cluster is not flooded, a new leader is found at once."""
+    """Return the backoff after consecutive errors. It is short, so that a new leader is found quickly."""
     return min(ERROR_PAUSE_MIN_S * 2 ** min(errors - 1, 10), ERROR_PAUSE_MAX_S) if errors else 0.0
 
 
 async def _attempt(client: Client, request: Request, record: Recorder, logical: int) -> Completion:
-    """Perform one request and record it, whatever comes; the exception of a broken client is passed on."""
+    """Perform one request and always record its completion. An exception from the client propagates."""
     keyed = (
         [(record.new_client(), key, replace(request, key=key, keys=())) for key in request.keys]
         if request.keys
@@ -149,10 +148,10 @@ async def _attempt(client: Client, request: Request, record: Recorder, logical: 
 async def run_final(
     workload: Workload, endpoints: Sequence[Endpoint], *, record: Recorder, rng: Rng, timeout: float
 ) -> FinalOutcome:
-    """Perform the workload's final reads after everything is healed; each is retried until it is `ok`, or until none of
-    them was for so long: on a slow machine they take their time.
+    """Perform the workload's final reads after all faults are healed.
 
-    What is missing is in the outcome, with the last error: a run whose final reads are incomplete proves less.
+    Each read is retried until it is `ok` or no read has succeeded for `timeout` seconds, which tolerates slow hosts.
+    The outcome lists the missing reads with their last errors, because a run with incomplete final reads proves less.
     """
     patience = _Patience(timeout)
     queues: dict[int | None, list[Request]] = {}
@@ -163,7 +162,7 @@ async def run_final(
     readers = [queue for queue in queues.values() for _ in range(_final_clients(len(queue)))]
     await asyncio.gather(
         *(
-            # Numbers from `clients` up: readers that are no part of the load.
+            # Numbers from `clients` upward identify final readers.
             _read_all(
                 workload.client(endpoints, workload.clients + place, rng.child(f"final {place}")),
                 queue,
@@ -178,7 +177,7 @@ async def run_final(
 
 
 class _Patience:
-    """So many seconds from the last success of any."""
+    """A deadline that restarts whenever any reader succeeds."""
 
     def __init__(self, seconds: float) -> None:
         self._seconds = seconds
@@ -199,7 +198,7 @@ def _final_clients(reads: int) -> int:
 async def _read_all(
     client: Client, queue: list[Request], *, record: Recorder, patience: _Patience, missing: list[tuple[Request, str]]
 ) -> None:
-    """Take requests off a queue that other readers share, until it is empty."""
+    """Perform requests from a queue shared with other readers until it is empty."""
     try:
         while queue:
             request = queue.pop(0)
@@ -211,13 +210,13 @@ async def _read_all(
 
 
 async def _read_until_ok(client: Client, request: Request, *, record: Recorder, patience: _Patience) -> str | None:
-    """None when the read was answered; otherwise the last error."""
+    """Retry a read. Return None on success, or the last error when time runs out."""
     errors = 0
     last = "no time was left to try"
     while (left := patience.left()) > 0:
         try:
             async with asyncio.timeout(left):
-                # Every attempt has a number of its own: an attempt may end as `info`.
+                # Every attempt needs a new client number, because it may end as `info`.
                 completion = await _attempt(client, request, record, record.new_client())
         except TimeoutError:
             last = f"no answer when time was up; before that: {last}"

@@ -1,12 +1,12 @@
-"""Clients that users bring: a class with a method for each operation, made into a client of the harness.
+"""Adapts a user's client class, which has one method per operation, to the harness.
 
     class Registers(Client):
         async def open(self): self.db = await connect(self.node.address("client"))
         async def read(self, key): return await self.db.get(key)
         async def write(self, key, value): await self.db.put(key, value)
 
-Rule: `fail` only where the operation surely did not happen: the connection could not be opened, the method raised
-`Failed`, or it reads only.  Everything else that a method raises, or does not answer in time, is `info`.
+Invariant: an operation is `fail` only if it definitely had no effect: the connection could not be opened, the method
+raised `Failed`, or it only reads. Any other exception or timeout is `info`.
 """
 
 from __future__ import annotations
@@ -50,33 +50,39 @@ class Failed(Exception):
 
 
 class Client:
-    """One connection to the system; extend it with a method for each operation, `async def` or `def`.
+    """One connection to the system. Subclass it with a method for each operation, either `async def` or `def`.
 
-    A method is given the key and, where there is one, the value.  What it returns is what was read; None of an
-    operation that reads nothing means that it was done.  `cas(key, old, new)` returns whether the old value was there,
-    and `txn(operations)` the operations with what was read.
-    The harness makes the object, sets `node` (the one to speak to), `nodes` (all of them, for bootstrap lists) and
-    `http` (an httpx client), and calls `open`; after an error or a timeout it calls `close` and makes the next one.
+    A method receives the key and, if there is one, the value. It returns what it read. For an operation that reads
+    nothing, returning None means success. `cas(key, old, new)` returns whether the old value matched, and
+    `txn(operations)` returns the operations with their results.
+
+    The harness creates the object, sets the attributes below and calls `open`. After an error or a timeout, it calls
+    `close` and creates a new object.
+
+    Attributes:
+        node: The node to connect to.
+        nodes: All nodes, for bootstrap lists.
+        http: An httpx client.
     """
 
-    reads: ClassVar[Collection[str]] = frozenset({"read"})  # operations that change nothing: their errors are `fail`
+    reads: ClassVar[Collection[str]] = frozenset({"read"})  # read-only operations, whose errors are `fail`
     timeout: ClassVar[float] = 2.0  # seconds for connecting and one operation together
-    any_node: ClassVar[bool] = False  # it finds its way by itself: its answers are of no particular node
-    consistency: ClassVar[str] = STRONGEST  # that the system promises for transactions
+    any_node: ClassVar[bool] = False  # the client routes requests itself, so results belong to no node
+    consistency: ClassVar[str] = STRONGEST  # the isolation level that the system guarantees
 
     node: Node
     nodes: Sequence[Node]
     http: Any
 
     async def open(self) -> None:
-        """Connect."""
+        """Connect to the node."""
 
     async def close(self) -> None:
-        """Disconnect; it has one second."""
+        """Disconnect. This must finish within one second."""
 
 
 class Session:
-    """One logical client of the harness over a user's class: a connection for each node that it speaks to."""
+    """One logical client backed by a user's class, with a connection for each node that it uses."""
 
     def __init__(
         self,
@@ -122,13 +128,13 @@ class Session:
         return self.answered(request, answer, node=node, reads=reads)
 
     def answered(self, request: Request, answer: Any, *, node: int | None, reads: bool) -> Completion:
-        """What is recorded of an operation whose method returned."""
+        """Return the completion of an operation whose method returned."""
         answer = self._understood(request, answer)
         if not reads and (answer is None or answer is True):
             answer = request.value
         if not isinstance(answer, int | str | float | None):
             try:
-                answer = json.loads(json.dumps(answer))  # judged as it is written down: without tuples
+                answer = json.loads(json.dumps(answer))  # check it as it is stored, without tuples
             except (TypeError, ValueError) as error:
                 name = f"{self._kind.__name__}.{request.f}"
                 raise plugins.BadExtension(
@@ -143,13 +149,13 @@ class Session:
             client = self._kind()
             client.node, client.nodes = at.as_node(), tuple(each.as_node() for each in self._endpoints)
             client.http = self._open_http()
-            # Kept before it is open: whatever happens, `close` is called.
+            # Store it before opening, so that `close` is always called.
             connection = self._open[place] = _Connection(client, threads=self._threads)
             await connection.call("open", ())
         return self._open[place]
 
     async def prepare(self, first: Callable[[Any], Any] | str, *arguments: Json) -> None:
-        """Connect to any node, and do this with the client or call its method; raises what that raises."""
+        """Connect to any node, then call `first` with the client or call the named method. Errors propagate."""
         async with asyncio.timeout(self._kind.timeout):
             connection = await self._connected(self._choice.pick(None))
         if isinstance(first, str):
@@ -167,13 +173,13 @@ class Session:
 
 
 class _Connection:
-    """A user's object, and the thread in which its blocking methods run."""
+    """A user's client object and the thread that runs its blocking methods."""
 
     def __init__(self, client: Client, *, threads: bool) -> None:
         self.client = client
         self._threads = threads
         self._thread: _Thread | None = None
-        self._context = copy_context()  # what `open` sets, its other methods find
+        self._context = copy_context()  # context variables set in `open` are visible to other methods
 
     async def call(self, name: str, arguments: Sequence[Json]) -> Any:
         method = getattr(self.client, name, None)
@@ -204,7 +210,7 @@ class _Connection:
 
 
 class _Thread:
-    """Runs one blocking call after the other; a call that never returns keeps nobody from leaving."""
+    """A daemon thread that runs blocking calls in order. A call that never returns does not block exit."""
 
     def __init__(self, name: str) -> None:
         self._jobs: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
@@ -222,7 +228,7 @@ class _Thread:
         ended: asyncio.Future[Any] = loop.create_future()
 
         def settle(answer: Any, error: BaseException | None) -> None:
-            if not ended.done():  # nobody waits any more where it is
+            if not ended.done():  # it is done if the caller stopped waiting
                 ended.set_result(answer) if error is None else ended.set_exception(error)
 
         def job() -> None:
@@ -239,14 +245,14 @@ class _Thread:
 
 
 def method_of(request: Request) -> str:
-    """`final-read` -> `final_read`."""
+    """Return the method name for a request, such as `final_read` for `final-read`."""
     return request.f.replace("-", "_")
 
 
 def arguments_of(request: Request) -> tuple[Json, ...]:
-    """What the client's method is given."""
+    """Return the arguments for the client's method."""
     if request.f == TRANSACTION:
-        return (request.value,)  # whose operations have keys of their own
+        return (request.value,)  # its operations have their own keys
     if request.f == "cas":
         return (request.key, *request.value)
     return (request.key,) if request.value is None else (request.key, request.value)

@@ -1,7 +1,7 @@
-"""Workloads that users bring, and the workload `kv` on a client that they bring.
+"""User-defined workloads, and the `kv` workload on a user's client.
 
-Rule: a user's workload sees plain keys' names; in the history each key begins with the workload's name and a dot, so
-that its checkers are shown its own operations alone.
+A user's workload uses plain key names. In the history, each key is prefixed with the workload's name and a dot, so that
+its checkers see only its own operations.
 """
 
 from __future__ import annotations
@@ -29,22 +29,22 @@ SETUP_PAUSE_S = 0.2
 
 
 class Workload:
-    """What clients do to a system, and how it is judged; extend it.
+    """The base class for workloads. A subclass defines what clients do and how the results are checked.
 
-    `requests` is a generator, one for each client: `ended = yield Request("add", "s", 5)` tells how it ended
-    (`ended.type`, `ended.value`).  Of its choices, all come from `rng`.  `final` are the requests that are made of
-    every node after everything is healed.  `checkers`: functions, or the built-in checkers.
+    `requests` is a generator, run once per client. `ended = yield Request("add", "s", 5)` performs a request and
+    returns its outcome (`ended.type`, `ended.value`). All its random choices must come from `rng`. `final` returns the
+    requests that are sent to every node after all faults are healed. `checkers` lists functions or built-in checkers.
     """
 
     client: ClassVar[type[Client]] = Client
-    methods: ClassVar[Sequence[str]] = ()  # that a client has to have
-    first: ClassVar[Request | None] = None  # asked until it is answered, before anything is recorded
+    methods: ClassVar[Sequence[str]] = ()  # methods that a client must have
+    first: ClassVar[Request | None] = None  # retried until it succeeds, before recording starts
     checkers: ClassVar[Sequence[Any]] = ()
-    clients: ClassVar[int] = 6  # at once
-    rate: ClassVar[float] = 100.0  # operations a second, of all clients together; 0: as fast as they can
+    clients: ClassVar[int] = 6  # concurrent clients
+    rate: ClassVar[float] = 100.0  # operations per second over all clients; 0 means no limit
 
     async def setup(self, client: Any) -> None:
-        """Make topics, tables, users; tried again until it ends without an exception, for 30 s."""
+        """Create topics, tables or users. This is retried for up to 30 s until it raises no exception."""
 
     def requests(self, rng: Rng) -> Generator[Request | None, Completion, None]:
         raise TypeError(f"{type(self).__name__} has no method requests")
@@ -53,12 +53,12 @@ class Workload:
         return ()
 
     def answer(self, request: Request, answer: Any) -> Any:
-        """What is recorded of what a client's method returned."""
+        """Convert the return value of a client's method to the value that is recorded."""
         return answer
 
 
 class UserWorkload:
-    """A user's workload as the harness runs it."""
+    """The adapter that runs a user's workload in the harness."""
 
     def __init__(
         self,
@@ -153,8 +153,8 @@ class _Scripts:
         self._prefix = prefix
         self._rng = rng
         self._scripts: dict[int, Generator[Request | None, Completion, None]] = {}
-        self._asked: dict[int, int] = {}  # id of the request under way -> client
-        self._ended: dict[int, Completion] = {}  # by client, until its generator is told
+        self._asked: dict[int, int] = {}  # id of a request in flight -> client
+        self._ended: dict[int, Completion] = {}  # by client, until it is sent to the generator
 
     def next(self, client: int) -> Request | None:
         try:
@@ -196,7 +196,7 @@ def _nothing() -> Generator[Any, Completion, None]:
 
 
 class RegistersOnClient(KvWorkload):
-    """The workload `kv`, driven through a user's client: one with `read` and `write`, and `cas` where there is one."""
+    """The `kv` workload on a user's client, which must have `read` and `write` and may have `cas`."""
 
     def __init__(self, kind: type[Client], *, threads: bool = True, **settings: Any) -> None:
         super().__init__(**settings)
@@ -225,7 +225,7 @@ class RegistersOnClient(KvWorkload):
 
 
 class _RegisterSession(Session):
-    """Registers hold integers: what a client reads as text is one all the same, and what a write returns is its own."""
+    """A session for integer registers. It parses text results as integers and ignores what a write returns."""
 
     def answered(self, request: Request, answer: Any, *, node: int | None, reads: bool) -> Completion:
         if reads:
@@ -236,7 +236,7 @@ class _RegisterSession(Session):
 
 
 def integer(answer: Any, method: str) -> int | None:
-    """What a client read, as the number that was written.  Raises BadExtension where it is none."""
+    """Convert a value that a client read to an integer. Raises BadExtension if it is not one."""
     if answer is None or (isinstance(answer, int) and not isinstance(answer, bool)):
         return answer
     try:
@@ -248,7 +248,7 @@ def integer(answer: Any, method: str) -> int | None:
 
 
 def require_methods(workload: str, kind: type[Client], names: Sequence[str]) -> None:
-    """Raises BadExtension where a client lacks one of these."""
+    """Raise BadExtension if the client class lacks one of these methods."""
     missing = [name for name in names if not callable(getattr(kind, name, None))]
     if missing and kind is Client:
         needed = f"a client of your system with {', '.join(missing)}"
@@ -258,7 +258,7 @@ def require_methods(workload: str, kind: type[Client], names: Sequence[str]) -> 
 
 
 class _WithoutCas:
-    """Writes in place of compare-and-sets."""
+    """A generator wrapper that replaces compare-and-sets with writes."""
 
     def __init__(self, inner: base.Generator) -> None:
         self._inner = inner
@@ -272,7 +272,7 @@ class _WithoutCas:
 
 
 async def prepared(session: Session, first: Callable[[], Awaitable[None]], workload: str, *, timeout: float) -> None:
-    """Do this again and again until it ends well.  Raises SetupFailed with its last error."""
+    """Retry `first` until it succeeds. Raises SetupFailed with its last error."""
     loop = asyncio.get_running_loop()
     deadline = loop.time() + timeout
     try:
@@ -297,7 +297,7 @@ def scoped(request: Request, prefix: str) -> Request:
 
 
 def _everywhere(request: Request, endpoints: Sequence[Endpoint], *, any_node: bool) -> list[Request]:
-    """The request to every node; once where it names its own, or the client finds its way by itself."""
+    """Copy the request for every node, unless it is pinned or the client routes requests itself."""
     if any_node or request.node is not None:
         return [request]
     return [replace(request, node=endpoint.node) for endpoint in endpoints]

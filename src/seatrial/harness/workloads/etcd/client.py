@@ -1,7 +1,6 @@
-"""A client of etcd through its JSON gateway: a register per key, and the transaction that compares a whole range.
+"""An etcd client that uses the JSON gateway, with a register per key and transactions that compare a key range.
 
-Rule: a transaction whose comparison failed surely changed nothing; any other unanswered write is `info`.
-Knows nothing of which operations are asked for, or why.
+Invariant: a transaction whose comparison failed changed nothing. A write without a response is `info`.
 """
 
 from __future__ import annotations
@@ -24,16 +23,16 @@ from seatrial.harness.workloads.kv_client import MISMATCH
 from seatrial.harness.workloads.node_choice import NodeChoice
 from seatrial.history import Json, OpType
 
-FILLED = "0"  # what set-up writes: no client writes it, so it stands for "never written"
-MISSING = "missing"  # a key that set-up filled and that is not there
+FILLED = "0"  # written by setup and by no client, so it means "never written"
+MISSING = "missing"  # a key that setup filled no longer exists
 
 
 class EtcdClient:
     """One logical client.
 
-    `filled`: the range (first key, end) that set-up filled with FILLED; writes there are transactions that compare
-    the VERSION of every key of that range first, and FILLED reads as None.  Without it, writes are plain puts and an
-    absent key reads as None.
+    `filled` is the range (first key, end) that setup filled with FILLED. Writes are then transactions that first
+    compare the VERSION of every key in the range, and FILLED reads as None. Without `filled`, writes are plain puts and
+    a missing key reads as None.
     """
 
     def __init__(self, nodes: NodeChoice, *, filled: tuple[str, str] | None = None) -> None:

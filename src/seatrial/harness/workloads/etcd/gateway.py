@@ -1,7 +1,8 @@
-"""etcd's JSON gateway: keys, ranges and transactions as HTTP requests, and which of its errors are definite.
+"""Requests to etcd's JSON gateway for keys, ranges and transactions, and the classification of its errors.
 
-Rule: 64-bit integers are JSON strings and default-valued fields are absent (protobuf's JSON mapping), so an absent
-`succeeded` is false and an absent `value` is empty.
+In protobuf's JSON mapping, 64-bit integers are strings and fields with default values are omitted. A missing
+`succeeded` is therefore false, and a missing `value` is empty.
+
 Source: etcd's `rpc.proto` (KV service) as served under /v3 by its grpc-gateway.
 """
 
@@ -20,15 +21,15 @@ from seatrial.history import Json
 EXCHANGE_S = 2.0
 COMPARISONS = 8
 INVALID_ARGUMENT, RESOURCE_EXHAUSTED, UNAUTHENTICATED = 3, 8, 16  # gRPC codes
-# The only one of RESOURCE_EXHAUSTED that is answered before raft alone: a member whose quota is reached says "database
-# space exceeded" also of the put that it has just applied (`quotaApplierV3.Put`).
+# The only RESOURCE_EXHAUSTED error that always precedes Raft. A member over its quota returns "database space exceeded"
+# even for a put that it has just applied (`quotaApplierV3.Put`).
 TOO_MANY_REQUESTS = "etcdserver: too many requests"
 
 
 class EtcdError(Exception):
-    """The gateway answered with an error.
+    """The gateway returned an error.
 
-    definite: the request surely did nothing.  passing: the same request may be taken a moment later.
+    `definite` means that the request had no effect. `passing` means that a retry may succeed.
     """
 
     def __init__(self, message: str, *, definite: bool, passing: bool = True) -> None:
@@ -49,14 +50,14 @@ def decode(text: str) -> str:
 
 
 def put_of(key: str, value: Json) -> Json:
-    """A put inside a transaction."""
+    """Return a put operation for a transaction."""
     return {"requestPut": {"key": encode(key), "value": encode(str(value))}}
 
 
 async def post(
     http: httpx.AsyncClient, base: str, path: str, body: Json, *, exchange_s: float = EXCHANGE_S
 ) -> dict[str, Any]:
-    """One exchange.  Raises httpx.HTTPError when there was no answer, EtcdError when it is an error."""
+    """Send one request. Raises httpx.HTTPError if there is no response, or EtcdError for an error response."""
     try:
         async with asyncio.timeout(exchange_s):
             response = await http.post(f"{base}/v3/{path}", json=body)
@@ -76,7 +77,7 @@ async def post(
 
 
 async def read_range(http: httpx.AsyncClient, base: str, first: str, end: str | None = None) -> dict[str, str]:
-    """A linearizable read of one key, or of all keys from `first` up to but without `end`."""
+    """Read one key, or the keys in [first, end), linearizably."""
     body = {"key": encode(first)} | ({"range_end": encode(end)} if end is not None else {})
     answer = await post(http, base, "kv/range", body)
     return {decode(kv["key"]): decode(kv.get("value", "")) for kv in answer.get("kvs", ())}
@@ -89,15 +90,15 @@ async def put(http: httpx.AsyncClient, base: str, key: str, value: Json) -> None
 async def transact(
     http: httpx.AsyncClient, base: str, *, compare: Json, success: Json, exchange_s: float = EXCHANGE_S
 ) -> bool:
-    """Whether the comparisons held and `success` was therefore applied."""
+    """Run a transaction and return whether its comparisons held, in which case `success` was applied."""
     answer = await post(http, base, "kv/txn", {"compare": compare, "success": success}, exchange_s=exchange_s)
     return answer.get("succeeded") is True
 
 
 async def put_if_all_exist(http: httpx.AsyncClient, base: str, key: str, value: Json, first: str, end: str) -> bool:
-    """A transaction that puts one key if every key from `first` up to but without `end` has a VERSION above 0.
+    """Put one key in a transaction if every key in [first, end) has a VERSION above 0.
 
-    It asks that several times, because a long comparison is what it is for.
+    The comparison is repeated, because its purpose is to make the transaction slow to apply.
     """
     compare = {
         "key": encode(first),

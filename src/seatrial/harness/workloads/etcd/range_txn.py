@@ -1,8 +1,8 @@
-"""The workload `kv-txn`: etcd transactions that compare a range of 1,000 keys and put one of them.
+"""The `kv-txn` workload: etcd transactions that compare a range of 1,000 keys and put one of them.
 
-The comparison makes each transaction slow to apply, which brings etcd issue 13766 to light (3.5.0 to 3.5.2): the
-consistent index is persisted before the transaction is applied, so a member killed in between skips the entry for
-ever, and then answers linearizable reads with stale values.  The final reads therefore ask every member.
+The comparison makes each transaction slow to apply, which exposes etcd issue 13766 (3.5.0 to 3.5.2). The consistent
+index is persisted before the transaction is applied, so a member that is killed in between skips the entry forever and
+serves stale values to linearizable reads. The final reads therefore query every member.
 """
 
 from __future__ import annotations
@@ -24,14 +24,14 @@ from seatrial.harness.workloads.key_scope import ScopedChecker
 from seatrial.harness.workloads.node_choice import NodeChoice
 
 PREFIX = "kv-txn."
-RANGE_END = "kv-txn/"  # the first string behind all that begin with the prefix
+RANGE_END = "kv-txn/"  # the first string after all those with the prefix
 PUTS_PER_TRANSACTION = 100  # etcd's default limit is 128
 READ_SHARE = 0.05
 RETRY_S = 0.1
 
 
 class TxnGenerator:
-    """Mostly writes of unique values to random keys, now and then a read."""
+    """A generator of unique writes to random keys, with occasional reads."""
 
     def __init__(self, rng: Rng, keys: Sequence[str]) -> None:
         self._rng = rng
@@ -46,11 +46,11 @@ class TxnGenerator:
         return Request(f="write", key=key, value=self._values)
 
     def completed(self, request: Request, completion: Completion) -> None:
-        """No choice builds on an answer."""
+        """Do nothing, because no choice depends on a result."""
 
 
 class TxnWorkload:
-    """24 clients as fast as etcd lets them."""
+    """The `kv-txn` workload. By default it runs 24 clients without a rate limit."""
 
     name = "kv-txn"
 
@@ -83,7 +83,7 @@ class TxnWorkload:
 
 
 async def _fill(http: httpx.AsyncClient, endpoints: Sequence[Endpoint], keys: Sequence[str], deadline: float) -> None:
-    """Write FILLED to the keys in one transaction, through whichever node takes it."""
+    """Write FILLED to the keys in one transaction, through any node that accepts it."""
     puts = [put_of(key, FILLED) for key in keys]
     last = "no time was left to try"
     loop = asyncio.get_running_loop()

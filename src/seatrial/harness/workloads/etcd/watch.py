@@ -1,7 +1,7 @@
-"""The workload `watch`: some clients change keys of etcd, others watch them, each node's changes from where they were.
+"""The `watch` workload: some clients change etcd keys while others watch them.
 
-A watch goes on over several operations, or is begun anew, at another node: nothing may be missing, come twice or come
-from the past then.  Old revisions are compacted meanwhile, also the latest of all.
+A watch continues over several operations or resumes at another node. No event may be skipped, repeated or delivered out
+of order. Meanwhile, revisions are compacted, up to and including the latest.
 """
 
 from __future__ import annotations
@@ -26,21 +26,21 @@ from seatrial.history import Json, OpType
 from seatrial.inputs.cancellation import ended
 
 PREFIX = "watch."
-RANGE_END = "watch/"  # the first string behind all that begin with the prefix
+RANGE_END = "watch/"  # the first string after all those with the prefix
 KEYS = 30
-WATCH_S = (0.1, 3.0)  # one operation; a stream may last for many
+WATCH_S = (0.1, 3.0)  # duration of one operation; a stream may span many
 FINAL_S = 15.0
 COMPACT_SHARE = 0.02
 DELETE_SHARE = 0.2
 ANEW_SHARE = 0.3
-AGAIN_SHARE = 0.3  # of those: from the beginning, or from where etcd says that it has not forgotten the past
+AGAIN_SHARE = 0.3  # fraction of new watches that start from the beginning or from the compacted revision
 
 
 class WatchGenerator:
-    """What is changed and compacted; watchers know by themselves where they are."""
+    """A generator of changes and compactions. Watchers track their own positions."""
 
     def __init__(self, rng: Rng, writers: int) -> None:
-        self.compacted = 1  # at most: it may not have been done
+        self.compacted = 1  # an upper bound, because the compaction may have failed
         self._rng = rng
         self._writers = writers
         self._values = 0
@@ -57,7 +57,7 @@ class WatchGenerator:
         return Request(f="change", key=PREFIX, value={f"{PREFIX}{key:02}": self._value() for key in keys})
 
     def _value(self) -> Json:
-        """None: the key is deleted."""
+        """Return a new value, or None to delete the key."""
         self._values += 1
         return None if self._rng.chance(DELETE_SHARE) else self._values
 
@@ -67,7 +67,7 @@ class WatchGenerator:
 
 
 class Stream:
-    """One watch, read beside the operations that use it; what came is in `answers`, and in the end its error."""
+    """One watch, read by a background task. `answers` receives its responses and finally its error."""
 
     def __init__(self, base: str, start: int) -> None:
         self.answers: asyncio.Queue[dict[str, Any] | Exception] = asyncio.Queue()
@@ -86,7 +86,7 @@ class Stream:
             raise EtcdError("the watch ended", definite=True)
         except (httpx.HTTPError, EtcdError) as error:
             self.answers.put_nowait(error)
-        except (ValueError, LookupError) as error:  # cut off, or an error in place of a result
+        except (ValueError, LookupError) as error:  # truncated, or an error instead of a result
             self.answers.put_nowait(EtcdError(f"no answer of a watch: {error!r}", definite=True))
 
     async def close(self) -> None:
@@ -94,7 +94,7 @@ class Stream:
 
 
 class WatchClient:
-    """Changes keys, or watches them all; a watcher that has heard nothing wrong stays where it is, for a while."""
+    """A client that changes keys or watches all of them. A watcher stays on its node for a while unless it fails."""
 
     def __init__(self, nodes: NodeChoice, rng: Rng) -> None:
         self._nodes = nodes
@@ -137,7 +137,7 @@ class WatchClient:
                 raise ValueError(f"there is no operation {request.f!r} here")
 
     async def _watch(self, base: str, node: int, seconds: float, until: int | None = None) -> Completion:
-        """For so long, or until this revision was told.  Raises EtcdError, httpx.HTTPError."""
+        """Collect events for `seconds` or until revision `until`. Raises EtcdError or httpx.HTTPError."""
         if self._stream is None:
             if until is None and self._rng.chance(AGAIN_SHARE):
                 self._next = 1
@@ -167,7 +167,7 @@ class WatchClient:
         return Completion(type=OpType.OK, value={"from": start, "told": told}, node=node)
 
     async def _latest(self, base: str) -> int:
-        """The last revision at which a key was written that is still there."""
+        """Return the highest modification revision among the existing keys."""
         wanted = {
             "key": encode(PREFIX),
             "range_end": encode(RANGE_END),
@@ -179,7 +179,7 @@ class WatchClient:
         return max((int(kv["mod_revision"]) for kv in answer.get("kvs", ())), default=0)
 
     async def _leave(self) -> None:
-        """The next watch is begun anew, and elsewhere."""
+        """Close the stream, so that the next watch starts on another node."""
         self._nodes.move_on()
         if self._stream is not None:
             stream, self._stream = self._stream, None
@@ -200,7 +200,7 @@ def _change(key: str, value: Json) -> Json:
 
 
 def _event(event: dict[str, Any]) -> list[Json]:
-    """[revision, key, value], null where it was deleted."""
+    """Return [revision, key, value], with a null value for a deletion."""
     kv = event["kv"]
     return [
         int(kv["mod_revision"]),
@@ -210,7 +210,7 @@ def _event(event: dict[str, Any]) -> list[Json]:
 
 
 class WatchWorkload:
-    """As many watchers as writers."""
+    """The `watch` workload. By default it has as many watchers as writers."""
 
     name = "watch"
 
@@ -232,7 +232,7 @@ class WatchWorkload:
         return WatchClient(NodeChoice(with_http(endpoints, self.name), rng.child("nodes")), rng.child("watches"))
 
     def final(self, endpoints: Sequence[Endpoint]) -> Sequence[Request]:
-        """Every node tells all that is not compacted."""
+        """Watch all uncompacted revisions on every node."""
         start = self._generator.compacted if self._generator else 1
         return [Request(f="watch", key=PREFIX, value=start, node=e.node) for e in with_http(endpoints, self.name)]
 

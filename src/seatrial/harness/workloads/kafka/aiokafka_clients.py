@@ -1,12 +1,10 @@
-"""The clients of the log workload on aiokafka: all on one event loop and without a thread, so that they run in the
-simulator as they run outside.  They promise what those on librdkafka promise (`kafka_clients`).
+"""The `log` workload's clients on aiokafka. They use no threads, so they also run in the simulator.
 
-    appends    idempotent ones are sent again by the library for as long as this client waits; plain ones go out once,
-               because the library's back-off outlasts the client's patience
-    abandoned  a producer whose record's fate is unknown is closed without sending what it still holds
+They give the same guarantees as those in `librdkafka_clients`. The library retries an idempotent append for as long as
+the client waits. A plain append is sent once, because the library's backoff is longer than the client's timeout. A
+producer whose record has an unknown outcome is closed without sending what it still holds.
 
-Rule: an append is `fail` only where it surely was not and never will be appended.
-Knows nothing of which operations are asked for, or why.
+Invariant: an append is `fail` only if it was not and never will be appended.
 """
 
 from __future__ import annotations
@@ -28,7 +26,7 @@ from seatrial.harness.workloads.kafka.outcomes import REFUSED_BEFORE_APPEND, app
 from seatrial.harness.workloads.kafka.security import for_aiokafka, login_of
 from seatrial.history import Json, OpType
 
-# Every lost connection is worth a warning to the library; errors reach us through each operation instead.
+# The library logs a warning for every lost connection. Errors are reported through the operations instead.
 logging.getLogger("aiokafka").addHandler(logging.NullHandler())
 
 APPEND_S: Final = OPERATION_MS / 1000
@@ -37,8 +35,8 @@ STOP_S: Final = 0.5
 POLL_S_MAX: Final = 2.0
 POLL_MESSAGES_MAX: Final = 1000
 BACKOFF_MS: Final = 20
-NO_RETRY_MS: Final = 60_000  # longer than any append is waited for
-# Of a consumer's coordinator and fetcher.
+NO_RETRY_MS: Final = 60_000  # longer than the timeout of any append
+# The background tasks of a consumer's coordinator and fetcher.
 BACKGROUND_TASKS: Final = (
     "_coordination_task",
     "_heartbeat_task",
@@ -47,59 +45,59 @@ BACKGROUND_TASKS: Final = (
     "_fetch_task",
 )
 
-# What the library raises when a node cannot be reached or answers in a way that it does not expect.
+# The library raises these if a node is unreachable or returns an unexpected response.
 TROUBLE: Final = (KafkaError, OSError, TimeoutError)
 
 
 def shared_settings(servers: str, client_id: str) -> dict[str, Any]:
-    """Of every client: as patient as those on librdkafka (`kafka_settings`)."""
+    """Return the settings common to all clients. The timeouts match those in `librdkafka_settings`."""
     return {
         "bootstrap_servers": servers,
         **for_aiokafka(login_of(servers)),
         "client_id": client_id,
         "request_timeout_ms": 1000,
-        # A paused leader closes no connection: only asking again tells that another one was elected.
+        # A paused leader closes no connection, so only a metadata refresh reveals its successor.
         "metadata_max_age_ms": 1000,
     }
 
 
 class AbandonableProducer(AIOKafkaProducer):  # type: ignore[misc]
-    """A producer that can be closed without waiting until what it holds is delivered."""
+    """A producer that can be closed without waiting for pending records to be delivered."""
 
     def __init__(self, **settings: Any) -> None:
         super().__init__(**settings)
         if self._txn_manager is not None:
-            # When an idempotent producer fails for good, the library tells a waiter that only transactions have.
+            # On a fatal error of an idempotent producer, the library notifies a waiter that only transactions have.
             self._txn_manager._transaction_waiter = asyncio.get_running_loop().create_future()
             unheard(self._txn_manager._transaction_waiter)
 
     async def abandon(self) -> None:
-        """Send nothing any more, and hang up; what was not acknowledged never will be."""
+        """Stop sending and disconnect. Records that are not yet acknowledged never will be."""
         self._closed = True
         if self._txn_manager is not None:
             unheard(self._txn_manager._transaction_waiter)
         sending = self._sender.sender_task
         if sending is not None:
-            sending.cancel()  # it then waits for the request under way
-        await self.client.close()  # which fails that one
+            sending.cancel()  # it then waits for the request in flight
+        await self.client.close()  # this fails that request
         if sending is not None and not sending.done():
             await asyncio.wait([sending], timeout=2 * BACKOFF_MS / 1000)
-            sending.cancel()  # out of a long back-off
+            sending.cancel()  # interrupt a long backoff
             await asyncio.wait([sending], timeout=STOP_S)
-            await self.client.close()  # what it had begun to open meanwhile
+            await self.client.close()  # close connections that it opened meanwhile
         if self._txn_manager is not None:
-            unheard(self._txn_manager._transaction_waiter)  # another one, where sending broke off by itself
+            unheard(self._txn_manager._transaction_waiter)  # a new waiter, if the sender failed by itself
 
 
 def unheard(future: asyncio.Future[Any]) -> None:
-    """Nobody may be there to take its error."""
+    """Retrieve a future's exception, because nothing may be awaiting it."""
     future.add_done_callback(lambda done: done.cancelled() or done.exception())
 
 
 class AsyncAppendClient:
-    """Appends one record at a time and waits for its acknowledgement by all replicas (`acks=all`).
+    """A client that appends one record at a time with `acks=all`.
 
-    Idempotent: the library retries and the broker removes duplicates.  Plain: one attempt, no retry.
+    If idempotent, the library retries and the broker removes duplicates. Otherwise there is a single attempt.
     """
 
     def __init__(self, servers: str, name: str, *, idempotent: bool) -> None:
@@ -121,7 +119,7 @@ class AsyncAppendClient:
         handed_over = False
         try:
             async with asyncio.timeout(APPEND_S):
-                # With its time: the compiled library would take the real one in a simulation too.
+                # Pass a timestamp, because the compiled library would use the real time even in a simulation.
                 key, value = self._record(request)
                 acknowledged = await producer.send(
                     topic, value, key=key, partition=partition, timestamp_ms=int(time.time() * 1000)
@@ -133,18 +131,18 @@ class AsyncAppendClient:
         except (AssertionError, TypeError) as error:
             if handed_over:
                 raise
-            # What the library says to a partition that its metadata, fetched amid an election, does not have.
+            # The library raises these if its metadata, fetched during an election, lacks the partition.
             return Completion(type=OpType.FAIL, error=f"not sent: no partition {request.key} is known: {error!r}")
         return appended(answer.offset, request.value)
 
     def _record(self, request: Request) -> tuple[bytes | None, bytes | None]:
-        """Its key and value."""
+        """Return the record's key and value."""
         return None, str(request.value).encode()
 
     def _failed(self, error: Exception, *, handed_over: bool) -> Completion:
         if not handed_over and isinstance(error, KafkaError):
             return Completion(type=OpType.FAIL, error=f"not sent: {told(error)}")
-        # With retries the last error says nothing of the attempts before it.
+        # With retries, the last error says nothing about the earlier attempts.
         definite = not self._idempotent and getattr(error, "errno", None) in REFUSED_BEFORE_APPEND
         return Completion(type=OpType.FAIL if definite else OpType.INFO, error=told(error))
 
@@ -160,7 +158,7 @@ class AsyncAppendClient:
         return self._producer
 
     async def reconnect(self) -> None:
-        """A new producer: it learns the leaders afresh, and nothing of the old one is sent any more."""
+        """Abandon the producer. The next one rediscovers the leaders, and nothing of the old one is sent."""
         if self._producer is not None:
             producer, self._producer = self._producer, None
             await in_time(producer.abandon())
@@ -170,10 +168,10 @@ class AsyncAppendClient:
 
 
 class AsyncPollClient:
-    """Reads one assigned partition at a time, in order, each partition from where this client left it.
+    """A client that reads one assigned partition at a time, resuming each where it left off.
 
-    `assign` moves to a partition (ok value: the offset it starts from); `poll` gives the next records as
-    [offset, value] pairs, none when there is nothing new.  rack: of the replica to read from, where there is one.
+    `assign` switches to a partition and returns the starting offset. `poll` returns the next records as [offset, value]
+    pairs, or an empty list. `rack` selects the replica to read from.
     """
 
     def __init__(self, servers: str, name: str, *, rack: str | None = None, read_committed: bool = False) -> None:
@@ -234,7 +232,7 @@ class AsyncPollClient:
                     place, timeout_ms=int(POLL_S * 1000), max_records=POLL_MESSAGES_MAX
                 )
         except TROUBLE as error:
-            await self._assign(key)  # begin again where this client left off
+            await self._assign(key)  # resume where this client left off
             return Completion(type=OpType.FAIL, error=told(error))
         records = pairs_of(found.get(place, ()))
         if records:
@@ -243,7 +241,7 @@ class AsyncPollClient:
 
 
 async def started(consumer: AIOKafkaConsumer, within_s: float) -> AIOKafkaConsumer:
-    """Start it, or stop what was begun and raise."""
+    """Start the consumer. On failure, stop it and re-raise."""
     try:
         async with asyncio.timeout(within_s):
             await begun(consumer.start())
@@ -254,9 +252,9 @@ async def started(consumer: AIOKafkaConsumer, within_s: float) -> AIOKafkaConsum
 
 
 async def stopped(consumer: AIOKafkaConsumer) -> None:
-    """Stop it; where that waits for a node that is gone, hang up on all of them."""
+    """Stop the consumer, and close all its connections if that hangs on an unreachable node."""
     await in_time(consumer.stop())
-    # Cut off, it would leave its tasks with open connections, of which nobody knows any more.
+    # An interrupted stop would leak its tasks and their open connections.
     owners = (consumer._coordinator, consumer._fetcher)
     tasks = [getattr(owner, name, None) for owner in owners for name in BACKGROUND_TASKS]
     left = [task for task in tasks if task is not None and not task.done()]
@@ -268,10 +266,10 @@ async def stopped(consumer: AIOKafkaConsumer) -> None:
 
 
 async def begun(starting: Awaitable[Any]) -> None:
-    """Await the start of a client; where it is cut off, close the connection that the library then forgets.
+    """Await the start of a client, and close the connection that the library leaks if that is interrupted.
 
-    Of the one on which it asks a first node for metadata nothing but a variable of `AIOKafkaClient.bootstrap` knows
-    (aiokafka 0.14): it would be told as "Unclosed AIOKafkaConnection".
+    In aiokafka 0.14, only a local variable of `AIOKafkaClient.bootstrap` refers to the bootstrap connection. It would
+    be reported as "Unclosed AIOKafkaConnection".
     """
     try:
         await starting
@@ -284,7 +282,7 @@ async def begun(starting: Awaitable[Any]) -> None:
 
 
 def pairs_of(records: Sequence[Any]) -> list[Json]:
-    """[offset, value] of each; a value that no client of ours wrote is kept as text, for the checker to wonder at."""
+    """Return [offset, value] for each record. A non-numeric value stays text, so that the checker reports it."""
     pairs: list[Json] = []
     for record in records:
         text = (record.value or b"").decode("utf-8", "replace")
@@ -297,19 +295,19 @@ def told(error: BaseException) -> str:
 
 
 def is_cancelled() -> bool:
-    """Whether somebody wants the running task to end."""
+    """Return whether the running task is being cancelled."""
     task = asyncio.current_task()
     return task is not None and task.cancelling() > 0
 
 
 async def in_time(closing: Awaitable[Any]) -> None:
-    """Close something that may be waiting for a node that is gone, for as long as that is worth."""
+    """Await a close that may hang on an unreachable node, with a short timeout."""
     try:
         async with asyncio.timeout(2 * STOP_S):
             await closing
     except TROUBLE:
-        return  # it is given up: what it held open closes with its connections
+        return  # give up; its resources are released with its connections
     except asyncio.CancelledError:
         if is_cancelled():
             raise
-        # The library cancelled a task of its own, and then waited for it.
+        # The library cancelled one of its own tasks and then awaited it.

@@ -1,10 +1,8 @@
-"""On aiokafka: creates topics, and reads whole partitions from chosen nodes.
+"""Creates topics and reads whole partitions from chosen nodes, using aiokafka.
 
-A final read asks the wanted node itself, request by request, and so needs no proof of who served it; it is complete
-when it has reached the high watermark that the leader named before.
-
-Rule: whatever was not read to the end is a failure that says how far it came.
-Knows nothing of why.
+A final read sends its fetches directly to the chosen node, so it needs no proof of who served them. It is complete when
+it reaches the high watermark that the leader reported beforehand. An incomplete read fails with a message that says how
+far it got.
 """
 
 from __future__ import annotations
@@ -38,20 +36,20 @@ from seatrial.history import Json, OpType
 READ_S_MAX: Final = 15.0
 ATTEMPT_S: Final = 2.0
 RETRY_S: Final = 0.1
-LATEST: Final = -1  # of ListOffsets: the high watermark
+LATEST: Final = -1  # in ListOffsets: the high watermark
 FETCH_WAIT_MS: Final = 250
 FETCH_BYTES: Final = 4 << 20
-HOPELESS: Final = (InvalidTopicError, InvalidPartitionsError)  # however often it is tried
-# A topic's setting where clocks may be hours apart: a broker would refuse what comes from the future.
+HOPELESS: Final = (InvalidTopicError, InvalidPartitionsError)  # retrying cannot help
+# A topic config for clocks that may be hours apart. By default a broker rejects timestamps from the future.
 ANY_TIME = {"message.timestamp.after.max.ms": str(2**63 - 1)}
 
 
 class Incomplete(Exception):
-    """The read ended before the end of the partition; the message says where and why."""
+    """The read stopped before the end of the partition. The message says where and why."""
 
 
 class AsyncFinalReadClient:
-    """Each read uses connections of its own, so that nothing is left of the node that was read before."""
+    """A client for final reads. Each read uses new connections, so no state carries over from another node."""
 
     def __init__(self, servers: str, name: str) -> None:
         self._settings = shared_settings(servers, name) | {"retry_backoff_ms": BACKOFF_MS}
@@ -71,18 +69,18 @@ class AsyncFinalReadClient:
         return Completion(type=OpType.OK, value=records, node=request.node)
 
     async def _read(self, client: AIOKafkaClient, place: TopicPartition, node: int | None) -> list[Json]:
-        """What is answered.  Raises Incomplete, KafkaError."""
+        """Return the value of the completion. Raises Incomplete or KafkaError."""
         return pairs_of(await whole(client, place, node))
 
     async def reconnect(self) -> None:
-        """Nothing to drop: each read connects anew."""
+        """Do nothing, because each read opens its own connections."""
 
     async def close(self) -> None:
-        """Nothing is open between reads."""
+        """Do nothing, because no connection is open between reads."""
 
 
 async def whole(client: AIOKafkaClient, place: TopicPartition, node: int | None) -> list[Any]:
-    """All records that a node has, or the leader, in the order they were served.  Raises Incomplete, KafkaError."""
+    """Return all records on a node, or on the leader, in the order served. Raises Incomplete or KafkaError."""
     await client.add_topic(place.topic)
     leader = client.cluster.leader_for_partition(place)
     if leader is None or leader < 0:
@@ -100,8 +98,10 @@ async def whole(client: AIOKafkaClient, place: TopicPartition, node: int | None)
 async def high_watermark(
     client: AIOKafkaClient, leader: int, place: TopicPartition, *, read_committed: bool = False
 ) -> int:
-    """The offset behind the last committed record, as the leader knows it; read_committed: and behind no transaction
-    that is still open.  Raises Incomplete, KafkaError."""
+    """Return the leader's high watermark, or its last stable offset with `read_committed`.
+
+    Raises Incomplete or KafkaError.
+    """
     request = OffsetRequest(-1, int(read_committed), [(place.topic, [(place.partition, LATEST)])])
     answer = await client.send(leader, request)
     _, error_code, *_, offset = answer.topics[0][1][0]
@@ -112,9 +112,9 @@ async def high_watermark(
 async def fetch(
     client: AIOKafkaClient, server: int, place: TopicPartition, position: int
 ) -> tuple[int, list[Any], int]:
-    """The position behind the next records that one node serves, these, and the node's high watermark.
+    """Fetch from one node and return (next position, records, the node's high watermark).
 
-    Raises Incomplete, KafkaError.
+    Raises Incomplete or KafkaError.
     """
     topics = [(place.topic, [(place.partition, position, FETCH_BYTES)])]
     answer = await client.send(server, FetchRequest(FETCH_WAIT_MS, 1, FETCH_BYTES, 0, topics))
@@ -147,7 +147,7 @@ async def create_topic(
     timeout: float,
     configs: Mapping[str, str] | None = None,
 ) -> None:
-    """Create `topic` and return once each of its partitions is led.  Raises SetupFailed."""
+    """Create `topic` and wait until each of its partitions has a leader. Raises SetupFailed."""
     loop = asyncio.get_running_loop()
     deadline = loop.time() + timeout
     last = "nothing was tried"
@@ -161,14 +161,14 @@ async def create_topic(
                 last = await _created(
                     admin, NewTopic(topic, partitions, replication_factor=replication, topic_configs=configs)
                 )
-        except SetupFailed:  # is a TimeoutError, and trying again is no use
+        except SetupFailed:  # a TimeoutError that must not be retried
             raise
         except TROUBLE as error:
             last = told(error)
-        except AttributeError:  # the library does not look whether it knows one
+        except AttributeError:  # the library does not check that it knows a controller
             last = "no controller is known"
         finally:
-            await in_time(admin._client.close())  # its own method does nothing where it was cut off as it started
+            await in_time(admin._client.close())  # its own close does nothing after an interrupted start
         if not last:
             return
         await asyncio.sleep(RETRY_S)
@@ -176,14 +176,14 @@ async def create_topic(
 
 
 async def _created(admin: AIOKafkaAdminClient, wanted: NewTopic) -> str:
-    """What is still missing; "" when the topic is there and each of its partitions is led.  Raises SetupFailed."""
+    """Try to create the topic. Return what is missing, or "" if all partitions have leaders. Raises SetupFailed."""
     topic, partitions = wanted.name, wanted.num_partitions
     answer = await admin.create_topics([wanted], timeout_ms=int(ATTEMPT_S * 1000))
     _, error_code, *_ = answer.topic_errors[0]
     error = for_code(error_code)
     if error in HOPELESS:
         raise SetupFailed(f"topic {topic!r} with {partitions} partitions was refused: {error.__name__}")
-    if error not in (NoError, TopicAlreadyExistsError):  # an attempt that timed out may have been carried out
+    if error not in (NoError, TopicAlreadyExistsError):  # an attempt that timed out may have succeeded
         return f"creating it was refused: {error.__name__}"
     found = (await admin.describe_topics([topic]))[0]
     led = sorted(p["partition"] for p in found["partitions"] if p["leader"] >= 0 and not p["error_code"])

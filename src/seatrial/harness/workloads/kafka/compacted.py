@@ -1,8 +1,7 @@
-"""The workload `compacted`: a topic that keeps the last record of each key, while others write and read it.
+"""The `compacted` workload: concurrent writes and reads on a topic that keeps the last record of each key.
 
-Operations: put (one in a few deletes its key; some are part of a transaction that is then aborted) and scan (the whole
-partition, as whoever builds a table from it does).
-Knows nothing of how that is judged.
+A `put` writes a key. Some puts delete their key, and some are in a transaction that is then aborted. A `scan` reads the
+whole partition, as an application that builds a table would.
 """
 
 from __future__ import annotations
@@ -42,14 +41,14 @@ CONFIGS: Final = {
     "segment.ms": "200",
 }
 KEYS_AT_ONCE: Final = 6
-PUTS_A_KEY: Final = 8  # then another key takes its place, so that older ones have to last
+PUTS_A_KEY: Final = 8  # then the key is retired, so that its last record must survive
 DELETE_ONE_IN: Final = 5
-OPEN_S: Final = 0.5  # of a transaction: longer than a segment, so that it is in the way of a compaction
-SCANS_ALIKE: Final = 5  # of how many final scans of a node two in a row must say the same
+OPEN_S: Final = 0.5  # transaction duration: longer than a segment, so that it overlaps a compaction
+SCANS_ALIKE: Final = 5  # maximum repeats of a node's final scan until two in a row are equal
 
 
 class CompactedGenerator:
-    """Writers put, the next client aborts what it puts, the last one scans."""
+    """A generator in which writers put, the next client aborts its puts, and the last client scans."""
 
     def __init__(self, rng: Rng, *, writers: int, partitions: int) -> None:
         self._rng = rng
@@ -69,11 +68,11 @@ class CompactedGenerator:
         return Request(f="put", key=partition, value={"key": key, "value": value})
 
     def completed(self, request: Request, completion: Completion) -> None:
-        """Nothing builds on anything."""
+        """Do nothing, because no choice depends on a result."""
 
 
 class CompactedWorkload:
-    """Judged by what each node has in the end, and by what was read meanwhile."""
+    """The `compacted` workload. It checks each node's final contents and the scans made during the run."""
 
     name = "compacted"
 
@@ -109,7 +108,7 @@ class CompactedWorkload:
         return ScanClient(servers, f"scan-{number}")
 
     def final(self, endpoints: Sequence[Endpoint]) -> Sequence[Request]:
-        """Every partition from every node that has a rack of its own; from the leaders alone where none has."""
+        """Scan every partition on every node that has a rack, or on the leaders if no node has one."""
         nodes: list[int | None] = [e.node for e in endpoints if e.kafka is not None and e.rack is not None]
         return [
             Request(f="final-scan", key=f"{TOPIC}/{partition}", node=node)
@@ -122,21 +121,21 @@ class CompactedWorkload:
 
 
 def _record(request: Request) -> tuple[bytes, bytes | None]:
-    """Its key and value."""
+    """Return the record's key and value."""
     assert isinstance(request.value, dict)
     value = request.value["value"]
     return str(request.value["key"]).encode(), None if value is None else str(value).encode()
 
 
 class PutClient(AsyncAppendClient):
-    """`put` (value: {"key", "value"}; ok: [offset, {"key", "value"}])."""
+    """A client for `put`, with the value {"key", "value"} and the result [offset, {"key", "value"}]."""
 
     def _record(self, request: Request) -> tuple[bytes | None, bytes | None]:
         return _record(request)
 
 
 class AbortingClient:
-    """`put` in a transaction that is aborted; ok: it surely was."""
+    """A client for `put` in a transaction that it aborts. `ok` means that the abort was acknowledged."""
 
     def __init__(self, servers: str, name: str) -> None:
         self._settings = shared_settings(servers, name) | {
@@ -167,7 +166,7 @@ class AbortingClient:
         return Completion(type=OpType.OK)
 
     async def reconnect(self) -> None:
-        """Begin anew, under the same transactional id."""
+        """Abandon the producer. The next one uses the same transactional ID."""
         producer, self._producer = self._producer, None
         if producer is not None:
             await in_time(producer.abandon())
@@ -177,10 +176,10 @@ class AbortingClient:
 
 
 class ScanClient(aiokafka_final_reads.AsyncFinalReadClient):
-    """`scan` and `final-scan`: ok: all that the node has, or the leader, [[offset, key, value], …]."""
+    """A client for `scan` and `final-scan`, which return a node's or the leader's [[offset, key, value], …]."""
 
     async def _read(self, client: AIOKafkaClient, place: TopicPartition, node: int | None) -> list[Json]:
-        """Of a node, until it says the same twice: one that catches up shows the log of several moments in one read."""
+        """Scan a node until two results are equal, because a replica that is catching up can mix several states."""
         found = _triples(await aiokafka_final_reads.whole(client, place, node))
         for _ in range(SCANS_ALIKE if node is not None else 0):
             before, found = found, _triples(await aiokafka_final_reads.whole(client, place, node))
@@ -192,7 +191,7 @@ class ScanClient(aiokafka_final_reads.AsyncFinalReadClient):
 
 
 def _triples(records: Sequence[Any]) -> list[Json]:
-    """[offset, key, value] of each; a value that no client of ours wrote is kept as text."""
+    """Return [offset, key, value] for each record. A non-numeric value stays text."""
     found: list[Json] = []
     for record in records:
         key = (record.key or b"").decode("utf-8", "replace")

@@ -1,9 +1,7 @@
-"""One Fetch request as a test or a workload sends it itself, and all that the node answered (aiokafka's codec).
+"""Builds a single Fetch request and parses its complete response, using aiokafka's codec.
 
-A consumer of any library hides which node answered, what was empty and what was refused; here that is the point.
-
-Rule: nothing is tried again, and no record is left out but those before the offset that was asked for.
-Knows nothing of connections.
+Library consumers hide which node responded, empty responses and errors, which tests and workloads need to see. Nothing
+is retried, and only records before the requested offset are omitted.
 """
 
 from __future__ import annotations
@@ -23,11 +21,15 @@ NOT_LEADER_OR_FOLLOWER: Final = 6
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Fetched:
-    """What one node answered of one partition.
+    """One node's response for one partition.
 
-    error_code: Kafka's number, 0 for none.  preferred: the node that the client shall ask instead, -1 where it shall
-    stay.  batches: the bytes of whole record batches, as they came.  records: aiokafka's, from the wanted offset on.
-    next_offset: where the next request goes on.  Their checksums were looked at; `damaged` says whether one was wrong.
+    Attributes:
+        error_code: The Kafka error code, or 0.
+        preferred: The node that the client should use instead, or -1.
+        batches: The raw bytes of the record batches.
+        records: The aiokafka records from the requested offset on.
+        next_offset: The offset for the next request.
+        damaged: Whether a batch had a wrong checksum.
     """
 
     node: int
@@ -45,7 +47,7 @@ class Fetched:
         return [record.offset for record in self.records]
 
     def describe(self) -> str:
-        """For a message of what went wrong."""
+        """Summarize the response for an error message."""
         if self.error_code:
             return f"node {self.node} answered {for_code(self.error_code).__name__}"
         if self.preferred >= 0:
@@ -62,12 +64,12 @@ def fetch_request(
     max_bytes: int = FETCH_BYTES,
     rack: str = "",
 ) -> FetchRequest:
-    """Of one partition, without a session and without a leader epoch."""
+    """Return a request for one partition, without a session or a leader epoch."""
     return FetchRequest(wait_ms, min_bytes, max_bytes, 0, [(place.topic, [(place.partition, offset, max_bytes)])], rack)
 
 
 def fetched(answer: Any, *, node: int, offset: int) -> Fetched:
-    """The node's answer to a `fetch_request` of that offset."""
+    """Parse a node's response to a `fetch_request` for `offset`."""
     _, error_code, high_watermark, _, log_start_offset, *rest = answer.topics[0][1][0]
     batches = bytes(rest[-1] or b"")
     records, following, damaged = _records_of(batches, offset)

@@ -1,13 +1,11 @@
-"""Clients of consumer groups on aiokafka: members that consume and commit, one that asks what is committed, one that
-reads at last what nobody has read.
+"""Consumer group clients on aiokafka.
 
-    member      consumes what the group gives it, commits only what it was given and still holds, leaves and joins
-                again; and a commit that was overtaken by its leaving arrives late, when others hold the partitions
-    observer    asks for the group's offsets, and belongs to no group
-    drain       reads every partition from the committed offset to its end: what the group has not read yet
+A member consumes its assigned partitions, commits only records that it received and still owns, and leaves and rejoins.
+It also sends late commits, which arrive after it has left and others own the partitions. An observer fetches the
+group's offsets without joining it. A drain reads every partition from the committed offset to its end.
 
-Rule: a record is given when it was returned to the member; a commit is `fail` only where the coordinator refused it.
-Knows nothing of how the answers are judged.
+Invariant: a record counts as delivered when it is returned to the member. A commit is `fail` only if the coordinator
+rejected it.
 """
 
 from __future__ import annotations
@@ -41,10 +39,10 @@ from seatrial.harness.workloads.kafka.librdkafka_settings import OPERATION_MS, P
 from seatrial.harness.workloads.kafka.outcomes import REFUSED_BEFORE_COMMIT
 from seatrial.history import Json, OpType
 
-SESSION_MS: Final = 6000  # the least that a server takes by default
+SESSION_MS: Final = 6000  # the minimum that a broker accepts by default
 HEARTBEAT_MS: Final = 300
 REBALANCE_MS: Final = 5000
-JOIN_S: Final = 10.0  # a rebalance may wait for the session of a member that is gone
+JOIN_S: Final = 10.0  # a rebalance may wait for a dead member's session to expire
 RECORDS_MAX: Final = 100
 NO_RETENTION_TIME: Final = OffsetCommitRequest.DEFAULT_RETENTION_TIME
 
@@ -63,7 +61,7 @@ def group_settings(servers: str, name: str, group: str) -> dict[str, Any]:
 
 
 class _Held(ConsumerRebalanceListener):  # type: ignore[misc]
-    """What a member was given and has not committed: the next offset of each partition, while it holds it."""
+    """A member's uncommitted progress: the next offset of each partition that it still owns."""
 
     def __init__(self) -> None:
         self.offsets: dict[TopicPartition, int] = {}
@@ -73,11 +71,11 @@ class _Held(ConsumerRebalanceListener):  # type: ignore[misc]
             self.offsets.pop(place, None)
 
     def on_partitions_assigned(self, assigned: Collection[TopicPartition]) -> None:
-        """It begins where the group had committed."""
+        """Do nothing, because the member starts at the group's committed offsets."""
 
 
 class _Left(NamedTuple):
-    """What a member was when it left: what it had not committed, and by what name and generation it would have."""
+    """A member's generation, ID and uncommitted offsets at the time it left."""
 
     generation: int
     member_id: str
@@ -85,8 +83,11 @@ class _Left(NamedTuple):
 
 
 class GroupMemberClient:
-    """`consume` (ok: {partition: [[offset, value], …]}), `offset-commit` (ok: {partition: next offset}), `rejoin`,
-    `late-commit` of what it held when it left (ok: as offset-commit, with nothing where that was refused)."""
+    """A group member with the operations `consume`, `offset-commit`, `rejoin` and `late-commit`.
+
+    `consume` returns {partition: [[offset, value], …]}, and `offset-commit` returns {partition: next offset}.
+    `late-commit` commits what the member held when it left, and returns {} if that is rejected.
+    """
 
     def __init__(self, servers: str, name: str, *, group: str, topic: str) -> None:
         self._settings = group_settings(servers, name, group)
@@ -125,7 +126,7 @@ class GroupMemberClient:
             async with asyncio.timeout(POLL_S_MAX):
                 found = await consumer.getmany(timeout_ms=int(POLL_S * 1000), max_records=RECORDS_MAX)
         except TROUBLE as error:
-            # What it may have been given meanwhile was given to nobody: it has to come again.
+            # Records that the library fetched meanwhile were not delivered, so they must be fetched again.
             await self.reconnect()
             return Completion(type=OpType.FAIL, error=told(error))
         given: dict[str, Json] = {}
@@ -154,9 +155,9 @@ class GroupMemberClient:
         return Completion(type=OpType.OK, value=value)
 
     async def _commit_once(self, consumer: AIOKafkaConsumer, offsets: dict[TopicPartition, int]) -> None:
-        """As `consumer.commit`, which tries again by itself, and then tells of its last attempt alone.
+        """Commit with a single attempt. `consumer.commit` retries and reports only its last attempt.
 
-        Raises IllegalStateError where the partitions were taken away before anything was sent.
+        Raises IllegalStateError if the partitions were revoked before anything was sent.
         """
         coordinator = consumer._coordinator
         await coordinator.ensure_coordinator_known()
@@ -191,7 +192,7 @@ class GroupMemberClient:
         return Completion(type=OpType.OK, value={} if errors else told_of)
 
     async def reconnect(self) -> None:
-        """Leave the group; whatever was held is given to somebody else."""
+        """Leave the group, so that its partitions are reassigned."""
         self._held.offsets.clear()
         if self._consumer is not None:
             consumer, self._consumer = self._consumer, None
@@ -202,9 +203,10 @@ class GroupMemberClient:
 
 
 class GroupObserverClient:
-    """`offset-fetch` (ok: {partition: committed offset, -1 for none}); `drain` adds what is behind that, to the end:
+    """A non-member with the operations `offset-fetch` and `drain`.
 
-    {"start": {partition: committed offset}, "records": {partition: [[offset, value], …]}}.
+    `offset-fetch` returns {partition: committed offset or -1}. `drain` also reads to the end and returns {"start":
+    {partition: committed offset}, "records": {partition: [[offset, value], …]}}.
     """
 
     def __init__(self, servers: str, name: str, *, group: str, topic: str, partitions: int) -> None:

@@ -1,10 +1,8 @@
-"""The workload `groups`: append unique integers to a topic that a consumer group reads, commits, and shares anew.
+"""The `groups` workload: append unique integers to a topic that a rebalancing consumer group reads and commits.
 
-Operations, beside append: consume, offset-commit, rejoin, late-commit (of members), offset-fetch (of one that only
-looks), drain.
-Members commit what they were given, so what is behind the committed offsets must have been given to some member, and a
-committed offset never goes back.
-Knows nothing of how that is judged.
+Members perform `consume`, `offset-commit`, `rejoin` and `late-commit`. An observer performs `offset-fetch`, and a
+`drain` ends the run. Members commit only what they received, so every record below a committed offset must have been
+delivered, and a committed offset must never decrease.
 """
 
 from __future__ import annotations
@@ -27,11 +25,11 @@ TOPIC: Final = "groups"
 GROUP: Final = "trial"
 COMMIT_EVERY: Final = 3  # operations of a member
 REJOIN_ONE_IN: Final = 60
-LATE_BY: Final = 7  # operations of a member after it joined again, until what it had left uncommitted is asked for
+LATE_BY: Final = 7  # a member's operations between rejoining and its late commit
 
 
 class GroupsGenerator:
-    """Appenders append, members consume and commit and now and then join again, the last client looks on."""
+    """A generator in which appenders append, members consume, commit and rejoin, and the last client observes."""
 
     def __init__(self, rng: Rng, *, partitions: int, appenders: int, members: int, topic: str = TOPIC) -> None:
         self._rng = rng
@@ -42,7 +40,7 @@ class GroupsGenerator:
         self._members = members
         self._values = 0
         self._turns: dict[int, int] = {}
-        self._late: dict[int, int] = {}  # member -> the turn at which a commit arrives late
+        self._late: dict[int, int] = {}  # member -> the turn of its late commit
 
     def next(self, client: int) -> Request:
         if client < self._appenders:
@@ -62,11 +60,11 @@ class GroupsGenerator:
         return Request(f="consume", key=self._all)
 
     def completed(self, request: Request, completion: Completion) -> None:
-        """Nothing builds on anything: members keep themselves what they were given."""
+        """Do nothing, because members track their own progress."""
 
 
 class GroupsWorkload:
-    """Appends to one topic, and one group that reads it."""
+    """The `groups` workload: appends to one topic, and one group that reads it."""
 
     def __init__(
         self,
@@ -79,9 +77,9 @@ class GroupsWorkload:
         rate: float = 100.0,
         name: str = TOPIC,
     ) -> None:
-        """`name`: its topic's too.
+        """Configure the workload. `name` is also the topic's name.
 
-        `consumers`: how many of the members speak the consumer protocol (KIP-848), the others the classic one.
+        `consumers` is the number of members that use the consumer protocol (KIP-848) instead of the classic one.
         """
         self.name = name
         self.clients = appenders + members + 1
@@ -118,7 +116,7 @@ class GroupsWorkload:
         )
 
     def final(self, endpoints: Sequence[Endpoint]) -> Sequence[Request]:
-        """One reader of all that the group has left."""
+        """Read everything that the group has not consumed."""
         return [Request(f="drain", key=f"{self.name}/all")]
 
     def checkers(self) -> Sequence[Checker]:

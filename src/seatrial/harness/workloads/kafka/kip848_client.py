@@ -1,8 +1,7 @@
-"""A member of a consumer group that speaks the consumer protocol (KIP-848): it does what `GroupMemberClient` does.
+"""A group member that uses the consumer protocol (KIP-848), with the behavior of `GroupMemberClient`.
 
-The library knows the classic protocol only.  So this member sends the heartbeats itself, when it is asked for something
-and one is due; it reads what the answers say, and gives up what they take away before it says that it did.
-Rule: as in `kafka_group`.
+aiokafka supports only the classic protocol, so this member sends its own heartbeats, during an operation whenever one
+is due. It releases revoked partitions before it acknowledges their revocation. The invariants of `group_clients` apply.
 """
 
 from __future__ import annotations
@@ -35,21 +34,21 @@ from seatrial.history import Json, OpType
 
 JOINING: Final = 0
 LEAVING: Final = -1
-HEARTBEAT_S: Final = 0.3  # at least as often as the coordinator wants it
+HEARTBEAT_S: Final = 0.3  # maximum interval; the coordinator may ask for less
 REBALANCE_MS: Final = 5000
 UNKNOWN_MEMBER_ID: Final = 25
 FENCED_MEMBER_EPOCH: Final = 110
 
 
 class _Left(NamedTuple):
-    """What it held when it left, and would have committed with this epoch."""
+    """A member's epoch and uncommitted offsets at the time it left."""
 
     epoch: int
     offsets: dict[int, int]
 
 
 class ConsumerMemberClient:
-    """`consume`, `offset-commit`, `rejoin` and `late-commit` of a `GroupMemberClient`."""
+    """A member with the `consume`, `offset-commit`, `rejoin` and `late-commit` of `GroupMemberClient`."""
 
     def __init__(self, servers: str, name: str, *, group: str, topic: str) -> None:
         self._settings = shared_settings(servers, name) | {"retry_backoff_ms": BACKOFF_MS}
@@ -62,11 +61,11 @@ class ConsumerMemberClient:
         self._lose_all()
 
     def _lose_all(self) -> None:
-        """Partitions may be somebody else's by now: it has to join again."""
+        """Forget the assignment, which may belong to others by now, and join again."""
         self._epoch = JOINING
         self._owned: Owned = {}
         self._positions: dict[int, int] = {}
-        self._held: dict[int, int] = {}  # given and not committed: the next offset
+        self._held: dict[int, int] = {}  # the next offset of each partition with uncommitted records
         self._says_all = True
         self._due_s = 0.0
 
@@ -106,7 +105,7 @@ class ConsumerMemberClient:
     # ---- heartbeats ------------------------------------------------------------------------------------------------
 
     async def _beat_if_due(self, client: AIOKafkaClient) -> None:
-        """Until it is a member and has said what it has.  Raises KafkaError."""
+        """Send heartbeats until the member has joined and acknowledged its assignment. Raises KafkaError."""
         while asyncio.get_running_loop().time() >= self._due_s:
             await self._beat(client)
 
@@ -137,7 +136,7 @@ class ConsumerMemberClient:
                 self._take(assigned)
 
     def _take(self, assigned: Owned) -> None:
-        """What is not among it is given up, and the next heartbeat, due at once, says so."""
+        """Adopt an assignment and release the other partitions. An immediate heartbeat acknowledges it."""
         self._owned, self._due_s = assigned, 0.0
         mine = set().union(*assigned.values())
         for known in (self._positions, self._held):
@@ -153,7 +152,7 @@ class ConsumerMemberClient:
     # ---- reading ---------------------------------------------------------------------------------------------------
 
     async def _consume(self, client: AIOKafkaClient) -> Completion:
-        """What was not served in time was given to nobody, and comes again."""
+        """Fetch from all owned partitions. Records that arrive too late are not delivered and are fetched again."""
         partitions = sorted(set().union(*self._owned.values()))
         reads = [asyncio.ensure_future(self._read(client, partition)) for partition in partitions]
         if not reads:
@@ -184,7 +183,7 @@ class ConsumerMemberClient:
         return Completion(type=OpType.OK, value=given)
 
     async def _read(self, client: AIOKafkaClient, partition: int) -> tuple[int, list[Any]]:
-        """The position behind some more records, and these."""
+        """Fetch from a partition and return (next position, records)."""
         place = TopicPartition(self._topic, partition)
         position = self._positions.get(partition)
         if position is None:
@@ -228,7 +227,7 @@ class ConsumerMemberClient:
         return Completion(type=OpType.OK, value={}) if outcome.type is OpType.FAIL else outcome
 
     async def _committed_as(self, client: AIOKafkaClient, member: _Left) -> Completion:
-        """Once."""
+        """Commit the offsets with the given epoch, in a single attempt."""
         value: Json = {str(partition): offset for partition, offset in sorted(member.offsets.items())}
         if not member.offsets:
             return Completion(type=OpType.OK, value=value)
@@ -250,7 +249,7 @@ class ConsumerMemberClient:
     # ---- connections -----------------------------------------------------------------------------------------------
 
     async def reconnect(self) -> None:
-        """It joins again under its name, and begins where the group has committed."""
+        """Disconnect. The member rejoins under the same ID and resumes at the committed offsets."""
         self._lose_all()
         self._coordinator = None
         if self._client is not None:

@@ -1,6 +1,6 @@
-"""Requests of the consumer protocol (KIP-848), which aiokafka does not know, in its own terms.
+"""aiokafka definitions of the consumer protocol's requests (KIP-848), which the library lacks.
 
-ConsumerGroupHeartbeat 1, and OffsetCommit 9 with the epoch of the member in the place of a generation.
+They are ConsumerGroupHeartbeat 1 and OffsetCommit 9, which has the member epoch in place of a generation.
 """
 
 # The library has no types for what is derived from here.
@@ -14,7 +14,7 @@ from aiokafka.protocol.abstract import AbstractType
 from aiokafka.protocol.api import Request, RequestHeader_v2, RequestStruct, Response, ResponseHeader_v1
 from aiokafka.protocol.types import CompactArray, CompactString, Int8, Int16, Int32, Int64, Schema, UnsignedVarInt32
 
-Owned: TypeAlias = dict[bytes, set[int]]  # partitions by the id of their topic
+Owned: TypeAlias = dict[bytes, set[int]]  # partitions by topic ID
 NO_TAGS: Final[dict[int, bytes]] = {}
 
 
@@ -60,7 +60,7 @@ _ASSIGNMENT: Final = Schema(("topic_partitions", _OWNED), ("tags", TaggedFields)
 
 
 class _Assignment(AbstractType[Any]):
-    """Or null."""
+    """A nullable assignment."""
 
     @classmethod
     def encode(cls, value: Any) -> bytes:
@@ -106,7 +106,7 @@ class HeartbeatStruct(Flexible, RequestStruct):
 
 
 class Heartbeat(Request[HeartbeatStruct]):
-    """`topics`, `owned`: None where they have not changed; the timeout goes with the topics."""
+    """A heartbeat request. `topics` and `owned` are None if unchanged. The timeout is sent with the topics."""
 
     API_KEY = 68
 
@@ -172,7 +172,7 @@ class CommitStruct(Flexible, RequestStruct):
 
 
 class Commit(Request[CommitStruct]):
-    """Offsets of one topic, by partition."""
+    """A request to commit offsets of one topic, by partition."""
 
     API_KEY = 8
 

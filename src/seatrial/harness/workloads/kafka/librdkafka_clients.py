@@ -1,8 +1,8 @@
-"""The clients of the log workload: one appends through a librdkafka producer, one polls through a consumer.
+"""The `log` workload's clients on librdkafka: a producer that appends and a consumer that polls.
 
-Rule: librdkafka blocks, so each client has one thread of its own and the event loop only waits for it.  An append is
-`fail` only where it surely was not and never will be appended.
-Knows nothing of which operations are asked for, or why.
+librdkafka blocks, so each client has its own thread and the event loop only awaits it.
+
+Invariant: an append is `fail` only if it was not and never will be appended.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ APPEND_S_MAX = OPERATION_MS / 1000 + 0.7  # librdkafka reports a timed-out messa
 
 
 class OwnThread:
-    """Runs one blocking call at a time, off the event loop."""
+    """A thread that runs one blocking call at a time."""
 
     def __init__(self, name: str) -> None:
         self._executor = ThreadPoolExecutor(max_workers=1, thread_name_prefix=name)
@@ -42,14 +42,14 @@ class OwnThread:
         return await asyncio.get_running_loop().run_in_executor(self._executor, job)
 
     async def close(self) -> None:
-        """Wait for the call under way, then end the thread."""
+        """Wait for the call in progress, then end the thread."""
         await asyncio.get_running_loop().run_in_executor(None, self._executor.shutdown)
 
 
 class AppendClient:
-    """Appends one record at a time and waits for its acknowledgement by all replicas, or by the leader (`acks`: "1").
+    """A client that appends one record at a time, acknowledged by all replicas or, with `acks="1"`, by the leader.
 
-    Idempotent: librdkafka retries and the broker removes duplicates.  Plain: one attempt, no retry.
+    If idempotent, librdkafka retries and the broker removes duplicates. Otherwise there is a single attempt.
     """
 
     def __init__(self, servers: str, name: str, *, idempotent: bool, acks: str = "all") -> None:
@@ -62,7 +62,7 @@ class AppendClient:
         return await self._thread.run(lambda: self._append(request))
 
     async def reconnect(self) -> None:
-        """A new producer: it learns the leaders afresh, and nothing of the old one is sent any more."""
+        """Drop the producer. The next one rediscovers the leaders, and nothing of the old one is sent."""
         await self._thread.run(self._drop)
 
     async def close(self) -> None:
@@ -81,14 +81,14 @@ class AppendClient:
         try:
             self._producer.produce(topic, str(request.value).encode(), partition=partition, on_delivery=reported)
         except (BufferError, KafkaException) as error:
-            self._drop()  # a producer that failed for good refuses everything from then on
+            self._drop()  # after a fatal error, a producer rejects everything
             return Completion(type=OpType.FAIL, error=f"not sent: {error}")
         deadline = time.monotonic() + APPEND_S_MAX
         try:
             while not reports and (left := deadline - time.monotonic()) > 0:
                 self._producer.poll(left)
         except KafkaException as error:
-            # An idempotent producer found that the broker forgot what it had acknowledged, for example.
+            # For example, an idempotent producer detected that the broker lost acknowledged records.
             self._drop()
             return Completion(type=OpType.INFO, error=f"the producer failed for good: {error}")
         if not reports:
@@ -96,23 +96,23 @@ class AppendClient:
         failed, message = reports[0]
         if failed is None:
             return appended(message.offset(), request.value)
-        # With retries the last error says nothing of the attempts before it.
+        # With retries, the last error says nothing about the earlier attempts.
         definite = not self._idempotent and failed.code() in REFUSED_BEFORE_APPEND
         return Completion(type=OpType.FAIL if definite else OpType.INFO, error=f"{failed.name()}: {failed.str()}")
 
     def _drop(self) -> None:
         if self._producer is not None:
             producer, self._producer = self._producer, None
-            with suppress(KafkaException):  # it says once more that it failed for good
+            with suppress(KafkaException):  # it raises its fatal error again
                 producer.purge(blocking=False)
                 producer.poll(0)
 
 
 class PollClient:
-    """Reads one assigned partition at a time, in order, each partition from where this client left it.
+    """A client that reads one assigned partition at a time, resuming each where it left off.
 
-    `assign` moves to a partition (ok value: the offset it starts from); `poll` gives the next records as
-    [offset, value] pairs, none when there is nothing new.  rack: of the replica to read from, where there is one.
+    `assign` switches to a partition and returns the starting offset. `poll` returns the next records as [offset, value]
+    pairs, or an empty list. `rack` selects the replica to read from.
     """
 
     def __init__(self, servers: str, name: str, *, rack: str | None = None) -> None:
@@ -152,7 +152,7 @@ class PollClient:
         records: list[Json] = []
         failed: KafkaError | None = None
         try:
-            # `consume` waits until it has as many as asked for; so wait for one, then take what is there.
+            # `consume` waits for the full count, so wait for one message and then take what is available.
             first = self._consumer.poll(POLL_S)
             rest = self._consumer.consume(POLL_MESSAGES_MAX, 0.0) if first is not None else []
             for message in [first, *rest] if first is not None else []:
@@ -166,7 +166,7 @@ class PollClient:
         if records:
             self._next[f"{topic}/{partition}"] = records[-1][0] + 1
         if failed is not None and failed.code() not in TRANSIENT:
-            # librdkafka stops fetching after such an error; begin again where this client left off.
+            # librdkafka stops fetching after such an error. Resume where this client left off.
             self._assign(key)
         if failed is not None and not records:
             return Completion(type=OpType.FAIL, error=f"{failed.name()}: {failed.str()}")
@@ -182,6 +182,6 @@ TRANSIENT = frozenset({KafkaError._TRANSPORT, KafkaError._ALL_BROKERS_DOWN, Kafk
 
 
 def record_of(message: Message) -> Json:
-    """[offset, value]; a value that no client of ours wrote is kept as text, for the checker to wonder at."""
+    """Return [offset, value]. A non-numeric value stays text, so that the checker reports it."""
     text = (message.value() or b"").decode("utf-8", "replace")
     return [message.offset(), int(text) if text.isdigit() else text]

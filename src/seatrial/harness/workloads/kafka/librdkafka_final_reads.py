@@ -1,12 +1,12 @@
-"""On librdkafka: creates topics, and reads a whole partition from one chosen node, proving that this node served it.
+"""Creates topics and reads a whole partition from a chosen node with librdkafka, proving that it served the read.
 
-Kafka clients fetch from the leader; KIP-392 lets the leader send a consumer with a rack to a replica in that rack.
-Each node of our clusters has its own rack, so a consumer with a node's rack is served by that node.
+Kafka clients fetch from the leader, but with KIP-392 the leader redirects a consumer to a replica in the consumer's
+rack. Each node of a test cluster has its own rack, so a rack selects a node.
 
-Proof: librdkafka names the broker that answered "end of partition".  The reader first reads until the wanted node
-says so, then goes back to the beginning and reads everything again until the same node says so once more, at or
-behind the leader's high watermark; the library's statistics, taken every 50 ms, must never name another broker in
-between.  Without that proof the read is a failure, whatever it returned.
+librdkafka names the broker that reported "end of partition". The reader first reads until the chosen node reports it.
+It then rewinds and reads everything again until the same node reports it at or beyond the leader's high watermark. The
+library's statistics, sampled every 50 ms, must not name another broker in between. Without this proof the read fails,
+whatever it returned.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ RETRY_S = 0.1
 async def create_topic(
     endpoints: Sequence[Endpoint], topic: str, *, partitions: int, replication: int, timeout: float
 ) -> None:
-    """Create `topic` and return once each of its partitions has a leader.  Raises SetupFailed."""
+    """Create `topic` and wait until each of its partitions has a leader. Raises SetupFailed."""
     loop = asyncio.get_running_loop()
     deadline = loop.time() + timeout
     admin = await loop.run_in_executor(None, AdminClient, admin_settings(bootstrap(endpoints)))
@@ -52,14 +52,14 @@ async def create_topic(
 
 
 def _create(admin: AdminClient, topic: str, partitions: int, replication: int) -> tuple[bool, str]:
-    """Whether the topic is there, and otherwise why not."""
+    """Try to create the topic. Return whether it exists, and the error."""
     wanted = NewTopic(topic, num_partitions=partitions, replication_factor=replication)
     try:
         for answer in admin.create_topics([wanted], operation_timeout=ATTEMPT_S, request_timeout=ATTEMPT_S).values():
             answer.result(timeout=2 * ATTEMPT_S)
     except KafkaException as error:
         cause: KafkaError = error.args[0]
-        # An attempt that timed out may have been carried out after all.
+        # An attempt that timed out may have succeeded.
         return cause.code() == KafkaError.TOPIC_ALREADY_EXISTS, cause.str()
     except TimeoutError:
         return False, "the request to create it was not answered"
@@ -67,7 +67,7 @@ def _create(admin: AdminClient, topic: str, partitions: int, replication: int) -
 
 
 def _without_leader(admin: AdminClient, topic: str, partitions: int) -> str | None:
-    """What is still missing; None when every partition has a leader."""
+    """Return what is still missing, or None if every partition has a leader."""
     try:
         found = admin.list_topics(topic, timeout=ATTEMPT_S).topics[topic]
     except KafkaException as error:
@@ -84,13 +84,13 @@ _SERVED_BY = re.compile(r"from broker (\d+) reached end of partition")
 
 
 class Unproven(Exception):
-    """The read ended without the proof that it is complete and that the wanted node served it."""
+    """The read ended without proof that it is complete and that the chosen node served it."""
 
 
 class FinalReadClient:
-    """Each read uses a consumer of its own, so that nothing is left of the node that was read before.
+    """A client for final reads. Each read uses a new consumer, so no state carries over from another node.
 
-    `racks`: the rack of each node that has one; a request without a node is served by whoever leads.
+    `racks` maps each node to its rack. A request without a node is served by the leader.
     """
 
     def __init__(self, servers: str, name: str, racks: dict[int, str]) -> None:
@@ -104,10 +104,10 @@ class FinalReadClient:
         return await self._thread.run(lambda: self._read(request))
 
     async def reconnect(self) -> None:
-        """Nothing to drop: each read connects anew."""
+        """Do nothing, because each read opens its own connections."""
 
     async def close(self) -> None:
-        """Also ends a read under way, whose nodes may be gone: an interrupted run does not wait for it."""
+        """Close the client and abort any read in progress, so that an interrupted run does not wait for it."""
         self._is_closing.set()
         await self._thread.close()
 
@@ -134,7 +134,7 @@ class FinalReadClient:
     def _read_proven(
         self, consumer: Consumer, place: TopicPartition, node: int | None, brokers: set[int]
     ) -> list[Json]:
-        """All records in the order they were served.  Raises Unproven, KafkaException."""
+        """Return all records in the order served. Raises Unproven or KafkaException."""
         began = time.monotonic()
         _, high_watermark = consumer.get_watermark_offsets(place, timeout=2.0)
         consumer.assign([place])
@@ -156,7 +156,7 @@ class FinalReadClient:
     def _read_until(
         self, consumer: Consumer, is_end: Callable[[int, int], bool], wanted: str, deadline: float
     ) -> list[Json]:
-        """The records up to an end of the partition (server, offset) that is the wanted one."""
+        """Read records until an end-of-partition event whose (server, offset) satisfies `is_end`."""
         records: list[Json] = []
         last = "no end of the partition was reached"
         while (left := deadline - time.monotonic()) > 0 and not self._is_closing.is_set():

@@ -1,6 +1,7 @@
-"""librdkafka's settings for a cluster whose leaders die and pause: how long a client may wait, and for what.
+"""librdkafka settings for a cluster whose leaders crash and pause.
 
-Rule: an operation ends within about 2 s, and a client notices a new leader within about 1 s of it.
+With them, an operation finishes within about 2 s, and a client notices a new leader within about 1 s.
+
 Source: librdkafka's CONFIGURATION.md (the names and their limits).
 """
 
@@ -12,19 +13,19 @@ from seatrial.harness.workloads.base import Endpoint, Unsupported
 from seatrial.harness.workloads.kafka.security import ANYBODY, Servers, for_librdkafka, login_of
 from seatrial.history import Json
 
-OPERATION_MS = 1500  # an append is unknown after this
-POLL_S = 0.25  # a poll that finds nothing returns after this
-NO_RETRY_MS = 60_000  # longer than any append is waited for
+OPERATION_MS = 1500  # after this, an append's outcome is unknown
+POLL_S = 0.25  # an empty poll returns after this
+NO_RETRY_MS = 60_000  # longer than the timeout of any append
 
 
 def bootstrap(endpoints: Sequence[Endpoint]) -> Servers:
-    """The bootstrap list of every node that speaks Kafka."""
+    """Return the bootstrap list of all nodes that have a Kafka address."""
     speaking = [endpoint for endpoint in endpoints if endpoint.kafka is not None]
     return Servers((endpoint.kafka or "" for endpoint in speaking), speaking[0].kafka_login if speaking else ANYBODY)
 
 
 def speakers(endpoints: Sequence[Endpoint], workload: str) -> list[Endpoint]:
-    """The nodes that speak Kafka.  Raises Unsupported where none does, in the name of the workload that needs it."""
+    """Return the nodes that have a Kafka address. Raises Unsupported, naming the workload, if there are none."""
     speaking = [endpoint for endpoint in endpoints if endpoint.kafka is not None]
     if not speaking:
         raise Unsupported(f"workload {workload} needs Kafka, and no node of this system has a Kafka address")
@@ -32,14 +33,14 @@ def speakers(endpoints: Sequence[Endpoint], workload: str) -> list[Endpoint]:
 
 
 def split_key(key: str | None) -> tuple[str, int]:
-    """("log", 2) from "log/2"."""
+    """Split a key such as "log/2" into ("log", 2)."""
     assert key is not None, "an operation on a log names its partition"
     topic, _, partition = key.rpartition("/")
     return topic, int(partition)
 
 
 def admin_settings(servers: str) -> dict[str, Json]:
-    """For creating topics and asking for metadata."""
+    """Return the settings for creating topics and requesting metadata."""
     return _shared(servers, "seatrial-admin")
 
 
@@ -58,16 +59,16 @@ def _shared(servers: str, client_id: str) -> dict[str, Json]:
         "retry.backoff.ms": 20,
         "retry.backoff.max.ms": 200,
         "topic.metadata.refresh.fast.interval.ms": 100,
-        # A paused leader closes no connection: only asking again tells that another one was elected.
+        # A paused leader closes no connection, so only a metadata refresh reveals its successor.
         "topic.metadata.refresh.interval.ms": 500,
         "metadata.recovery.strategy": "rebootstrap",
-        # librdkafka logs every lost connection to stderr; errors reach us through each operation instead.
+        # librdkafka logs every lost connection to stderr. Errors are reported through the operations instead.
         "log_level": 0,
     }
 
 
 def producer_settings(servers: str, client_id: str, *, idempotent: bool) -> dict[str, Json]:
-    """An appender: idempotent with librdkafka's own retries, or plain with none."""
+    """Return the settings of a producer: idempotent with librdkafka's retries, or plain without retries."""
     settings = _shared(servers, client_id) | {
         "acks": "all",
         "linger.ms": 0,
@@ -88,9 +89,9 @@ def producer_settings(servers: str, client_id: str, *, idempotent: bool) -> dict
 def consumer_settings(
     servers: str, client_id: str, *, rack: str | None = None, statistics: Callable[[str], None] | None = None
 ) -> dict[str, Json]:
-    """A reader of assigned partitions: no group is joined, no offset committed, no offset reset silently.
+    """Return the settings of a consumer that joins no group, commits nothing and never resets offsets silently.
 
-    `rack`: lets the leader name a replica in that rack to read from (KIP-392).
+    `rack` lets the leader redirect it to a replica in that rack (KIP-392).
     """
     settings = _shared(servers, client_id) | {
         "group.id": client_id,  # required by the library, never used

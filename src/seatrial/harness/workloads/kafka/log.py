@@ -1,9 +1,10 @@
-"""The workload `log`: append unique integers to a topic, poll them back, and read everything from every node at last.
+"""The `log` workload: append unique integers to a topic, poll them, and finally read everything from every node.
 
-Half of the appenders are idempotent, half send each record once; no value is ever sent by two operations, so a value
-that appears twice is a duplicate and one that is missing after its acknowledgement is lost.
-Operations: append (value; ok [offset, value]), assign and poll (ok [[offset, value], …]), final-read; and with reads
-from followers tail (ok: the offset behind the last record, by the node that was asked).
+Half of the appenders are idempotent, and the others send each record once. No value is sent by two operations, so a
+value that appears twice is a duplicate, and an acknowledged value that is missing is lost.
+
+The operations are `append` (ok: [offset, value]), `assign`, `poll` (ok: [[offset, value], …]) and `final-read`. Reading
+from followers adds `tail` (ok: the end offset according to the queried node).
 """
 
 from __future__ import annotations
@@ -23,16 +24,16 @@ from seatrial.harness.workloads.kafka.sessions import SessionClient
 from seatrial.harness.workloads.key_scope import ScopedChecker
 
 POLLS_PER_ASSIGNMENT = 60
-SESSIONS = 3  # where followers are read from
-APPENDS_OF_A_SESSION = 0.3  # of its operations; the rest are tails
+SESSIONS = 3  # session clients when reading from followers
+APPENDS_OF_A_SESSION = 0.3  # fraction of its operations; the rest are tails
 
 ReadFrom = Literal["leader", "followers"]
 
 
 class LogGenerator:
-    """Appenders pick a partition for each value; pollers stay on one for a while, then move to the next.
+    """A generator in which appenders pick a partition per value and pollers move from partition to partition.
 
-    Sessions, which come after them, append to one partition and ask one of `nodes` after the other where it ends.
+    The remaining clients are sessions. Each appends to one partition and asks random `nodes` for its end offset.
     """
 
     def __init__(
@@ -77,21 +78,22 @@ class LogGenerator:
         return Request(f="tail", key=self._key(partition), node=self._rng.choice(self._nodes))
 
     def completed(self, request: Request, completion: Completion) -> None:
-        """Appends and polls do not build on each other."""
+        """Do nothing, because no choice depends on a result."""
 
     def _key(self, partition: int) -> str:
         return f"{self._topic}/{partition}"
 
 
 class LogWorkload:
-    """Append, poll and final reads over one topic.
+    """Appends, polls and final reads on one topic.
 
-    `threads`: clients on librdkafka, which runs threads of its own; without, on aiokafka, all on the event loop.
-    `replication`: replicas of each partition, as far as there are nodes; None: one on every node, because the final
-    reads ask every node, and one without a replica has nothing to answer.
-    `read_from`: "followers": each poller has the rack of one node, which serves it (KIP-392), and there are sessions
-    that ask any node for linearizable reads of where a partition ends.
-    `leader_acks`: producers do not wait for the replicas.
+    Args:
+        replication: The replication factor, capped at the number of nodes. None puts a replica on every node, because
+            the final reads query every node.
+        threads: Use librdkafka, which runs its own threads. Otherwise aiokafka runs on the event loop.
+        read_from: With "followers", each poller uses one node's rack and is served by it (KIP-392), and session clients
+            make linearizable reads of the end offset on any node.
+        leader_acks: Producers wait only for the leader.
     """
 
     def __init__(
@@ -119,7 +121,7 @@ class LogWorkload:
         self._pollers = pollers
         self._threads = threads
         self._read_from = read_from
-        self._nodes: list[int] = []  # known once it is set up
+        self._nodes: list[int] = []  # set during setup
 
     async def setup(self, endpoints: Sequence[Endpoint], *, timeout: float) -> None:
         speaking = speakers(endpoints, self.name)
@@ -174,12 +176,12 @@ class LogWorkload:
         return FinalReadClient(servers, f"final-{number}", {e.node: e.rack for e in endpoints if e.rack is not None})
 
     def _rack_of_poller(self, endpoints: Sequence[Endpoint], number: int) -> str | None:
-        """Each poller has another node's, so that each partition is read at all of them."""
+        """Return a poller's rack. The racks rotate so that each partition is read on all nodes."""
         racks = [endpoint.rack for endpoint in endpoints if endpoint.rack is not None]
         return racks[number % len(racks)] if self._read_from == "followers" and racks else None
 
     def final(self, endpoints: Sequence[Endpoint]) -> Sequence[Request]:
-        """Every partition from every node that has a rack of its own; from the leaders alone where none has."""
+        """Read every partition from every node that has a rack, or from the leaders if no node has one."""
         nodes: list[int | None] = [e.node for e in endpoints if e.kafka is not None and e.rack is not None]
         return [
             Request(f="final-read", key=f"{self._topic}/{partition}", node=node)

@@ -1,7 +1,8 @@
-"""Says what a Kafka broker's error codes mean for an operation: whether the broker surely did nothing.
+"""Classifies Kafka error codes by whether the broker definitely did nothing.
 
-Rule: `fail` only after one attempt alone: where a library has tried again, its last error says nothing of the attempts
-before.  Everything that is not listed here is `info`.
+An operation is `fail` only after a single attempt, because the last error of a retrying library says nothing about
+earlier attempts. Every error that is not listed here is `info`.
+
 Source: Apache Kafka's ReplicaManager and UnifiedLog (produce), GroupCoordinator (offset commit).
 """
 
@@ -13,9 +14,10 @@ from typing import Final
 from seatrial.harness.workloads.base import Completion
 from seatrial.history import Json, OpType
 
-# Said before anything is appended.  Not among them: NOT_LEADER_OR_FOLLOWER and NOT_ENOUGH_REPLICAS_AFTER_APPEND, which
-# are also said when leadership is lost *after* the append, whose record may survive; TOPIC_AUTHORIZATION_FAILED and
-# INVALID_TOPIC_EXCEPTION, which a library may have from the metadata while a record is on its way.
+# Errors that are returned before anything is appended. NOT_LEADER_OR_FOLLOWER and NOT_ENOUGH_REPLICAS_AFTER_APPEND are
+# excluded because they also occur if leadership is lost after the append, and the record may survive.
+# TOPIC_AUTHORIZATION_FAILED and INVALID_TOPIC_EXCEPTION are excluded because a library may take them from the metadata
+# while a record is in flight.
 REFUSED_BEFORE_APPEND: Final[Mapping[int, str]] = {
     2: "CORRUPT_MESSAGE",
     10: "MESSAGE_TOO_LARGE",
@@ -27,8 +29,8 @@ REFUSED_BEFORE_APPEND: Final[Mapping[int, str]] = {
     76: "UNSUPPORTED_COMPRESSION_TYPE",
     87: "INVALID_RECORD",
 }
-# Said before an offset is written.  Not among them: COORDINATOR_NOT_AVAILABLE and NOT_COORDINATOR, which also stand for
-# what became of the write.
+# Errors that are returned before an offset is written. COORDINATOR_NOT_AVAILABLE and NOT_COORDINATOR are excluded
+# because they can also be the result of the write.
 REFUSED_BEFORE_COMMIT: Final[Mapping[int, str]] = {
     12: "OFFSET_METADATA_TOO_LARGE",
     22: "ILLEGAL_GENERATION",
@@ -42,9 +44,9 @@ REFUSED_BEFORE_COMMIT: Final[Mapping[int, str]] = {
 
 
 def appended(offset: int | None, value: Json) -> Completion:
-    """Of a record that a library calls delivered.
+    """Return the completion for a record that a library reports as delivered.
 
-    It has no offset where the broker only said that it has the record already (DUPLICATE_SEQUENCE_NUMBER).
+    There is no offset if the broker only reported a duplicate (DUPLICATE_SEQUENCE_NUMBER).
     """
     if offset is None or offset < 0:
         return Completion(type=OpType.INFO, error="delivered, at an offset that the broker no longer knew")

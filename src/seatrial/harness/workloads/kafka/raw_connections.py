@@ -1,8 +1,7 @@
-"""Connections for clients that build their own requests: each goes from node to node until one serves it.
+"""Connections for clients that build their own requests. A request tries node after node until one serves it.
 
-Rule: no metadata is kept but who answered last, and now and then another node is asked first, as by a client whose
-metadata is old.  So leaders and coordinators that were replaced, and do not know it yet, are asked too.
-Knows nothing of what is asked.
+The only metadata kept is which node responded last. Occasionally another node is tried first, as a client with stale
+metadata would, so that deposed leaders and coordinators receive requests too.
 """
 
 from __future__ import annotations
@@ -30,11 +29,11 @@ REQUEST_TIMED_OUT: Final = 7
 RETRIABLE: Final = frozenset({3, 5, 6, REQUEST_TIMED_OUT, 14, 15, 16, 19, 20, 51, 56, 78, 88})
 AT_THE_SAME_NODE: Final = frozenset({51, 88})
 RETRY_S: Final = 0.025
-ELSEWHERE: Final = 0.05  # share of requests that go to any node first
+ELSEWHERE: Final = 0.05  # fraction of requests that go to a random node first
 
 
 class RawConnections:
-    """Each request has a connection to itself.  unanswered: how many were sent that may yet be carried out."""
+    """A pool that gives each request its own connection. `unanswered` counts requests that may still take effect."""
 
     def __init__(self, servers: Sequence[str], name: str, rng: Rng, *, answer_s: float) -> None:
         self.unanswered = 0
@@ -47,10 +46,10 @@ class RawConnections:
         self._served_by: dict[Place, int] = {}
 
     async def ask(self, place: Place, request: Any) -> Any:
-        """The first answer that does not say to ask again; the caller limits the time."""
+        """Retry the request until the response is not a retriable error. The caller sets the timeout."""
         kind, key = place
         if kind in (GROUP, TRANSACTION) and place not in self._served_by:
-            await self.ask((ANY_NODE, ""), FindCoordinatorRequest(key, kind))  # there is none before somebody asks
+            await self.ask((ANY_NODE, ""), FindCoordinatorRequest(key, kind))  # this creates the coordinator
         if place not in self._served_by or self._rng.chance(ELSEWHERE):
             self._served_by[place] = self._any()
         while True:
@@ -69,11 +68,11 @@ class RawConnections:
             self._served_by[place] = (self._served_by[place] + 1) % len(self._servers)
 
     def served_by(self, place: Place) -> int | None:
-        """The server that is asked next."""
+        """Return the server that is tried next for this place."""
         return self._served_by.get(place)
 
     async def ask_once(self, request: Any, server: int | None = None) -> Any:
-        """The answer of this server, or of any; None where there is none in time."""
+        """Send the request to this server, or to a random one. Return None if there is no response in time."""
         server = self._any() if server is None else server
         connection = self._open.pop(server, None)
         try:

@@ -1,10 +1,10 @@
-"""A transactional producer that builds its requests itself, and does on purpose what libraries do by accident.
+"""A transactional producer that builds its own requests and deliberately does what libraries do by accident.
 
-It speaks both protocols of transactions, repeats requests as if their answers were lost, sends those of earlier epochs
-again as a zombie would, has a batch under way while it aborts, lets transactions time out, and restarts within them.
-Rule: it sends nothing that the protocol cannot make harmless.  Version 1 cannot tell a late request from one of the
-next transaction (KAFKA-17754), so there a request without an answer is followed by a new epoch.
-Knows nothing of how the answers are judged.
+It uses both transaction protocols, repeats requests as if their responses were lost, resends requests of earlier epochs
+like a zombie, has a batch in flight while it aborts, lets transactions time out, and restarts within them.
+
+Invariant: it sends only what the protocol can handle safely. Version 1 cannot distinguish a late request from one of
+the next transaction (KAFKA-17754), so in that version an unanswered request is followed by a new epoch.
 """
 
 from __future__ import annotations
@@ -33,17 +33,17 @@ from seatrial.history import Json, OpType
 
 TOPIC: Final = "raw-transactions"
 PARTITIONS: Final = 2
-ANSWER_S: Final = 0.8  # longer than a coordinator lets a request wait for the end of a transaction
+ANSWER_S: Final = 0.8  # longer than a coordinator makes a request wait for a transaction to end
 OPERATION_S: Final = 3.0
 PRODUCE_MS: Final = 700
-SHORT_MS: Final = 250  # the timeout of some producers' transactions ...
-LONG_MS: Final = 600_000  # ... and of the others', which never passes
-PAUSE_S: Final = 0.15  # at most, within a transaction
-EARLY_S: Final = 0.05  # at most so long before an abort a stray batch is sent ...
-RACE_S: Final = 0.008  # ... or so long after it
+SHORT_MS: Final = 250  # a transaction timeout that expires
+LONG_MS: Final = 600_000  # a transaction timeout that never expires
+PAUSE_S: Final = 0.15  # maximum pause within a transaction
+EARLY_S: Final = 0.05  # maximum lead of a stray batch over an abort
+RACE_S: Final = 0.008  # maximum lag of a stray batch behind an abort
 REMEMBERED: Final = 8  # requests that a zombie may send again
 MAGIC: Final = 2
-# How likely each is.
+# Probabilities.
 SHORT: Final = 0.3
 RESTART: Final = 0.08
 NEW_EPOCH: Final = 0.08
@@ -55,34 +55,35 @@ STRAY: Final = 0.7
 
 
 class Refused(Exception):
-    """A request was refused for good."""
+    """A request failed with an error that is not retriable."""
 
 
 def batch_of(text: str, own: Pair, sequence: int, *, transactional: bool) -> bytes:
-    """Of one record, whose key is its value: compaction leaves it."""
+    """Build a batch of one record whose key is its value, so that compaction keeps it."""
     builder = DefaultRecordBatchBuilder(MAGIC, 0, transactional, *own, sequence, 1 << 10)
     builder.append(0, timestamp=int(time.time() * 1000), key=text.encode(), value=text.encode(), headers=[])
     return bytes(builder.build())
 
 
 async def stable_offset(connections: RawConnections, group: str) -> int:
-    """What the group has committed, once no open transaction can change it; -1: nothing.  Raises Refused."""
+    """Return the group's committed offset once no open transaction can change it, or -1. Raises Refused."""
     response = await connections.ask((GROUP, group), protocol.stable_offset_fetch(group=group, topic=TOPIC))
     return int(accepted("OffsetFetch", response).topics[0][1][0][1])
 
 
 def accepted(what: str, response: Any) -> Any:
-    """The response.  Raises Refused."""
+    """Return the response, or raise Refused if it has an error."""
     if code := error_code(response):
         raise Refused(f"{what} was refused with error {code}")
     return response
 
 
 class RawProducer:
-    """`transact` and `read-offset`, as `checkers.atomic_commit` has them.
+    """A client for `transact` and `read-offset`, as defined in `checkers.kafka.atomic_commit`.
 
-    name: its transactional id, and its group.  is_forgotten: partitions may forget it between two transactions, so that
-    it begins each with a new epoch.
+    Args:
+        name: Its transactional ID and its group.
+        is_forgotten: Partitions may forget it between transactions, so it starts each one with a new epoch.
     """
 
     def __init__(self, servers: Sequence[str], name: str, rng: Rng, *, is_forgotten: bool) -> None:
@@ -98,7 +99,7 @@ class RawProducer:
         self._version = 2
         self._timeout_ms = LONG_MS
         self._needs_epoch = True
-        self._has_rival = False  # an InitProducerId of a restart had no answer: it fences whenever it arrives
+        self._has_rival = False  # an unanswered InitProducerId of a restart may still fence it
 
     async def perform(self, request: Request) -> Completion:
         plan, unsure = request.value, OpType.FAIL
@@ -125,7 +126,7 @@ class RawProducer:
         return Completion(type=OpType.OK)
 
     async def _begin(self) -> None:
-        """Have an epoch in which nothing is open."""
+        """Obtain an epoch without an open transaction."""
         if self._own == NOBODY or self._rng.chance(RESTART):
             response = await self._restart()
         elif self._needs_epoch or self._rng.chance(NEW_EPOCH):
@@ -133,13 +134,13 @@ class RawProducer:
             response = await self._ask("InitProducerId", self._coordinator, request)
         else:
             if self._version == 2 and self._rng.chance(EMPTY_ABORT):
-                await self._end_txn(commits=False)  # as an application does that cleans up, not knowing what is open
+                await self._end_txn(commits=False)  # like an application that cleans up without knowing what is open
             return
         self._renewed(response)
         self._version = self._rng.integer(1, 2)
 
     async def _restart(self) -> Any:
-        """As a new process, which knows no epoch."""
+        """Initialize like a new process, which knows no epoch."""
         self._own, unanswered = NOBODY, self._connections.unanswered
         self._timeout_ms = SHORT_MS if self._rng.chance(SHORT) else LONG_MS
         try:
@@ -153,7 +154,7 @@ class RawProducer:
         self._sequences.clear()
 
     async def _write(self, plan: Json) -> None:
-        """All of a transaction but its end."""
+        """Send all requests of a transaction except its end."""
         name, own, number = self._name, self._own, plan["number"]
         for place, partition in enumerate(plan["writes"]):
             if self._version == 1 and partition not in plan["writes"][:place]:
@@ -178,7 +179,7 @@ class RawProducer:
         return protocol.produce(self._name, TOPIC, partition, batch, PRODUCE_MS)
 
     async def _meanwhile(self) -> None:
-        """While a transaction is open: a request of an earlier epoch arrives, or time passes."""
+        """During a transaction, sometimes resend a request of an earlier epoch or pause."""
         late = [(place, request) for own, place, request in self._sent if own != self._own]
         if late and self._rng.chance(ZOMBIE):
             place, request = self._rng.choice(late)
@@ -205,11 +206,11 @@ class RawProducer:
             self._renewed(await self._ask("EndTxn", self._coordinator, request))
 
     async def _abort_with_stray(self, text: str) -> None:
-        """One more batch arrives about when the abort does, also at a partition that was never added."""
+        """Abort while one more batch is in flight, possibly to a partition that was never added."""
         partition = self._rng.integer(0, PARTITIONS - 1)
         request = self._produce(partition, text)
         behind_s = self._rng.choice((-EARLY_S, RACE_S)) * self._rng.random()
-        self._needs_epoch = True  # nobody knows the next sequence
+        self._needs_epoch = True  # the next sequence number is unknown
 
         async def send() -> None:
             await asyncio.sleep(behind_s)
@@ -224,7 +225,7 @@ class RawProducer:
             stray.cancel()
 
     async def _ask(self, what: str, place: Place, request: Any) -> Any:
-        """The answer, now and then to a second copy, or to one that races a zombie's request.  Raises Refused."""
+        """Send a request, sometimes twice or racing a zombie's request, and return the response. Raises Refused."""
         self._sent.append((self._own, place, request))
         late = [sent for own, to, sent in self._sent if own != self._own and to == place]
         async with asyncio.TaskGroup() as beside:

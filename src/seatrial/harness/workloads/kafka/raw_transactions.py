@@ -1,8 +1,7 @@
-"""The simulator's workload `raw-transactions`: transactions whose requests come late and twice, read from anywhere.
+"""The simulator's `raw-transactions` workload: transactions with late and duplicate requests, read from any node.
 
-Operations: transact and read-offset (`kafka_raw_producer`), read (one `read_committed` fetch, of any replica and from
-the middle too), pass-by (a new idempotent producer writes once); in the end fence and final-read.
-Knows nothing of how that is judged.
+Producers perform `transact` and `read-offset` (see `raw_producer`). `read` is one `read_committed` fetch from any
+replica and offset. In `pass-by`, a new idempotent producer writes once. The run ends with `fence` and `final-read`.
 """
 
 from __future__ import annotations
@@ -40,13 +39,13 @@ from seatrial.harness.workloads.key_scope import ScopedChecker
 from seatrial.history import Json, OpType
 
 READERS: Final = 2
-WRITES: Final = (0, 0, 1, 2, 3, 4)  # of one transaction
+WRITES: Final = (0, 0, 1, 2, 3, 4)  # possible numbers of writes per transaction
 ENDS: Final = 5 * ("commit",) + 3 * ("abort",) + ("none",)
-BACK_MAX: Final = 12  # offsets by which a read may begin before the last one's end
+BACK_MAX: Final = 12  # a read may start this many offsets before the end of the previous one
 WAIT_MS: Final = 200
 FINAL_ANSWER_S: Final = 4.0
 FINISH_S: Final = 20.0
-ABORT_KEY: Final = bytes(4)  # of a marker: version 0, type 0
+ABORT_KEY: Final = bytes(4)  # an abort marker's key: version 0, type 0
 
 
 def _name(producer: int) -> str:
@@ -54,13 +53,13 @@ def _name(producer: int) -> str:
 
 
 class RawGenerator:
-    """Producers come first, then readers; the last client passes by."""
+    """A generator whose clients are the producers, then the readers, and last the `pass-by` client."""
 
     def __init__(self, rng: Rng, producers: int) -> None:
         self._rng = rng
         self._producers = producers
         self._numbers = 0
-        self._has_offsets: set[int] = set()  # producers whose last transaction had some, and was ended
+        self._has_offsets: set[int] = set()  # producers whose last transaction had offsets and was ended
 
     def next(self, client: int) -> Request:
         rng = self._rng
@@ -82,10 +81,12 @@ class RawGenerator:
 
 
 class RawTransactionsWorkload:
-    """forgets: partitions remember so few producers that those without an open transaction are soon forgotten.
+    """The `raw-transactions` workload.
 
-    compacts: the topic is compacted, which must change nothing for readers, since no two records of transactions have
-    the same key.
+    Args:
+        forgets: Partitions remember so few producers that those without an open transaction are soon evicted.
+        compacts: The topic is compacted. Readers must see no difference, because transactional records have unique
+            keys.
     """
 
     name = TOPIC
@@ -116,7 +117,7 @@ class RawTransactionsWorkload:
         return Bystander(RawConnections(servers, _name(number), rng.child("connections"), answer_s=answer_s), rng)
 
     def final(self, endpoints: Sequence[Endpoint]) -> Sequence[Request]:
-        """Each producer is fenced and its offset read; then each partition is read."""
+        """Fence each producer and read its offset, then read each partition."""
         fences = [Request(f="fence", key=_name(number)) for number in range(self._producers)]
         return [*fences, *(Request(f="final-read", key=f"{TOPIC}/{partition}") for partition in range(PARTITIONS))]
 
@@ -125,7 +126,7 @@ class RawTransactionsWorkload:
 
 
 class Bystander:
-    """A client without transactions of its own: `read`, `pass-by`, `fence` and `final-read`."""
+    """A non-transactional client for `read`, `pass-by`, `fence` and `final-read`."""
 
     def __init__(self, connections: RawConnections, rng: Rng) -> None:
         self._connections = connections
@@ -144,7 +145,7 @@ class Bystander:
             return Completion(type=kind, error=self._connections.last_error or "no answer in time")
 
     async def _read(self, partition: int) -> Json:
-        """Some fetches wait for more than there is, and some have room for a few batches only."""
+        """Fetch once. Some fetches wait for more data than exists, and some allow only a few batches."""
         rng = self._rng
         offset = max(self._positions[partition] - rng.choice((0, rng.integer(1, BACK_MAX))), 0)
         least, most = rng.choice(((1, FETCH_BYTES), (1, 300), (FETCH_BYTES, FETCH_BYTES)))
@@ -160,7 +161,7 @@ class Bystander:
         return await self._append(partition, Pair(accepted("InitProducerId", response).producer_id, 0), 0)
 
     async def _append(self, partition: int, own: Pair, sequence: int) -> int:
-        """The offset of a new record that is part of no transaction."""
+        """Append a non-transactional record and return its offset."""
         request = protocol.produce(None, TOPIC, partition, batch_of("", own, sequence, transactional=False), LONG_MS)
         response = await self._connections.ask((PARTITION, str(partition)), request)
         return int(accepted("Produce", response).topics[0][1][0][2])
@@ -171,7 +172,7 @@ class Bystander:
         return await stable_offset(self._connections, name)
 
     async def _read_all(self, partition: int) -> Json:
-        """Up to a new record, which nobody can read while a transaction before it is open."""
+        """Append a record and read up to it. It is unreadable while an earlier transaction is open."""
         last = await self._append(partition, NOBODY, -1)
         records: list[Json] = []
         offset = 0
@@ -194,7 +195,7 @@ def _fetch(partition: int, offset: int, least: int = 1, most: int = FETCH_BYTES)
 
 
 def committed(response: Any, offset: int) -> dict[str, Json]:
-    """The transactional records that a `read_committed` consumer takes from the answer to a fetch (KIP-98)."""
+    """Return the transactional records that a `read_committed` consumer takes from a fetch response (KIP-98)."""
     _, _, high_watermark, stable, _, aborted, *_, data = response.topics[0][1][0]
     ahead = sorted((first, producer_id) for producer_id, first in aborted or ())
     aborting: set[int] = set()

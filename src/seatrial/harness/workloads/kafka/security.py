@@ -1,6 +1,6 @@
-"""How our own clients come in where brokers want TLS or a login: each kind of client in its own words.
+"""TLS and SASL settings for the harness's Kafka clients, in each library's format.
 
-Rule: a bootstrap list carries the login, so that whoever passes one on need not know of it.
+A bootstrap list carries its login, so code that passes the list on does not need to handle credentials.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ ANYBODY: Final = KafkaLogin()
 
 
 class Servers(str):
-    """A bootstrap list, "host:port,…", and how its clients come in."""
+    """A bootstrap list, "host:port,…", with the login for its clients."""
 
     login: KafkaLogin
 
@@ -26,12 +26,12 @@ class Servers(str):
 
 
 def login_of(servers: str) -> KafkaLogin:
-    """Nothing is known of a list that users wrote themselves."""
+    """Return the login of a bootstrap list. A plain string has none."""
     return servers.login if isinstance(servers, Servers) else ANYBODY
 
 
 def for_aiokafka(login: KafkaLogin) -> dict[str, Any]:
-    """Settings of its clients and connections."""
+    """Return the security settings for aiokafka clients and connections."""
     if login == ANYBODY:
         return {}
     settings: dict[str, Any] = {"security_protocol": login.protocol}
@@ -46,7 +46,7 @@ def for_aiokafka(login: KafkaLogin) -> dict[str, Any]:
 
 
 def for_librdkafka(login: KafkaLogin) -> dict[str, str]:
-    """Its settings, which are those of most other clients too."""
+    """Return the security settings for librdkafka, whose names most other clients share."""
     if login == ANYBODY:
         return {}
     settings = {

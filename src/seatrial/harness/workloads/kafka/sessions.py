@@ -1,11 +1,7 @@
-"""Sessions of the log workload: each appends, and asks whichever node it is told to where the partition ends now.
+"""Session clients of the `log` workload. Each appends and asks a given node for the partition's end offset.
 
-The question is a fetch that demands to be linearizable (`client.id=…?read=linearizable`), sent request by request, so
-that it is known who answered what.
-
-Rule: an end is told only by an answer that is neither a refusal nor a word to ask elsewhere; anything else is `fail`,
-for a read changes nothing.
-Knows nothing of which node leads.
+The query is a linearizable fetch (`client.id=…?read=linearizable`) sent directly to the node, so the source of each
+result is known. An error or a redirect is `fail`, because a read has no effect.
 """
 
 from __future__ import annotations
@@ -27,19 +23,19 @@ DEMAND: Final = "?read=linearizable"
 WAIT_MS: Final = 500
 ANSWER_S: Final = 2.0
 CONNECT_S: Final = 1.0
-NEVER_MS: Final = 3_600_000  # the library's own limit: ours is shorter
-LAST_RECORDS: Final = 1  # bytes: of what stands before the end no more than a batch is wanted
+NEVER_MS: Final = 3_600_000  # the library's timeout; ANSWER_S applies first
+LAST_RECORDS: Final = 1  # max_bytes, so that at most one batch is returned
 
 
 class SessionClient:
-    """One session: `append` as AsyncAppendClient, `tail` at the node that the request names."""
+    """One session. `append` works as in AsyncAppendClient, and `tail` queries the node that the request names."""
 
     def __init__(self, servers: str, name: str, endpoints: dict[int, Endpoint], *, idempotent: bool) -> None:
         self._name = name
         self._endpoints = endpoints
         self._appends = AsyncAppendClient(servers, name, idempotent=idempotent)
         self._connections: dict[int, AIOKafkaConnection] = {}
-        self._ends: dict[str, int] = {}  # the last that it was told, by key
+        self._ends: dict[str, int] = {}  # the last end offset received, by key
 
     async def perform(self, request: Request) -> Completion:
         if request.f == "append":

@@ -1,11 +1,9 @@
-"""Clients that process records exactly once, on aiokafka: read, write what follows from it, commit both together.
+"""Exactly-once clients on aiokafka, which read records, write their results and commit both atomically.
 
-    transformer    owns one partition of the input, and a transactional id for it: who begins under that id shuts out
-                   whoever had it before, also one that is still on its way
-    finisher       processes what is left of every partition, and reads the whole output
+A transformer owns one input partition and its transactional ID. Initializing that ID fences any earlier owner, even one
+that is still running. The finisher processes the rest of every partition and reads the whole output.
 
-Rule: a transaction is `fail` only where nobody asked for its commit; then it is aborted by whoever comes next.
-Knows nothing of how the answers are judged.
+Invariant: a transaction is `fail` only if its commit was never requested. The next owner then aborts it.
 """
 
 from __future__ import annotations
@@ -38,16 +36,16 @@ from seatrial.harness.workloads.kafka.aiokafka_final_reads import Incomplete, hi
 from seatrial.harness.workloads.kafka.librdkafka_settings import POLL_S, split_key
 from seatrial.history import Json, OpType
 
-TIMEOUT_MS: Final = 10_000  # of a transaction whose producer is gone
+TIMEOUT_MS: Final = 10_000  # transaction timeout, for a producer that has died
 BEGIN_S: Final = 5.0  # an older transaction may have to end first
 TRANSACTION_S: Final = 5.0
-INPUTS_MAX: Final = 20  # of one transaction
+INPUTS_MAX: Final = 20  # per transaction
 FINISH_S: Final = 30.0
 UNCLEAR: Final = (*TROUBLE, IllegalOperation)
 
 
 class Transformer:
-    """One partition of `source`, whose records become two each in `sink`."""
+    """A processor of one partition of `source`. It writes two records to `sink` for each input."""
 
     def __init__(self, servers: str, name: str, partition: int, *, group: str, source: str, sink: str, sinks: int):
         self._servers = servers
@@ -60,7 +58,7 @@ class Transformer:
         self._consumer: AIOKafkaConsumer | None = None
 
     async def begin(self) -> None:
-        """Have the transactional id to itself, and begin where the last transaction ended."""
+        """Take over the transactional ID and resume at the committed offset."""
         if self._consumer is not None:
             return
         settings = shared_settings(self._servers, self._name) | {"retry_backoff_ms": BACKOFF_MS}
@@ -90,7 +88,7 @@ class Transformer:
         self._consumer = consumer
 
     async def inputs(self) -> list[Any]:
-        """The next records."""
+        """Return the next input records."""
         assert self._consumer is not None, "not begun"
         async with asyncio.timeout(POLL_S_MAX):
             found = await self._consumer.getmany(timeout_ms=int(POLL_S * 1000), max_records=INPUTS_MAX)
@@ -98,14 +96,14 @@ class Transformer:
         return records
 
     async def position(self) -> int:
-        """Of the next input."""
+        """Return the offset of the next input record."""
         assert self._consumer is not None, "not begun"
         async with asyncio.timeout(POLL_S_MAX):
             position: int = await self._consumer.position(self._place)
         return position
 
     async def write(self, records: list[Any], name: str) -> None:
-        """All of a transaction but its end."""
+        """Perform all of a transaction except its end."""
         producer = self._producer
         assert producer is not None, "not begun"
         await producer.begin_transaction()
@@ -114,9 +112,9 @@ class Transformer:
             value = int(record.value)
             for partition in (value % self._sinks, (value + 1) % self._sinks):
                 text = f"{value}:{name}".encode()
-                stamp = int(time.time() * 1000)  # with its time, as in `kafka_asyncio`
+                stamp = int(time.time() * 1000)  # explicit, as in `aiokafka_clients`
                 sent.append(await producer.send(self._sink, text, partition=partition, timestamp_ms=stamp))
-                unheard(sent[-1])  # where what follows fails first
+                unheard(sent[-1])  # in case a later step fails first
         await asyncio.gather(*sent)
         await producer.send_offsets_to_transaction({self._place: records[-1].offset + 1}, self._group)
 
@@ -125,7 +123,7 @@ class Transformer:
         await (self._producer.commit_transaction() if commits else self._producer.abort_transaction())
 
     async def leave(self) -> None:
-        """Drop everything, as if the process had died."""
+        """Drop the producer and the consumer, as if the process had crashed."""
         producer, self._producer = self._producer, None
         consumer, self._consumer = self._consumer, None
         if producer is not None:
@@ -135,7 +133,7 @@ class Transformer:
 
 
 class TransformClient:
-    """`transform` (value: {"name", "commits"}; ok, fail or info: the same with the inputs that it took)."""
+    """A client for `transform`. Its value is {"name", "commits"}, and every completion adds the inputs it took."""
 
     def __init__(self, transformer: Transformer) -> None:
         self._transformer = transformer
@@ -164,7 +162,7 @@ class TransformClient:
         return Completion(type=OpType.OK, value=value)
 
     async def reconnect(self) -> None:
-        """Begin anew, under the same transactional id."""
+        """Drop the transformer's clients. The next ones use the same transactional ID."""
         await self._transformer.leave()
 
     async def close(self) -> None:
@@ -172,7 +170,7 @@ class TransformClient:
 
 
 class FinishClient:
-    """`finish`: processes what is left of the input; ok: the output, {partition: [[offset, value], …]}."""
+    """A client for `finish`, which processes the remaining input and returns {partition: [[offset, value], …]}."""
 
     def __init__(self, servers: str, name: str, transformers: list[Transformer], *, sink: str, sinks: int) -> None:
         self._settings = shared_settings(servers, name) | {"retry_backoff_ms": BACKOFF_MS}

@@ -1,7 +1,7 @@
-"""Requests of transactions that aiokafka does not know, in its own terms.
+"""aiokafka definitions of the transaction requests that the library lacks.
 
-Produce 12, TxnOffsetCommit 5 and EndTxn 5 are `transaction.version` 2 (KIP-890); InitProducerId 4 names the producer
-that asks (KIP-360); OffsetFetch 7 asks for stable offsets (KIP-447).  Each is about one partition.
+Produce 12, TxnOffsetCommit 5 and EndTxn 5 are `transaction.version` 2 (KIP-890). InitProducerId 4 identifies the
+requesting producer (KIP-360). OffsetFetch 7 can require stable offsets (KIP-447). Each covers one partition.
 """
 
 # The library has no types for what is derived from here.
@@ -34,7 +34,7 @@ _OFFSET: Final = (("offset", Int64), ("leader_epoch", Int32), ("metadata", _TEXT
 
 
 class Pair(NamedTuple):
-    """By which a producer is known."""
+    """A producer's ID and epoch."""
 
     producer_id: int
     epoch: int
@@ -44,7 +44,7 @@ NOBODY: Final = Pair(-1, -1)
 
 
 class Versioned(NamedTuple):
-    """A request of one version, for a connection that would choose the newest."""
+    """A request with a fixed version. A connection would otherwise choose the newest."""
 
     struct: RequestStruct
 
@@ -114,7 +114,7 @@ class _OffsetCommit(Flexible, RequestStruct):
 
 
 def txn_offset_commit(transactional_id: str, own: Pair, *, group: str, topic: str, offset: int) -> Versioned:
-    """Of partition 0, by no member."""
+    """Return a request that commits an offset of partition 0 without a group member."""
     topics = [(topic, [(0, offset, -1, "", NO_TAGS)], NO_TAGS)]
     return Versioned(_OffsetCommit(transactional_id, group, *own, -1, "", None, topics, NO_TAGS))
 
@@ -151,12 +151,12 @@ class _OffsetFetch(Flexible, RequestStruct):
 
 
 def stable_offset_fetch(*, group: str, topic: str) -> Versioned:
-    """Of partition 0."""
+    """Return a request for the stable offset of partition 0."""
     return Versioned(_OffsetFetch(group, [(topic, [0], NO_TAGS)], True, NO_TAGS))
 
 
 def error_code(response: Any) -> int:
-    """Of an answer about one partition or none, to these requests or to the library's own."""
+    """Return the error code of a response that covers at most one partition, from these or the library's requests."""
     if isinstance(response, _OffsetFetchResponse):
         return int(response.error_code or response.topics[0][1][0][4])
     topics = getattr(response, "topics", None) or getattr(response, "errors", None)

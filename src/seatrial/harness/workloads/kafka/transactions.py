@@ -1,8 +1,7 @@
-"""The workload `transactions`: consume, transform, produce, each input exactly once.
+"""The `transactions` workload: consume, transform and produce each input exactly once.
 
-Operations: append (to the input), transform (one transaction; one in a few is aborted on purpose), poll and assign (of
-a `read_committed` consumer of the output), finish.
-Knows nothing of how that is judged.
+`append` writes to the input. `transform` is one transaction, and some are deliberately aborted. `poll` and `assign`
+belong to a `read_committed` consumer of the output. The run ends with `finish`.
 """
 
 from __future__ import annotations
@@ -20,7 +19,7 @@ from seatrial.harness.workloads.kafka.librdkafka_settings import bootstrap, spea
 from seatrial.harness.workloads.kafka.transaction_clients import FinishClient, TransformClient, Transformer
 from seatrial.harness.workloads.key_scope import ScopedChecker
 
-PREFIX: Final = "exactly-once-"  # of the topics
+PREFIX: Final = "exactly-once-"  # topic name prefix
 INPUT: Final = f"{PREFIX}in"
 OUTPUT: Final = f"{PREFIX}out"
 GROUP: Final = "transactions"
@@ -28,7 +27,7 @@ ABORT_ONE_IN: Final = 5
 
 
 class TransactionsGenerator:
-    """Appenders append, transformers have a partition each, the last client polls the output."""
+    """A generator in which each transformer has a partition, appenders append, and the last client polls the output."""
 
     def __init__(self, rng: Rng, *, transformers: int, appenders: int, outputs: int) -> None:
         self._rng = rng
@@ -50,11 +49,11 @@ class TransactionsGenerator:
         return Request(f="poll", key=f"{OUTPUT}/{self._rng.integer(0, self._outputs - 1)}")
 
     def completed(self, request: Request, completion: Completion) -> None:
-        """Nothing builds on anything."""
+        """Do nothing, because no choice depends on a result."""
 
 
 class TransactionsWorkload:
-    """As many transformers as the input has partitions."""
+    """The `transactions` workload, with one transformer per input partition."""
 
     name = "transactions"
 
@@ -97,7 +96,7 @@ class TransactionsWorkload:
         return Transformer(servers, name, partition, group=GROUP, source=INPUT, sink=OUTPUT, sinks=self._outputs)
 
     def final(self, endpoints: Sequence[Endpoint]) -> Sequence[Request]:
-        """One client processes what is left, and reads all."""
+        """Process the remaining input and read the whole output with one client."""
         return [Request(f="finish", key=f"{INPUT}/0")]
 
     def checkers(self) -> Sequence[Checker]:
