@@ -1,6 +1,6 @@
-"""A cluster of processes on this machine, with proxies between them, or each in a network namespace.
+"""A cluster of local processes, with proxies between them or each in its own network namespace.
 
-Rule: as in `nodes` and `cluster`.  Knows nothing of how the processes and proxies are set up (`spawn`).
+`spawn` sets up the processes and proxies. The invariants of `nodes` and `cluster.cluster` apply.
 """
 
 from __future__ import annotations
@@ -34,11 +34,11 @@ from seatrial.inputs.cancellation import to_the_end
 
 FILTER_ERRORS = re.compile(r"interrupted system call|function not implemented|\bEINTR\b|\bENOSYS\b", re.IGNORECASE)
 FILTER_ERROR_LINES = 20
-ANSWER_S = 120.0  # who asks has a limit of its own
+ANSWER_S = 120.0  # callers set their own timeouts
 
 
 class ProcessCluster(Nodes, Cluster):
-    """Processes, the proxies between them, and what they say."""
+    """A cluster of processes, with the proxies between them."""
 
     def __init__(self, spec: ClusterSpec, driver: Driver, run: RunDirectory, places: Mapping[int, NodePlace]) -> None:
         Nodes.__init__(self, driver, run, places, start_timeout=spec.start_timeout)
@@ -55,16 +55,16 @@ class ProcessCluster(Nodes, Cluster):
         self._local.configuration = self.configuration.paths
         self.machines = self._local
         self.record_files = self._local.record_files
-        # Set where there are proxies; makes those of a node that the cluster did not begin with.
+        # Set if the cluster has links. It creates those of a node that is added later.
         self.make_place: Callable[[int], Awaitable[NodePlace]] | None = None
         self._proxies: Links | None = None
         self._network: Network | None = None
-        self._filters: list[NodeFilters] = []  # of the faults under way
+        self._filters: list[NodeFilters] = []  # filters of the active faults
         self._refusing: dict[int, asyncio.Task[None]] = {}  # For each node, the request that reported its last exit.
         self._closing = False
 
     def _pid(self, node: int) -> int:
-        """0 where it is down: its number may be somebody else's now."""
+        """Return the node's pid, or 0 if it is down, because the pid may have been reused."""
         state = self.node_state(node)
         return 0 if state.state == "down" else state.pid
 
@@ -81,23 +81,23 @@ class ProcessCluster(Nodes, Cluster):
                 await self._local.images.close()
 
     def crashes(self) -> list[NodeExited]:
-        """As ever; but once nobody answers for the nodes' disks, all their calls fail, and no exit is their fault."""
+        """Return the crashes up to that of the seccomp supervisor. Later exits are caused by its absence."""
         found = super().crashes()
         return found[: 1 + next((n for n, exited in enumerate(found) if exited.who == disk_faults.NAME), len(found))]
 
     def attach(self, links: Links) -> None:
-        """The proxies are up: from now on network faults can be carried out."""
+        """Attach the running proxies, which enables network faults."""
         self._links = self._proxies = links
 
     def attach_network(self, network: Network) -> None:
-        """Each node has a network namespace: it starts there, and network faults are carried out on its packets."""
+        """Attach the network namespaces. Nodes then start in them, and network faults act on packets."""
         self._links = self._network = network
         self.has_packets = True
 
     def filtered(
         self, nodes: Sequence[int], requests: Sequence[Mapping[str, Any]]
     ) -> AbstractAsyncContextManager[FilterFault]:
-        """Filter messages on these nodes, each by these requests (the bodies that `--test-hooks` takes)."""
+        """Attach message filters to these nodes. `requests` are bodies for the `--test-hooks` API."""
         urls = {node: self.addresses(node).http or "" for node in nodes}
         return filtered(NodeFilters(self._http, urls, requests), self._filters)
 
@@ -154,19 +154,18 @@ class ProcessCluster(Nodes, Cluster):
 
     @property
     def network(self) -> Network | None:
-        """Where each node has a network namespace."""
+        """The network namespaces, or None if the cluster has none."""
         return self._network
 
     @property
     def proxies(self) -> Links | None:
-        """Those between the nodes; None where there are none."""
+        """The proxies between the nodes, or None if there are none."""
         return self._proxies
 
     async def add_node(self, node: int) -> str:
-        """A node of this new number, down, on an empty directory, that will wait to be made a member; the peer address
-        under which it is to be made one.
+        """Add a stopped node with an empty directory that will wait to be made a member, and return its peer address.
 
-        Raises ClusterError for a number that was used before, and where there are no links.
+        Raises ClusterError if the number was used before or the cluster has no links.
         """
         if node in self.nodes:
             raise ClusterError(f"there is a node {node} already; the cluster has {list(self.nodes)}")

@@ -1,6 +1,6 @@
-"""What the nodes of this machine can be made to suffer, each by itself, though they share it.
+"""Host-level faults for individual local nodes, although they share one host.
 
-Rule: nothing here but ext4 images takes root, and nothing touches what is not the node's.
+Invariant: only ext4 images need root, and no fault touches anything that does not belong to the node.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ WATCHED: Final = {"disks", "calls", "power"}  # These need the seccomp superviso
 INTERRUPTED_S: Final = 1.0  # An exit this soon after an interrupted call is attributed to the filter.
 ATTACH_ROUNDS: Final = 3  # A process can fork between being listed and being attached.
 
-# Where processes can have it: for the documentation, which is of no particular machine.
+# The requirements of each capability, for the documentation, which is independent of the host.
 TAKES: Final = {
     "disks": "Linux 5.19, x86-64",
     "calls": "Linux 5.19, x86-64",
@@ -61,7 +61,7 @@ _UNAVAILABLE: Final[Mapping[str, Callable[[], str | None]]] = {
 
 
 def machine_lacks(need: str) -> str | None:
-    """Why no cluster of processes on this machine can have it; None where one can that is started for it."""
+    """Return why no local cluster can have this capability, or None if one that is started for it can."""
     reason = _UNAVAILABLE[need]()
     if reason is None:
         return None
@@ -70,16 +70,19 @@ def machine_lacks(need: str) -> str | None:
 
 
 def needed_at_start(needs: Collection[str]) -> set[str]:
-    """What a cluster has to be started for, of what a trial's faults need: the rest can be had when a fault begins."""
+    """Return the needs that must be set up when a cluster starts. The others can be set up when a fault begins."""
     found = set(needs) & NEEDS.keys()
     return found - WATCHED if found & WATCHED and disk_faults.cannot_attach() is None else found
 
 
 class LocalMachines(Machines):
-    """Those of one cluster.  data, pid: a node's files, and its process (0: none).
+    """The host-level faults of one local cluster.
 
-    needs: what it is started for.  "power": what a node writes counts from its start on, and not only from
-    `written_back_s` before the power fails.
+    Args:
+        needs: The capabilities that the cluster is started with. With "power", a node's writes are tracked from its
+            start, and not only for `written_back_s` before the power failure.
+        data: Returns a node's data directory.
+        pid: Returns a node's pid, or 0 if it is down.
     """
 
     def __init__(
@@ -123,13 +126,12 @@ class LocalMachines(Machines):
         return None
 
     def close(self) -> None:
-        """When the nodes have ended."""
+        """Release the resources. Call it after the nodes have exited."""
         if self._disks:
             self._disks.close()
 
     def wrap(self, node: int, argv: Sequence[str]) -> tuple[Sequence[str], Sequence[int]]:
-        """The command that starts a node, with what has to be there before its first instruction; the descriptors that
-        it inherits."""
+        """Return a node's command, wrapped in the seccomp filter if needed, and the descriptors that it inherits."""
         if not (
             needed_at_start(self._needs) or "power" in self._needs or (self._disks and self._disks.is_active(node))
         ):

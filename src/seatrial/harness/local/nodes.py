@@ -1,8 +1,7 @@
-"""The processes of a cluster's nodes: started, killed, paused, resumed, wiped; and what became of them.
+"""Starts, kills, pauses, resumes and wipes the processes of a cluster's nodes, and tracks their state.
 
-Rule: a call returns when what it asks for is so (the process has ended, is stopped, answers), or raises and says what
-it last saw.  An exit that nobody asked for is kept in `unexpected_exits`.
-Knows nothing of links and of what the nodes say of Raft.
+Invariant: a call returns only when its effect has been observed (the process has exited, is stopped or responds), or
+raises with its last observation. An exit that was not requested is recorded in `unexpected_exits`.
 """
 
 from __future__ import annotations
@@ -33,23 +32,23 @@ from seatrial.inputs import cancellation
 
 T = TypeVar("T")
 EXIT_POLL_S = 0.05
-READY_POLL_S = 0.02  # asking takes CPU time that a node which starts could use
+READY_POLL_S = 0.02  # polling takes CPU time from a starting node
 READY_TIMEOUT_S = 1.0
 SIGNAL_POLL_S = 0.001
 SIGNAL_TIMEOUT_S = 5.0
-ONE_TRY_TIMEOUTS = 5  # a driver's method may do the waiting by itself: so many times as long as we would
-# Settings of this harness and its systems must come from the spec, so that a trial can be replayed elsewhere.
+ONE_TRY_TIMEOUTS = 5  # a driver's method may do its own waiting, up to this many start timeouts
+# All settings must come from the spec, so that a trial can be replayed elsewhere.
 ENVIRONMENT_DROPPED = ("SEATRIAL_", "ETCD_")
 
 
 @cache
 def _certificates() -> ssl.SSLContext:
-    """Loading them takes tens of milliseconds, so all clusters of a process share one set."""
+    """Return the TLS context that all clusters share, because loading certificates takes tens of milliseconds."""
     return httpx.create_ssl_context(trust_env=False)
 
 
 def http_client(timeout: float) -> httpx.AsyncClient:
-    """For nodes of this machine: proxies from the environment are for the world outside."""
+    """Return an HTTP client for local nodes, which ignores proxies from the environment."""
     return httpx.AsyncClient(verify=_certificates(), trust_env=False, timeout=timeout)
 
 
@@ -65,7 +64,7 @@ class _Node:
 
 
 class Nodes(NodeGroup):
-    """The nodes' processes.  `nodes` are the ids, in order; all are down at first."""
+    """The processes of the nodes. `nodes` holds their sorted IDs. All are initially down."""
 
     def __init__(
         self, driver: Driver, run: RunDirectory, places: Mapping[int, NodePlace], *, start_timeout: float
@@ -73,7 +72,7 @@ class Nodes(NodeGroup):
         self.driver = driver
         self.run = run
         self.nodes = tuple(sorted(places))
-        # Whatever ended without being told to, nodes and proxies, oldest first.
+        # The nodes and proxies that exited without being asked to, oldest first.
         self.unexpected_exits: list[NodeExited] = []
         self.processes = Processes(self._process_ended)
         self.configuration = ConfigurationFiles()
@@ -83,7 +82,7 @@ class Nodes(NodeGroup):
         self._nodes = {node: _Node(place) for node, place in sorted(places.items())}
 
     async def close(self) -> None:
-        """End every process."""
+        """Kill every process."""
         try:
             await self.processes.close()
         finally:
@@ -127,11 +126,11 @@ class Nodes(NodeGroup):
         return process
 
     def _wrapped(self, node: int, argv: Sequence[str]) -> tuple[Sequence[str], Sequence[int]]:
-        """The command that starts the node, with what has to be there before it; the descriptors that it inherits."""
+        """Return the node's command with any wrapper, and the descriptors that it inherits."""
         return argv, ()
 
     def _namespace(self, node: int) -> Sequence[int]:
-        """What the node's processes enter first (`process.die_with_parent`)."""
+        """Return the namespaces that the node's processes enter (see `process.die_with_parent`)."""
         return ()
 
     async def _configured(self, node: int) -> None:
@@ -148,10 +147,10 @@ class Nodes(NodeGroup):
         return None
 
     def _can_serve(self, node: int) -> bool:
-        """Whether the node has what it needs of the others; where it has not, that it answers is all of a start."""
+        """Return whether the node has the peers that it needs. If not, any response counts as a successful start."""
         return True
 
-    # -- who is there
+    # -- node state
 
     def node_state(self, node: int) -> NodeState:
         this = self._node(node)
@@ -168,12 +167,12 @@ class Nodes(NodeGroup):
         return {node: this.overdue for node, this in self._nodes.items() if this.overdue}
 
     def process_state(self, node: int) -> str:
-        """What the operating system says of the node's process now: "running", "sleeping", "stopped", …, "gone"."""
+        """Return the kernel's state of the node's process, such as "running", "sleeping", "stopped" or "gone"."""
         process = self._node(node).process
         return process.state() if process is not None else "gone"
 
     def addresses(self, node: int) -> NodeAddresses:
-        """Where clients reach the node."""
+        """Return the node's client addresses."""
         place = self._node(node).place
         found = self.driver.addresses(place)
         return replace(
@@ -191,20 +190,20 @@ class Nodes(NodeGroup):
         self.nodes = (*self.nodes, place.node)
 
     def data_directory(self, node: int) -> Path:
-        """What the node stores is below it."""
+        """Return the directory in which the node stores its data."""
         return self._node(node).place.directory
 
     def log_tail(self, node: int) -> str:
-        """The end of what the node's last incarnation wrote to its log; empty where there was none."""
+        """Return the end of the log of the node's last incarnation, or an empty string."""
         process = self._node(node).process
         return "" if process is None else process.log_tail()
 
     # -- processes
 
     async def start(self, node: int, timeout: float | None = None) -> None:
-        """Start a node that is down; returns when it is ready, or answers while it has no majority to be ready with.
+        """Start a stopped node and wait until it is ready, or until it responds if it has no majority.
 
-        Raises NodeExited with the end of its log when it ends first, DeadlineExceeded when it does neither.
+        Raises NodeExited with the end of its log if it exits first, or DeadlineExceeded on timeout.
         """
         this = self._node(node)
         if this.process is not None and this.process.alive:
@@ -329,14 +328,14 @@ class Nodes(NodeGroup):
             await asyncio.sleep(SIGNAL_POLL_S)
 
     async def wipe(self, node: int) -> None:
-        """Remove everything the node has stored.  It has to be down; it stays down."""
+        """Delete all of the node's data. The node must be down and stays down."""
         if self.node_state(node).state != "down":
             raise ClusterError(f"node {node} is {self.node_state(node).describe()}; kill it before wiping its data")
         directory = self._node(node).place.directory
         await asyncio.to_thread(shutil.rmtree, directory, ignore_errors=False)
 
     def _seen(self, node: int) -> str:
-        """The process, and where it ended unexpectedly the end of its log."""
+        """Describe the process, with the end of its log if it exited unexpectedly."""
         process = self._node(node).process
         seen = self.node_state(node).describe()
         if process is None or process.alive or process.end_requested:
@@ -355,13 +354,13 @@ def _describe_members(process: NodeTree) -> str:
 
 
 def clean_environment(added: Mapping[str, str]) -> dict[str, str]:
-    """Our own environment, without what could configure a system by accident, and with what the driver adds."""
+    """Return this process's environment plus `added`, without variables that could configure a system by accident."""
     kept = {name: value for name, value in os.environ.items() if not name.startswith(ENVIRONMENT_DROPPED)}
     return {**kept, **added}
 
 
 async def one_try(answer: Awaitable[None], method: str, start_timeout: float) -> None:
-    """Wait for a method of a driver that is tried until a start succeeds.  Raises NoAnswer."""
+    """Await one attempt of a driver method that is retried during startup. Raises NoAnswer on timeout."""
     seconds = ONE_TRY_TIMEOUTS * start_timeout
     try:
         async with asyncio.timeout(seconds):

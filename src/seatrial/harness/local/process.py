@@ -45,9 +45,9 @@ def die_with_parent(parent: int, namespace: Sequence[int] = ()) -> Callable[[], 
 
 
 class NodeProcess:
-    """One incarnation of a process, in a process group of its own.
+    """One incarnation of a process, in its own process group.
 
-    `exit_status` is None while it lives, then its status, or minus the number of the signal that ended it.
+    `exit_status` is None while it runs, and then its status or the negated number of the signal that ended it.
     """
 
     def __init__(
@@ -85,7 +85,7 @@ class NodeProcess:
             os.killpg(self.pid, number)
 
     async def wait(self) -> int:
-        """Its exit status, once it has ended."""
+        """Wait for the exit and return its status."""
         await self._exited.wait()
         assert self.exit_status is not None
         return self.exit_status
@@ -133,8 +133,8 @@ class NodeProcess:
         ended = os.waitid(os.P_PID, self.pid, os.WEXITED | os.WNOHANG | os.WNOWAIT)
         if ended is None or self.exit_status is not None:
             return
-        # What it had started itself stays in its group; it goes too, as if the machine had gone.  Until the exit status
-        # is taken below, the number of the group cannot be given to another.
+        # Kill the rest of its process group too, as if the host had failed. The group ID cannot be reused until the
+        # exit status is collected below.
         with contextlib.suppress(ProcessLookupError, PermissionError):
             os.killpg(self.pid, signal.SIGKILL)
         self._finish(self._popen.wait())
@@ -157,13 +157,13 @@ class NodeProcess:
 
 
 class Processes:
-    """Starts processes and sees to it that none outlives us.  `on_exit` is called for each that ends."""
+    """A starter of processes that ensures none outlives the harness. `on_exit` is called for each exit."""
 
     def __init__(self, on_exit: Callable[[NodeProcess], None]) -> None:
         self._on_exit = on_exit
         self._alive: set[NodeProcess] = set()
         self._directories: set[Path] = set()
-        # -I -S: no site-packages, so that it is up in a few milliseconds and nobody's start-up hook runs in it.
+        # -I -S skips site-packages, so it starts in a few milliseconds and runs no startup hooks.
         self._guardian = subprocess.Popen(
             [sys.executable, "-I", "-S", reaper.__file__, str(os.getpid())],
             stdin=subprocess.PIPE,
@@ -181,11 +181,10 @@ class Processes:
         inherited: Sequence[int] = (),
         namespace: Sequence[int] = (),
     ) -> NodeProcess:
-        """Start `argv` with exactly this environment; its output is appended to stdout.log and stderr.log in `logs`.
+        """Start `argv` with exactly this environment, appending its output to stdout.log and stderr.log in `logs`.
 
-        inherited: descriptors that it gets, besides the usual three.  namespace: as in `die_with_parent`.
-
-        Raises Unavailable when there is no such program.
+        `inherited` lists extra descriptors to pass. For `namespace`, see `die_with_parent`. Raises Unavailable if the
+        program does not exist.
         """
         prepare = die_with_parent(os.getpid(), namespace)
         popen, log_starts = self.popen(name, argv, environment, cwd, logs, inherited, prepare)
@@ -230,16 +229,16 @@ class Processes:
 
     @property
     def alive(self) -> tuple[NodeProcess, ...]:
-        """Those that have not ended."""
+        """The processes that have not exited."""
         return tuple(self._alive)
 
     def remove_at_end(self, directory: Path) -> None:
-        """Remove this directory when everything has ended, however we end."""
+        """Remove this directory after all processes have exited, however the harness ends."""
         self._directories.add(directory)
         self._tell_guardian(f"d {directory}")
 
     async def kill_all(self) -> None:
-        """Kill what is alive, and wait for its end."""
+        """Kill all running processes and wait for them."""
         alive = sorted(self._alive, key=lambda process: process.pid)
         for process in alive:
             process.end(signal.SIGKILL)
@@ -248,7 +247,7 @@ class Processes:
                 await process.wait()
 
     async def close(self) -> None:
-        """Kill what is alive, remove the directories, end the guardian.  Never raises for what is already gone."""
+        """Kill all processes, remove the directories and stop the reaper. Anything already gone is ignored."""
         await self.kill_all()
         for directory in sorted(self._directories):
             shutil.rmtree(directory, ignore_errors=True)
@@ -267,6 +266,6 @@ class Processes:
     def _tell_guardian(self, line: str) -> None:
         pipe = self._guardian.stdin
         assert pipe is not None
-        with contextlib.suppress(BrokenPipeError):  # someone killed it; PR_SET_PDEATHSIG is still there
+        with contextlib.suppress(BrokenPipeError):  # the reaper was killed; PR_SET_PDEATHSIG still applies
             pipe.write(f"{line}\n".encode())
             pipe.flush()

@@ -1,11 +1,12 @@
 """Outlives the harness by a moment to stop its children and remove its temporary directories.
 
-Run as a process of its own with a pipe as its standard input; the harness writes one line for each thing:
-`+ PID` a child to wait for, `- PID` it has ended, `d PATH` a directory to remove, `k PATH` keep it after all.
-However the harness ends, SIGKILL included, the pipe closes, and whatever is still on the list goes.
+It runs as a separate process with a pipe as its standard input. The harness writes one line per item: `+ PID` for a
+child, `- PID` when it has exited, `d PATH` for a directory to remove, and `k PATH` to keep it after all. However the
+harness ends, even by SIGKILL, the pipe closes and everything still listed is removed.
 
-Rule: acts only on what it was told of, and only once its harness is gone.  Nothing but the standard library, and no
-import of this package: it starts in a few milliseconds with `python -I -S`.
+It imports only the standard library, so that it starts in a few milliseconds with `python -I -S`.
+
+Invariant: it acts only on what it was sent, and only after its harness is gone.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ EXIT_TIMEOUT_S = 5.0
 
 
 def obey(line: str, groups: set[int], directories: set[str]) -> None:
-    """Take one line of the protocol above into the lists."""
+    """Apply one line of the protocol to the lists."""
     verb, _, argument = line.partition(" ")
     if verb == "+":
         groups.add(int(argument))
@@ -36,7 +37,7 @@ def obey(line: str, groups: set[int], directories: set[str]) -> None:
 
 
 def listen(descriptor: int, parent: int) -> tuple[set[int], set[str]]:
-    """Read lines until the pipe closes or the parent is gone; what is left on the lists."""
+    """Read lines until the pipe closes or the parent exits, and return what is still listed."""
     groups: set[int] = set()
     directories: set[str] = set()
     pending = b""
@@ -77,7 +78,7 @@ def main() -> int:
         time.sleep(0.01)
     signal_groups(groups, signal.SIGKILL)
     for directory in sorted(directories):
-        # A dying process may still create a file while its directory goes: once more is enough.
+        # A dying process may still create a file during the removal, so repeat it.
         for _ in range(3):
             shutil.rmtree(directory, ignore_errors=True)
     return 0

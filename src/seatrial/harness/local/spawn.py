@@ -1,7 +1,7 @@
-"""Starting a cluster and ending it: addresses, directories, proxies, nodes, and all of it away again.
+"""Starts and tears down a local cluster: its addresses, directories, proxies and nodes.
 
-Rule: leaving the context, by whatever way, leaves no process, no address and no temporary directory behind; how that
-holds even when this process is killed is told in process.py.
+Invariant: however the context is left, no process, address or temporary directory remains. `process` explains how this
+holds even if the harness is killed.
 """
 
 from __future__ import annotations
@@ -32,27 +32,31 @@ from seatrial.harness.systems import registry
 from seatrial.harness.systems.user_driver import UserDriver
 from seatrial.inputs.cancellation import to_the_end
 
-# Slots of the leased network: node i has slot i, the proxies on its behalf 100 + i, those that clients reach it by
-# 150 + i, and the proxies' own API 250.
+# Slots of the leased network: node i has slot i, its peer proxies 100 + i, its client proxies 150 + i, and the proxy
+# API 250.
 PROXY_SLOT = 100
 CLIENT_SLOT = 150
 FURTHER_PORTS = 20_000
 API_SLOT = 250
 API_PORT = 8474
-PROXY_START_TIMEOUT_S = 30.0  # of a process that starts within a second; a busy machine takes its time
+PROXY_START_TIMEOUT_S = 30.0  # it normally starts within a second, but the host may be busy
 
 
 @asynccontextmanager
 async def spawn_cluster(
     what: int | ClusterSpec = 3, *, boot: bool = True, driver: Driver | None = None
 ) -> AsyncIterator[ProcessCluster]:
-    """A cluster of so many nodes of our own server, or as the spec says; every node accepts connections.
+    """Start a cluster from a spec, or with this many nodes of the built-in server, and wait until all are ready.
 
-    boot: start the nodes; without it all of them are down.
-    driver: replaces the driver that the spec names.
+    Args:
+        boot: Whether to start the nodes. Otherwise all are down.
+        driver: Replaces the driver that the spec names.
 
-    Raises ValueError for a spec that makes no sense, Unavailable when this machine cannot run it, NodeExited or
-    DeadlineExceeded when a node does not come up.
+    Raises:
+        ValueError: The spec is invalid.
+        Unavailable: This host cannot run the cluster.
+        NodeExited: A node exited during startup.
+        DeadlineExceeded: A node did not become ready in time.
     """
     spec = ClusterSpec(nodes=what) if isinstance(what, int) else what
     driver = driver or registry.by_name(spec.system, spec.version, spec.options)
@@ -84,7 +88,7 @@ async def spawn_cluster(
         elif spec.clients or (spec.links and spec.nodes > 1):
             links = await _links(cluster, lease)
             cluster.attach(links)
-            if spec.toxiproxy is not None:  # it lives on without us
+            if spec.toxiproxy is not None:  # an external Toxiproxy outlives the harness
                 stack.push_async_callback(lambda: to_the_end(links.delete()))
         if spec.environment == "netns":
             cluster.make_place = partial(_newcomer_in_network, cluster, lease)
@@ -98,7 +102,7 @@ async def spawn_cluster(
 
 
 async def _formed(cluster: ProcessCluster, driver: UserDriver) -> None:
-    """Join the nodes, trying again until it ends well.  Raises DeadlineExceeded."""
+    """Form the cluster, retrying until it succeeds. Raises DeadlineExceeded."""
     loop = asyncio.get_running_loop()
     timeout = max(cluster.spec.start_timeout, driver.start_timeout or 0)
     deadline = loop.time() + timeout
@@ -112,7 +116,7 @@ async def _formed(cluster: ProcessCluster, driver: UserDriver) -> None:
 
 
 def node_places(spec: ClusterSpec, driver: Driver, run: RunDirectory, lease: AddressLease) -> dict[int, NodePlace]:
-    """Every node's directory and addresses; `peers` lead through the proxies, where there are any."""
+    """Return every node's directory and addresses. `peers` go through the proxies if there are any."""
     nodes = range(1, spec.nodes + 1)
     return {
         node: NodePlace(
@@ -157,7 +161,7 @@ def _with_client_addresses(
 def _peer_address(
     spec: ClusterSpec, driver: Driver, lease: AddressLease, node: int, peer: int, name: str = "peer"
 ) -> str:
-    """Where a node reaches another by this port."""
+    """Return the address at which a node reaches this port of a peer."""
     port = driver.ports[name]
     if not spec.links or spec.nodes == 1 or spec.environment == "netns":
         return lease.address(peer, port)
@@ -165,13 +169,13 @@ def _peer_address(
         return lease.address(PROXY_SLOT + peer, port)
     if node == peer:
         return lease.address(node, port)
-    # Ports that a system has side by side must not meet here.
+    # Give each port its own range, so that a system's adjacent ports do not collide.
     first = port if name == "peer" else FURTHER_PORTS + 100 * driver.linked_ports.index(name)
     return lease.address(PROXY_SLOT + node, first + peer)
 
 
 async def _network(cluster: ProcessCluster, lease: AddressLease) -> None:
-    """A namespace for each node, at the addresses where it would listen on loopback."""
+    """Create a namespace for each node, with the addresses that it would have on loopback."""
     network = Network(cluster.processes, cluster.run.root / "network", cluster.spec.seed)
     cluster.attach_network(network)
     for place in cluster.places:
@@ -181,7 +185,7 @@ async def _network(cluster: ProcessCluster, lease: AddressLease) -> None:
 
 
 async def _newcomer_in_network(cluster: ProcessCluster, lease: AddressLease, node: int) -> NodePlace:
-    """The place of a node that joins, with a namespace of its own."""
+    """Create the place of a joining node, with its own namespace."""
     network = cluster.network
     assert network is not None
     ports = cluster.driver.ports
@@ -197,9 +201,9 @@ async def _newcomer_in_network(cluster: ProcessCluster, lease: AddressLease, nod
 
 
 async def _newcomer(cluster: ProcessCluster, lease: AddressLease, node: int) -> NodePlace:
-    """The place of a node that joins, its links to and from all others led through proxies."""
+    """Create the place of a joining node, with proxies for its links to and from all other nodes."""
     links = cluster.proxies
-    if links is None:  # the first link that there is
+    if links is None:  # the cluster had no links so far
         links = await _links(cluster, lease)
         for other in cluster.nodes:
             await links.set_caller(other, [cluster.node_state(other).pid])
@@ -226,7 +230,7 @@ async def _newcomer(cluster: ProcessCluster, lease: AddressLease, node: int) -> 
 
 
 async def _proxy_url(cluster: ProcessCluster, lease: AddressLease) -> str:
-    """The given Toxiproxy's URL, or that of one of our own, started now."""
+    """Return the URL of the configured Toxiproxy, or start the built-in proxy and return its URL."""
     if cluster.spec.toxiproxy is not None:
         return cluster.spec.toxiproxy
     address = lease.address(API_SLOT, API_PORT)
@@ -256,7 +260,7 @@ async def _until_proxy_answers(url: str, process: NodeProcess) -> None:
 
 
 async def _links(cluster: ProcessCluster, lease: AddressLease) -> Links:
-    """Create every proxy.  Raises Unavailable for a Toxiproxy that cannot do what this system needs."""
+    """Create every proxy. Raises Unavailable if an external Toxiproxy cannot support this system."""
     client = ProxyClient(await _proxy_url(cluster, lease))
     style = cluster.driver.link_style
     ours = (await client.version()).ours

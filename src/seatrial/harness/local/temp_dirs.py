@@ -1,10 +1,9 @@
-"""Directories of clusters that nobody wants to keep, and the sweeping of those that a dead harness left behind.
+"""Temporary cluster directories, and the cleanup of those that a dead harness left behind.
 
-A temporary directory holds a marker file that its owner keeps locked: a lock ends with the process, however it ends,
-and unlike a process id is never given to another.  The guardian removes the directory of a harness that was killed; the
-sweep is for a machine that lost its power, and for a guardian that was killed too.
+Each directory has a marker file that its owner keeps locked. A lock ends with its process and, unlike a pid, is never
+reused. The reaper removes the directory of a killed harness. The sweep covers a power loss and a killed reaper.
 
-Rule: a directory is removed only under its marker's lock.
+Invariant: a directory is only swept while its marker's lock is held.
 """
 
 from __future__ import annotations
@@ -24,7 +23,7 @@ SWEEP_AGE_S = 10.0
 
 
 class TemporaryWorkspace:
-    """A fresh directory that carries our lock until `close`, which does not remove it: see Processes.remove_at_end."""
+    """A new directory that is locked until `close`. `Processes.remove_at_end` removes it."""
 
     def __init__(self) -> None:
         self.root = Path(tempfile.mkdtemp(prefix=PREFIX))
@@ -38,7 +37,7 @@ class TemporaryWorkspace:
 
 
 def sweep(parent: Path | None = None) -> list[Path]:
-    """Remove the directories of owners that are gone; the list of them."""
+    """Remove the directories whose owners are gone, and return them."""
     swept = []
     now = time.time()
     for root in sorted((parent or Path(tempfile.gettempdir())).glob(f"{PREFIX}*")):
@@ -49,6 +48,6 @@ def sweep(parent: Path | None = None) -> list[Path]:
                 fcntl.flock(marker, fcntl.LOCK_EX | fcntl.LOCK_NB)
                 shutil.rmtree(root, ignore_errors=True)
                 swept.append(root)
-        except OSError:  # it is alive, another user's, gone meanwhile, or not one of ours
+        except OSError:  # in use, another user's, already gone, or not a cluster's
             continue
     return swept

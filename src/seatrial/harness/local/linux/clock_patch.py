@@ -1,10 +1,10 @@
-"""Sets the wall clock of one running process off, and lets it run too fast or too slow.
+"""Skews the wall clock of one running process by an offset and a drift.
 
-Programs ask the time of a few functions that the kernel maps into each process (the vDSO).  A process has a copy of its
-own as soon as it is written to: there the functions jump to `CODE`, which lies in the unused end of the last page.
+Programs read the time through a few functions that the kernel maps into each process (the vDSO). Writing to that
+mapping gives the process a private copy, in which the functions jump to `CODE` in the unused end of the last page. The
+process needs no privileges and is not traced. Its only slowdown is one system call per clock read.
 
-Rule: nothing is changed while a thread runs, or stands in the bytes that change; the process needs no privilege of
-ours, is not traced, and is not slowed down but for the system call that each question now takes.
+Invariant: nothing is changed while a thread is running or is stopped inside the bytes that change.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from seatrial.harness.local.linux.vdso import image, mapped, unused
 from seatrial.harness.local.process_tree import briefly_stopped, family, kept_up
 from seatrial.inputs.cancellation import to_the_end
 
-# `clock_patch.S`, assembled; its last three numbers are the clock's settings.
+# The assembled `clock_patch.S`. Its last three numbers are the clock's settings.
 CODE: Final = bytes.fromhex(
     "b8e40000000f0585c0751a85ff0f84ad00000083ff050f84a400000083ff0b0f849b000000c366662e0f1f84000000000066"
     "662e0f1f8400000000000f1f40004885f6740748c706000000004989f9e84c0000004d85c974144989014889d031d2b9e803"
@@ -37,7 +37,7 @@ CODE: Final = bytes.fromhex(
     "0346084c89c0482b053b00000048f72d2c000000480facd0204c01c0480305150000004899b900ca9a3b48f7f94889064889"
     "560831c0c390000000000000000000000000000000000000000000000000"
 )
-ENTRIES: Final = {"__vdso_clock_gettime": 0x00, "__vdso_gettimeofday": 0x40, "__vdso_time": 0x80}  # where in CODE
+ENTRIES: Final = {"__vdso_clock_gettime": 0x00, "__vdso_gettimeofday": 0x40, "__vdso_time": 0x80}  # offsets in CODE
 SETTINGS: Final = struct.Struct("<qqq")
 JUMP_BYTES = 5
 STOP_S = 5.0
@@ -45,7 +45,7 @@ STOP_S = 5.0
 
 @cache
 def unavailable() -> str | None:
-    """Why this machine cannot do it."""
+    """Return why this host does not support clock patching, or None."""
     if sys.platform != "linux" or platform.machine() != "x86_64":
         return f"built for Linux on x86-64, and this is {sys.platform} on {platform.machine()}"
     try:
@@ -56,14 +56,14 @@ def unavailable() -> str | None:
 
 
 class ClockPatch:
-    """That of one process.  Raises ClusterError where it cannot be stopped, OSError where it has ended."""
+    """The clock patch of one process. Raises ClusterError if it cannot be stopped, or OSError if it has exited."""
 
     def __init__(self, pid: int) -> None:
         self.pid = pid
         self._start = mapped(pid)[0]
 
     def is_in_force(self) -> bool:
-        """Whether the process asks our functions; after it has started another program, it does not."""
+        """Return whether the process still has the patch. An `exec` removes it."""
         if self._start != mapped(self.pid)[0]:
             return False
         at = _functions()["__vdso_clock_gettime"]
@@ -72,7 +72,7 @@ class ClockPatch:
             return memory.read(JUMP_BYTES) != image()[at : at + JUMP_BYTES]
 
     def set(self, *, offset_ns: int, drift_ppm: float) -> None:
-        """From now on its clock is ahead by so much, and so much too fast."""
+        """Set the clock's offset and drift from now on."""
         settings = SETTINGS.pack(offset_ns, round(drift_ppm * 2**32 / 1e6), time.time_ns())
         jumps = {
             at: b"\xe9" + struct.pack("<i", _room() + ENTRIES[name] - at - JUMP_BYTES)
@@ -81,7 +81,7 @@ class ClockPatch:
         self._write({_room(): CODE[: -SETTINGS.size] + settings, **jumps})
 
     def undo(self) -> None:
-        """Its clock is right again.  The code stays, for a thread that may be in it."""
+        """Restore the clock. The code stays mapped, because a thread may be executing it."""
         self._write({at: image()[at : at + JUMP_BYTES] for at in _functions().values()})
 
     def _write(self, changes: dict[int, bytes]) -> None:
@@ -92,9 +92,9 @@ class ClockPatch:
             time.sleep(0.001)
 
     def _written(self, changes: dict[int, bytes]) -> bool:
-        """Stop the process, write, let it go on; whether it stood still, and nowhere in the way."""
+        """Stop the process, write the changes and resume it. Return False if it did not stop at a safe place."""
         with briefly_stopped(self.pid):
-            for _ in range(1000):  # on a busy machine each thread has to come to its turn first
+            for _ in range(1000):  # on a busy host, each thread must first be scheduled
                 if self._stands():
                     break
                 time.sleep(0.0002)
@@ -109,7 +109,7 @@ class ClockPatch:
     def _threads(self, file: str) -> list[str]:
         found = []
         for thread in Path(f"/proc/{self.pid}/task").iterdir():
-            with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # it has just ended
+            with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # the thread has just exited
                 found.append((thread / file).read_text())
         return found
 
@@ -123,7 +123,7 @@ class ClockPatch:
 
 @cache
 def _functions() -> dict[str, int]:
-    """Where each begins, from the beginning of them all."""
+    """Return the offset of each clock function in the vDSO."""
     library = ctypes.CDLL("linux-vdso.so.1")
     start = mapped("self")[0]
     return {name: (ctypes.cast(getattr(library, name), ctypes.c_void_p).value or 0) - start for name in ENTRIES}
@@ -131,7 +131,7 @@ def _functions() -> dict[str, int]:
 
 @cache
 def _room() -> int:
-    """Where there is room for CODE; 0: nowhere."""
+    """Return the offset of free space for CODE, or 0 if there is none."""
     free = unused()
     return free if free + len(CODE) <= len(image()) else 0
 

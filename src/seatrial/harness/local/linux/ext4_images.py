@@ -1,9 +1,10 @@
-"""An ext4 image for each node's directory, so that a real kernel decides what a power failure loses.  It takes root.
+"""An ext4 image per node directory, so that a real kernel decides what a power failure loses. This needs root.
 
-That includes what no filter of system calls sees: writes to mapped memory, and new names that were not synced.
+It covers what no system call filter sees: writes to mapped memory, and new names that were not synced. On a clean
+shutdown, the images' files are copied to the directories that they were mounted on.
 
-Rule: images have no name, and are mounted in a mount namespace that only this thread and what it starts are in, so
-nothing stays mounted, whoever dies.  At an orderly end their files are copied to the directories below them.
+Invariant: images are anonymous files, mounted in a mount namespace that only this thread and its children are in, so
+nothing stays mounted after a crash.
 """
 
 from __future__ import annotations
@@ -21,18 +22,18 @@ from seatrial.harness.cluster.errors import ClusterError, Unavailable
 from seatrial.harness.local.netns.unshare import own_mounts
 from seatrial.harness.local.process import die_with_parent
 
-IMAGE_BYTES: Final = 8 << 30  # sparse: it takes what is written
+IMAGE_BYTES: Final = 8 << 30  # sparse, so it only uses what is written
 COMMAND_TIMEOUT_S: Final = 120.0
 BUSY_TIMEOUT_S: Final = 10.0
 BUSY_POLL_S: Final = 0.05
 _SHUTDOWN: Final = 0x8004587D  # EXT4_IOC_SHUTDOWN
-_WITHOUT_FLUSH: Final = struct.pack("I", 2)  # EXT4_GOING_FLAGS_NOLOGFLUSH: neither data nor the journal
+_WITHOUT_FLUSH: Final = struct.pack("I", 2)  # EXT4_GOING_FLAGS_NOLOGFLUSH: flush neither data nor the journal
 _CAP_SYS_ADMIN: Final = 1 << 21
 _AT_ONCE: Final = "lazy_itable_init=1,lazy_journal_init=1"
 
 
 def unavailable() -> str | None:
-    """Why images cannot be mounted here; None where they can."""
+    """Return why images cannot be mounted on this host, or None."""
     if os.geteuid() != 0:
         return "it takes root (power-failure does not)"
     if not os.access("/dev/loop-control", os.W_OK):
@@ -43,19 +44,19 @@ def unavailable() -> str | None:
 
 
 class DiskImages:
-    """Those of one cluster, by the directory that each is mounted on."""
+    """The images of one cluster, by mount point."""
 
-    _owner: ClassVar[DiskImages | None] = None  # a second namespace would keep the mounts of the first alive
+    _owner: ClassVar[DiskImages | None] = None  # a second namespace would keep the first one's mounts alive
 
     def __init__(self) -> None:
         self._images: dict[Path, IO[bytes]] = {}
-        self._devices: dict[Path, int] = {}  # of those that are mounted now
+        self._devices: dict[Path, int] = {}  # of the mounted images
 
     async def mount(self, directory: Path) -> None:
-        """Put what the directory holds on an image, unless it is on one.  Raises ClusterError."""
+        """Move the directory's content onto an image, unless it is already on one. Raises ClusterError."""
         if directory in self._devices:
             return
-        if directory in self._images:  # the node would start without its data, and be accused of that
+        if directory in self._images:  # the node would start without its data and be blamed for it
             raise ClusterError(f"the ext4 image of {directory} could not be mounted")
         if DiskImages._owner is None:
             own_mounts()
@@ -67,17 +68,20 @@ class DiskImages:
         image.truncate(IMAGE_BYTES)
         await _run("mkfs.ext4", "-q", "-F", "-E", _AT_ONCE, "-d", directory, _path_of(image))
         await self._mount(directory)
-        (directory / "lost+found").rmdir()  # some systems refuse a directory with anything of others in it
+        (directory / "lost+found").rmdir()  # some systems reject a directory with foreign entries
         directory.chmod(mode)
         await _run("sync", "--file-system", directory)
 
     async def power_off(self, directory: Path) -> int:
-        """Drop all that the kernel has not written, and recover as after a boot; how many files have another size or
-        time, are gone or are back.  The node must have ended.  Raises ClusterError."""
+        """Drop everything that the kernel has not written, and recover the file system as after a reboot.
+
+        Returns the number of files that changed size or time, disappeared or reappeared. The node must have exited.
+        Raises ClusterError.
+        """
         before = _files(directory)
         descriptor = os.open(directory, os.O_RDONLY)
         try:
-            if os.fstat(descriptor).st_dev != self._devices.get(directory):  # never the machine's own file system
+            if os.fstat(descriptor).st_dev != self._devices.get(directory):  # never shut down the host's file system
                 raise ClusterError(f"{directory} is not on its ext4 image")
             fcntl.ioctl(descriptor, _SHUTDOWN, _WITHOUT_FLUSH)
         finally:
@@ -87,7 +91,7 @@ class DiskImages:
         return len({path for path, *_ in before ^ _files(directory)})
 
     async def release(self, directory: Path) -> None:
-        """Make it a plain directory again, with the files of its image.  Raises ClusterError."""
+        """Turn the mount point back into a plain directory with the image's files. Raises ClusterError."""
         if directory in self._devices:
             copy = directory.with_name(f"{directory.name}.copy")
             await _run("cp", "--archive", "--no-target-directory", directory, copy)
@@ -98,7 +102,7 @@ class DiskImages:
             self._images.pop(directory).close()
 
     async def close(self) -> None:
-        """When the nodes have ended.  Raises ClusterError."""
+        """Release all images after the nodes have exited. Raises ClusterError."""
         try:
             for directory in list(self._images):
                 await self.release(directory)
@@ -115,7 +119,7 @@ class DiskImages:
         self._devices[directory] = directory.stat().st_dev
 
     async def _unmount(self, directory: Path) -> None:
-        """The children of a node end a moment later than it does, and keep the file system busy until then."""
+        """Unmount an image, retrying while a node's exiting children keep the file system busy."""
         now = asyncio.get_running_loop().time
         deadline = now() + BUSY_TIMEOUT_S
         while directory in self._devices:

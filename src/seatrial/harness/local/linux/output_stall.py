@@ -1,6 +1,8 @@
-"""Has nobody read what a process writes to its output and its log: once a pipe is full, it waits with each line.
+"""Stalls a process's standard output and error by redirecting them to a pipe that nothing reads.
 
-Rule: nothing is lost: what it wrote meanwhile is in its log afterwards.
+Once the pipe is full, each write blocks.
+
+Invariant: nothing is lost. What the process wrote during the stall is in its log afterwards.
 """
 
 from __future__ import annotations
@@ -24,16 +26,19 @@ from seatrial.harness.local.process_tree import family
 from seatrial.inputs.cancellation import to_the_end
 
 OPENAT, CLOSE, DUP2, FCNTL = 257, 3, 33, 72
-FROM_HERE = -100  # AT_FDCWD: unused, for the path is whole
+FROM_HERE = -100  # AT_FDCWD, unused because the path is absolute
 OUTPUTS = (1, 2)
-PIPE_BYTES = 4096  # the least that there is
-FURTHER_ON = 64  # where a program hardly looks for free numbers
-REST_S = 2.0  # for lines that waited
+PIPE_BYTES = 4096  # the minimum pipe size
+FURTHER_ON = 64  # a descriptor number that programs rarely reach
+REST_S = 2.0  # time for blocked writes to drain
 
 
 @dataclass(frozen=True, slots=True)
 class _Turned:
-    """A process whose output goes into the pipe, and where its own two are kept.  log: the second of them, opened."""
+    """A redirected process.
+
+    `kept` holds its original descriptors, and `log` is its standard error file, opened here.
+    """
 
     pid: int
     kept: tuple[int, ...]
@@ -42,10 +47,13 @@ class _Turned:
 
 @asynccontextmanager
 async def stalled(pid: int, counted: Counter[str], directory: Path) -> AsyncIterator[None]:
-    """Do it to the process and to what it has started.  counted: `outputs_unread`, of so many processes,
-    and `bytes_unread`.  directory: for a pipe's name, while it needs one.  Raises ClusterError."""
+    """Stall the output of the process and its descendants. Raises ClusterError.
+
+    `counted` receives `outputs_unread`, the number of processes, and `bytes_unread`. The named pipe is briefly created
+    in `directory`.
+    """
     turned: list[_Turned] = []
-    # It has a name: who is in a user namespace of its own may not open a descriptor of ours.
+    # The pipe needs a name, because a process in another user namespace cannot open the harness's descriptors.
     pipe = directory.resolve() / f"output-{pid}-{id(turned)}.pipe"
     os.mkfifo(pipe)
     reads = os.open(pipe, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
@@ -87,10 +95,10 @@ def _turn(processes: list[int], pipe: str, turned: list[_Turned]) -> None:
 
 
 def _turn_back(turned: list[_Turned], reads: int) -> None:
-    """What is in the pipe goes into the log, and what waits for room in it."""
+    """Restore the descriptors, and copy the pipe's content and the blocked writes to the log."""
     for process in turned:
         _copy(reads, process.log)
-        with suppress(ProcessLookupError):  # it has ended meanwhile
+        with suppress(ProcessLookupError):  # it has exited meanwhile
             holding(process.pid, partial(_back, process))
     deadline = time.monotonic() + REST_S
     while turned and not _copy(reads, turned[0].log) and time.monotonic() < deadline:
@@ -107,7 +115,7 @@ def _back(process: _Turned, held: Held) -> None:
 
 
 def _copy(reads: int, log: int) -> bool:
-    """What there is now; whether nobody writes there any more."""
+    """Copy what is in the pipe now, and return whether all its writers have closed it."""
     try:
         while data := os.read(reads, PIPE_BYTES):
             os.write(log, data)

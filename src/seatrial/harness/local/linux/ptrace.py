@@ -1,6 +1,6 @@
-"""Has a process that runs make system calls of our choice, by one of its threads, in about a millisecond (ptrace).
+"""Makes a running process execute chosen system calls on one of its threads, using ptrace. It takes about 1 ms.
 
-Rule: whatever happens, the process goes on as it was: the thread that holds it here ends, and lets go of it.
+Invariant: the process always resumes unchanged, because the tracing thread exits and thereby detaches.
 """
 
 from __future__ import annotations
@@ -33,14 +33,14 @@ AT_A_CALL: Final = signal.SIGTRAP | 0x80
 REGISTERS_BYTES = 27 * 8
 RAX, RDX, RSI, RDI, R10, R8, ORIG_RAX, RIP = (8 * place for place in (10, 12, 13, 14, 7, 9, 15, 16))
 ALL_SIGNALS = 2**64 - 1
-BEHIND_CLOCK = 0x200  # of `clock_patch`, which is in the same page
+BEHIND_CLOCK = 0x200  # space for `clock_patch`, which uses the same page
 GETPID = 39
-WITHIN_S = 5.0  # a thread that waits for its disk stops only afterwards
+WITHIN_S = 5.0  # a thread in disk I/O only stops afterwards
 
 
 @cache
 def unavailable() -> str | None:
-    """Why this machine cannot do it; found out by trying."""
+    """Return why ptrace does not work on this host, after trying it, or None."""
     if sys.platform != "linux" or platform.machine() != "x86_64":
         return f"built for Linux on x86-64, and this is {sys.platform} on {platform.machine()}"
     with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as tried:
@@ -54,7 +54,7 @@ def unavailable() -> str | None:
 
 
 def holding(pid: int, act: Callable[[Held], T]) -> T:
-    """What `act` returns, while the process is held.  Raises OSError: ESRCH where it has ended, else a call's."""
+    """Call `act` while the process is stopped, and return its result. Raises OSError, with ESRCH if it has exited."""
 
     def alone() -> T:
         held = Held(pid)
@@ -63,12 +63,12 @@ def holding(pid: int, act: Callable[[Held], T]) -> T:
         finally:
             held.let_go()
 
-    with ThreadPoolExecutor(1) as executor:  # who traces is a thread, and lets go of all when it ends
+    with ThreadPoolExecutor(1) as executor:  # the tracer is a thread, and its exit detaches it
         return executor.submit(alone).result()
 
 
 class Held:
-    """A thread that stands still, and makes the calls that it is told to."""
+    """A ptrace-stopped thread that executes system calls on request."""
 
     def __init__(self, pid: int) -> None:
         start = _loaded(pid)
@@ -83,11 +83,11 @@ class Held:
         _stopped(pid)
         _trace(GET_REGISTERS, pid, 0, ctypes.addressof(self._registers))
         _trace(GET_MASK, pid, 8, ctypes.addressof(self._mask))
-        quiet = ctypes.c_uint64(ALL_SIGNALS)  # they wait until it is let go
+        quiet = ctypes.c_uint64(ALL_SIGNALS)  # signals stay pending until it is released
         _trace(SET_MASK, pid, 8, ctypes.addressof(quiet))
 
     def put(self, make: Callable[[int], bytes]) -> int:
-        """Where in its memory what this makes of the place is now, for calls to read; until the next."""
+        """Write `make(address)` into the process's memory and return the address. It is valid until the next `put`."""
         data = make(self._room)
         if self._room + len(data) > self._end:
             raise OSError(errno.ENOSPC, "this kernel's clock functions leave no room behind them")
@@ -97,7 +97,7 @@ class Held:
         return self._room
 
     def call(self, number: int, *arguments: int) -> int:
-        """What the call returned.  Raises OSError."""
+        """Execute a system call and return its result. Raises OSError."""
         registers = ctypes.create_string_buffer(self._registers.raw, REGISTERS_BYTES)
         wanted = {RAX: number, ORIG_RAX: -1, RIP: self._instruction}
         wanted |= dict(zip((RDI, RSI, RDX, R10, R8), arguments, strict=False))
@@ -107,7 +107,7 @@ class Held:
         for _ in ("before", "after"):
             while True:
                 _trace(SYSCALL, self.pid)
-                if _stopped(self.pid) == AT_A_CALL:  # not stopped by another fault
+                if _stopped(self.pid) == AT_A_CALL:  # ignore stops caused by another fault
                     break
         _trace(GET_REGISTERS, self.pid, 0, ctypes.addressof(registers))
         returned: int = struct.unpack_from("<q", registers, RAX)[0]
@@ -116,14 +116,14 @@ class Held:
         return returned
 
     def let_go(self) -> None:
-        """As it was."""
+        """Restore the registers and signal mask, and detach."""
         _trace(SET_REGISTERS, self.pid, 0, ctypes.addressof(self._registers))
         _trace(SET_MASK, self.pid, 8, ctypes.addressof(self._mask))
         _trace(DETACH, self.pid)
 
 
 def _loaded(pid: int) -> int:
-    """Where its vDSO begins; one that has just been started has none until its `exec` is through.  Raises OSError."""
+    """Return the address of the process's vDSO, waiting for a pending `exec` to map it. Raises OSError."""
     deadline = time.monotonic() + WITHIN_S
     with suppress(psutil.NoSuchProcess, FileNotFoundError):
         while psutil.Process(pid).status() not in (psutil.STATUS_ZOMBIE, psutil.STATUS_DEAD):
@@ -136,7 +136,7 @@ def _loaded(pid: int) -> int:
 
 
 def _stopped(pid: int) -> int:
-    """Until it stands still; why it does.  Its end is left for who waits for that.  Raises OSError."""
+    """Wait until the process stops and return the reason. An exit is left for its parent to reap. Raises OSError."""
     deadline = time.monotonic() + WITHIN_S
     while time.monotonic() < deadline:
         found = os.waitid(os.P_PID, pid, os.WSTOPPED | os.WEXITED | os.WNOHANG | os.WNOWAIT)

@@ -1,6 +1,6 @@
-"""Limits of the operating system on processes that run: no more memory, or no more open files, than they have now.
+"""Limits running processes to their current memory use or number of open files.
 
-Rule: the soft limit alone is changed, so that a plain user can undo it.
+Only the soft limit is changed, so that an unprivileged user can restore it.
 """
 
 from __future__ import annotations
@@ -21,15 +21,15 @@ Limited = Literal["memory", "files"]
 
 
 def unavailable() -> str | None:
-    """Why this machine cannot do it."""
+    """Return why this host does not support these limits, or None."""
     return None if sys.platform == "linux" else f"built for Linux, and this is {sys.platform}"
 
 
 @contextlib.asynccontextmanager
 async def limited(pid: int, what: Limited, counted: Counter[str]) -> AsyncIterator[None]:
-    """Let this process, and those that it has started, have no more of it than now; what they give back is gone, too.
+    """Limit the process and its descendants to their current use, and keep lowering the limit as they use less.
 
-    counted: `limits_set`, how often a limit was brought down to what was in use.
+    `counted` receives `limits_set`, the number of times that a limit was lowered.
     """
     number = resource.RLIMIT_DATA if what == "memory" else resource.RLIMIT_NOFILE
     before: dict[int, tuple[int, int]] = {}
@@ -54,12 +54,12 @@ async def limited(pid: int, what: Limited, counted: Counter[str]) -> AsyncIterat
 
 
 def _memory(pid: int) -> int:
-    """What the limit counts: private memory that can be written."""
+    """Return the memory that RLIMIT_DATA counts, which is private writable memory."""
     lines = Path(f"/proc/{pid}/status").read_text().splitlines()
     return next((int(line.split()[1]) << 10 for line in lines if line.startswith("VmData:")), 0)
 
 
 def _first_free_file(pid: int) -> int:
-    """The number that its next file would get: those above stay open under a limit of that."""
+    """Return the lowest free descriptor number. Higher descriptors stay open under that limit."""
     taken = {int(entry.name) for entry in Path(f"/proc/{pid}/fd").iterdir()}
     return next(number for number in range(len(taken) + 1) if number not in taken)

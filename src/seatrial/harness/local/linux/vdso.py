@@ -1,4 +1,4 @@
-"""Where the functions are that the kernel maps into each process (the vDSO), and where their last page is not used."""
+"""Locates the vDSO, the functions that the kernel maps into each process, and the unused end of its last page."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from pathlib import Path
 
 
 def mapped(process: int | str) -> tuple[int, int]:
-    """Where the functions begin and end in a process."""
+    """Return the start and end address of a process's vDSO."""
     lines = Path(f"/proc/{process}/maps").read_text().splitlines()
     start, end = next(line for line in lines if line.endswith("[vdso]")).split()[0].split("-")
     return int(start, 16), int(end, 16)
@@ -16,12 +16,12 @@ def mapped(process: int | str) -> tuple[int, int]:
 
 @cache
 def image() -> bytes:
-    """Ours, which is as the kernel made it, and the same in each process."""
+    """Return this process's unmodified vDSO, which is the same in every process."""
     start, end = mapped("self")
     return ctypes.string_at(start, end - start)
 
 
 @cache
 def unused() -> int:
-    """From here on, counted from the beginning, there is nothing in them."""
+    """Return the offset from which the vDSO is unused."""
     return (len(image().rstrip(b"\0")) + 127) // 64 * 64

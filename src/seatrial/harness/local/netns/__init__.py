@@ -1,4 +1,4 @@
-"""A network namespace for each node, and the network between them: packets are cut, lost, delayed and doubled there.
+"""A network namespace for each node, and the network between them, which can block, drop, delay and copy packets.
 
-It is made by a process of its own (`process`), and lives no longer than that and the nodes.
+A separate process (`daemon`) creates it, and it exists only as long as that process and the nodes.
 """

@@ -1,4 +1,4 @@
-"""`python -m seatrial.harness.local.netns`: the network of a cluster; see `process`."""
+"""`python -m seatrial.harness.local.netns` runs the network of a cluster. See `daemon`."""
 
 import sys
 

@@ -1,4 +1,4 @@
-"""The harness's side of the network of namespaces: where its nodes start, and what is done to their links."""
+"""The harness's client of the network daemon. It provides the nodes' namespaces and applies link faults."""
 
 from __future__ import annotations
 
@@ -26,12 +26,12 @@ from seatrial.inputs.cancellation import to_the_end
 
 NAME: Final = "the network"
 COMMAND: Final = (sys.executable, "-m", "seatrial.harness.local.netns")
-ANSWER_S = 30.0  # of a process that answers within milliseconds; a busy machine takes its time
+ANSWER_S = 30.0  # it normally responds within milliseconds, but the host may be busy
 
 
 @cache
 def unavailable() -> str | None:
-    """Why this machine cannot give each node a network of its own, and what to do; found out by trying."""
+    """Return why this host cannot create network namespaces and how to fix that, after trying it, or None."""
     if sys.platform != "linux":
         return "network namespaces are Linux's"
     tried = subprocess.run(COMMAND, capture_output=True, text=True, timeout=ANSWER_S)
@@ -39,9 +39,9 @@ def unavailable() -> str | None:
 
 
 class Network:
-    """A namespace for each node of one cluster, and the links between them (`cluster.LinkControl`).
+    """The namespaces of one cluster's nodes and the links between them. It implements `cluster.LinkControl`.
 
-    clients: the proxies by which clients reach the nodes, where there are any.
+    `clients` holds the proxies through which clients reach the nodes, if there are any.
     """
 
     def __init__(self, processes: Processes, logs: Path, seed: int) -> None:
@@ -63,7 +63,7 @@ class Network:
             )
 
     def close(self) -> None:
-        """When the nodes have ended."""
+        """Release the namespaces. Call it after the nodes have exited."""
         self._socket.close()
         for namespace in self._namespaces.values():
             for descriptor in namespace:
@@ -71,11 +71,11 @@ class Network:
         self._namespaces.clear()
 
     def namespace(self, node: int) -> Sequence[int]:
-        """What the node's processes have to enter, as descriptors: its network, and the user namespace that owns it."""
+        """Return the descriptors of the node's network namespace and of the user namespace that owns it."""
         return self._namespaces[node]
 
     async def add_node(self, node: int, listen: Mapping[str, str]) -> None:
-        """Make a namespace for a node that will listen at these addresses.  Raises ClusterError."""
+        """Create a namespace for a node that will listen on these addresses. Raises ClusterError."""
         hosts = {split_address(address)[0] for address in listen.values()}
         with contextlib.ExitStack() as stack:
             doors = [stack.enter_context(_door(address)) for address in listen.values()]
@@ -93,7 +93,7 @@ class Network:
     async def applied(
         self, kind: str, attributes: Mapping[str, int | float], links: Sequence[Link]
     ) -> AsyncIterator[LinkFault]:
-        """Do it to all packets on these links; undo it at the end, and gather what it did."""
+        """Apply a fault to all packets on these links. On exit, remove it and collect its evidence."""
         if self.clients is not None and any(CLIENTS in link for link in links):
             async with self.clients.applied(kind, attributes, links) as fault:
                 yield fault
@@ -119,7 +119,7 @@ class Network:
                 count(fault, link, answer["counted"].get(f"{link[0]}->{link[1]}", {}))
 
     async def clean(self) -> None:
-        """Make every link whole, whatever was done to it."""
+        """Remove all faults from all links."""
         if self.clients is not None:
             await self.clients.clean()
         await self._ask({"clean": True})
@@ -132,7 +132,7 @@ class Network:
         try:
             socket.send_fds(self._socket, [request], descriptors)
             answer, given, _, _ = socket.recv_fds(self._socket, MESSAGE_BYTES, DESCRIPTORS_MAX, socket.MSG_CMSG_CLOEXEC)
-        except OSError as error:  # TimeoutError among them
+        except OSError as error:  # including TimeoutError
             raise ClusterError(f"{NAME} does not answer: {error or 'timeout'}") from error
         if not answer:
             raise Unavailable(f"{NAME} has ended: {self._process.log_tail()}")
@@ -143,7 +143,7 @@ class Network:
 
 
 def _door(address: str) -> socket.socket:
-    """What clients outside connect to: bound, and not yet listening."""
+    """Return the socket that outside clients connect to, bound but not yet listening."""
     door = socket.socket(socket.AF_INET, socket.SOCK_STREAM)
     try:
         door.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)

@@ -1,9 +1,9 @@
-"""The network of one cluster, as a process of its own: makes a namespace for each node, and obeys.
+"""The network daemon of one cluster. It creates a namespace for each node and applies link faults.
 
-Requests come over a socket, as JSON, some with descriptors; each gets an answer.  A child of it serves the doors, so
-that clients and broken links do not wait for each other.
+Requests arrive on a socket as JSON, some with descriptors, and each gets a response. A child process runs the port
+forwarder, so that client traffic and faulty links do not delay each other.
 
-Rule: nothing has a name outside: whatever ends this process and the nodes ends all of it.
+Invariant: nothing has a name on the host, so everything disappears when this process and the nodes exit.
 """
 
 from __future__ import annotations
@@ -28,9 +28,9 @@ DESCRIPTORS_MAX = 60
 
 
 def main(arguments: Sequence[str]) -> int:
-    """arguments: the parent's process id, the socket's descriptor and the seed.
+    """Run the daemon. The arguments are the parent's pid, the socket's descriptor and the seed.
 
-    None: print why there can be no such network here, if so.
+    Without arguments, print why this host cannot have such a network, if it cannot.
     """
     if not arguments:
         return _tried()
@@ -64,7 +64,7 @@ class _Network:
 
     def __init__(self, parent: int, seed: int) -> None:
         self._user = own_network()
-        die_with_parent(parent)  # once more: new rights may have undone it
+        die_with_parent(parent)  # again, because new credentials may have cleared it
         self._here = os.open("/proc/self/ns/net", os.O_RDONLY | os.O_CLOEXEC)
         self._to_doors, orders = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         mine = os.getpid()
@@ -76,7 +76,7 @@ class _Network:
         self._carrier = Carrier(seed)
 
     def serve(self, control: socket.socket) -> None:
-        """Until nobody is there to ask."""
+        """Serve requests until the control socket closes."""
         epoll = select.epoll()
         epoll.register(control, select.EPOLLIN)
         epoll.register(self._carrier.socket, select.EPOLLIN)
@@ -104,7 +104,7 @@ class _Network:
         return True
 
     def _obey(self, request: dict[str, Any], doors: Sequence[int], given: list[int]) -> dict[str, Any]:
-        """given: takes the descriptors that go with the answer."""
+        """Execute a request. Descriptors to send with the response are added to `given`."""
         match request:
             case {"add": node, "address": address}:
                 namespace = new_network()
@@ -125,7 +125,7 @@ class _Network:
 
 
 def _serve_doors(orders: socket.socket) -> None:
-    """Never returns."""
+    """Run the port forwarder. This never returns."""
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
     doors = Doors()

@@ -1,5 +1,6 @@
-"""Asks the kernel for network interfaces, addresses and neighbours, and which ports are listened on (rtnetlink(7),
-sock_diag(7)): neither `ip` nor a readable /proc/sys is needed for it.
+"""Configures interfaces, addresses and neighbors, and lists listening ports (rtnetlink(7), sock_diag(7)).
+
+It needs neither the `ip` command nor a readable /proc/sys.
 """
 
 from __future__ import annotations
@@ -9,13 +10,13 @@ import os
 import socket
 import struct
 
-_ROUTE, _SOCK_DIAG = 0, 4  # families of netlink
+_ROUTE, _SOCK_DIAG = 0, 4  # netlink families
 _ERROR, _DONE = 2, 3
 _NEW_LINK, _SET_LINK, _NEW_ADDRESS, _NEW_NEIGHBOUR, _LISTENERS = 16, 19, 20, 28, 18
 _REQUEST, _ACKNOWLEDGE, _DUMP, _REPLACE, _CREATE = 1, 4, 0x300, 0x100, 0x400
 _HEADER = struct.Struct("=IHHII")
 _BRIDGE = 7  # AF_BRIDGE
-_FLOODS = (9, 27, 30)  # of unknown addresses, multicast, broadcast
+_FLOODS = (9, 27, 30)  # flooding of unknown unicast, multicast and broadcast
 _NESTED = 0x8000
 _UP = 1
 _PERMANENT, _STATIC, _OF_MASTER = 0x80, 0x40, 4
@@ -41,7 +42,7 @@ def _link(index: int = 0, *, up: bool = False) -> bytes:
 
 
 class Netlink:
-    """Of the network namespace in which it was made, wherever the process is later.  Every method raises OSError."""
+    """An rtnetlink socket, bound to the namespace in which it was created. Every method raises OSError."""
 
     def __init__(self) -> None:
         self._socket = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _ROUTE)
@@ -50,9 +51,9 @@ class Netlink:
         self._ask(_NEW_LINK, _CREATE, _link(up=True) + _text(3, name) + _attribute(18, _text(1, "bridge")))
 
     def add_pair(self, name: str, peer: str, *, bridge: int, peer_mac: bytes, namespace: int | None = None) -> None:
-        """Two interfaces joined by a cable: one at the bridge, the other here or in the namespace of this descriptor.
+        """Create a veth pair, with one end on the bridge and the peer here or in the given namespace.
 
-        What leaves the peer are packets as on a wire, and no larger pieces for hardware to divide.
+        The peer sends wire-sized packets, without segmentation offload.
         """
         other = _link() + _text(3, peer) + _attribute(1, peer_mac) + _number(40, 1)
         if namespace is not None:
@@ -64,23 +65,23 @@ class Netlink:
         self._ask(_NEW_LINK, 0, _link(self.index_of(interface), up=True))
 
     def set_up(self, interface: str, address: str, prefix: int) -> None:
-        """Give the interface its address, which may be one of 127.0.0.0/8, and switch it on."""
+        """Assign the interface an address, which may be in 127.0.0.0/8, and bring it up."""
         index = self.index_of(interface)
         packed = socket.inet_aton(address)
-        local = _attribute(2, _attribute(1, _number(_ROUTE_LOCALNET, 1)))  # AF_INET: its settings
+        local = _attribute(2, _attribute(1, _number(_ROUTE_LOCALNET, 1)))  # AF_INET settings
         self._ask(_NEW_LINK, 0, _link(index) + _attribute(26, local))
         body = struct.pack("=BBBBi", socket.AF_INET, prefix, 0, 0, index) + _attribute(2, packed)
         self._ask(_NEW_ADDRESS, _CREATE | _REPLACE, body + _attribute(1, packed))
         self.switch_on(interface)
 
     def set_neighbour(self, interface: int, address: str, mac: bytes) -> None:
-        """Who is to get what is sent to this address."""
+        """Set the MAC address that receives packets for this IP address."""
         body = struct.pack("=BxxxiHBB", socket.AF_INET, interface, _PERMANENT, 0, 0)
         body += _attribute(1, socket.inet_aton(address)) + _attribute(2, mac)
         self._ask(_NEW_NEIGHBOUR, _CREATE | _REPLACE, body)
 
     def set_port(self, interface: int, mac: bytes) -> None:
-        """This MAC address is behind this port of a bridge, which gets nothing else: no broadcast, no multicast."""
+        """Assign a MAC address to a bridge port, which then receives nothing else, not even broadcast or multicast."""
         floods = b"".join(_attribute(kind, b"\0") for kind in _FLOODS)
         port = struct.pack("=BxHiII", _BRIDGE, 0, interface, 0, 0) + _attribute(_NESTED | 12, floods)
         self._ask(_SET_LINK, 0, port)
@@ -88,7 +89,7 @@ class Netlink:
         self._ask(_NEW_NEIGHBOUR, _CREATE | _REPLACE, body)
 
     def index_of(self, interface: str) -> int:
-        """The number of an interface."""
+        """Return the index of an interface."""
         self._send(18, _ACKNOWLEDGE, _link() + _text(3, interface))  # RTM_GETLINK
         answer = self._socket.recv(_ANSWER_BYTES)
         self._check(answer)
@@ -109,17 +110,17 @@ class Netlink:
 
 
 class Listeners:
-    """Which TCP ports are listened on in the network namespace in which it was made."""
+    """A query socket for the listening TCP ports of the network namespace in which it was created."""
 
     def __init__(self, descriptor: int | None = None) -> None:
-        """descriptor: of one that another process made."""
+        """Create the socket, or adopt `descriptor` from another process."""
         self._socket = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _SOCK_DIAG, fileno=descriptor)
 
     def fileno(self) -> int:
         return self._socket.fileno()
 
     def ports(self) -> set[int]:
-        """Raises OSError."""
+        """Return the listening ports. Raises OSError."""
         body = struct.pack("=BBBB48xII", 0, 0, 0, 0, _LISTEN_STATE, 0)  # IPv4 and IPv6
         self._socket.send(_HEADER.pack(_HEADER.size + len(body), _LISTENERS, _REQUEST | _DUMP, 0, 0) + body)
         found: set[int] = set()

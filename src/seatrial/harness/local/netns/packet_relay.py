@@ -1,7 +1,7 @@
-"""Carries the packets of broken links from node to node; those of whole links pass the kernel's bridge, unseen.
+"""Relays the packets of faulty links between nodes. Packets of healthy links go directly over the kernel's bridge.
 
-A node sends to whom its list of neighbours says.  For a broken link that is the carrier, which does what the link's
-rules say and sends on what is left to the node that was meant.
+A node sends each packet to the MAC address in its neighbor table. For a faulty link that is the relay, which applies
+the link's rules and forwards the remaining packets to their destination.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ _ALL_PROTOCOLS = 3
 _PACKET_LEVEL, _WITH_HEAD, _IGNORE_OUTGOING = 263, 15, 23
 PACKET_BYTES = 1 << 16
 BATCH = 64
-FULL = (errno.EAGAIN, errno.ENOBUFS)  # a packet is lost then, as in a router
+FULL = (errno.EAGAIN, errno.ENOBUFS)  # the packet is dropped, as in a router
 
 
 def mac_of(node: int) -> bytes:
@@ -49,11 +49,11 @@ class _End(NamedTuple):
     address: str
     interface: int
     netlink: Netlink  # in the node's namespace
-    out: socket.socket  # what is sent here, the node gets
+    out: socket.socket  # sends packets to the node
 
 
 class Carrier:
-    """The network between the nodes of one cluster; made in a namespace of its own.  Raises OSError."""
+    """The network between one cluster's nodes. Create it in its own namespace. Raises OSError."""
 
     def __init__(self, seed: int) -> None:
         self._netlink = Netlink()
@@ -71,11 +71,11 @@ class Carrier:
         self._numbers = itertools.count()
 
     def add_node(self, node: int, address: str, namespace: int, netlink: Netlink) -> None:
-        """Connect a new namespace, in which `netlink` was made.  Call it in the carrier's own."""
+        """Connect a new namespace, in which `netlink` was created. Call this from the relay's namespace."""
         name = f"node{node}"
         self._netlink.add_pair(name, "eth0", bridge=self._bridge, peer_mac=mac_of(node), namespace=namespace)
         self._netlink.set_port(self._netlink.index_of(name), mac_of(node))
-        netlink.set_up("lo", "127.0.0.1", 10)  # the rest of 127.0.0.0/8 are other nodes'
+        netlink.set_up("lo", "127.0.0.1", 10)  # the rest of 127.0.0.0/8 belongs to other nodes
         netlink.set_up("eth0", address, 24)
         end = _End(address, netlink.index_of("eth0"), netlink, _packet_socket(name, 0))
         for other, its in self._ends.items():
@@ -86,7 +86,7 @@ class Carrier:
     # -- faults
 
     def apply(self, fault: int, kind: str, attributes: Mapping[str, float], links: Sequence[Link]) -> None:
-        """Do this to these links until `undo`.  Raises ValueError for a kind that there is not."""
+        """Apply a fault to these links until `undo`. Raises ValueError for an unknown kind."""
         if kind not in RULES:
             raise ValueError(f"packets cannot suffer {kind!r}")
         made = [(link, RULES[kind](attributes, self._rng.child(f"{fault}/{link[0]}-{link[1]}"))) for link in links]
@@ -96,14 +96,14 @@ class Carrier:
             self._lead(link, MAC)
 
     def undo(self, fault: int) -> dict[str, dict[str, int]]:
-        """What it did, by link; what it kept is delivered."""
+        """Remove a fault, deliver the packets that it held, and return its counters by link."""
         made = self._faults.pop(fault, [])
         for link, rule in made:
             self._end(link, rule)
         return {f"{source}->{target}": dict(rule.counted) for (source, target), rule in made}
 
     def clean(self) -> None:
-        """End all faults; what they did can still be asked for by `undo`."""
+        """Remove all faults. `undo` can still return their counters."""
         for made in self._faults.values():
             for link, rule in made:
                 self._end(link, rule)
@@ -121,7 +121,7 @@ class Carrier:
         for packet in sent:
             self._send(nodes_of(packet)[1], packet)
         if not rules:
-            # What waits goes first: what is sent from now on takes the short way.
+            # Send the queued packets first, because new ones will bypass the relay.
             early = sorted(entry for entry in self._waiting if entry[2] == link)
             self._waiting = [entry for entry in self._waiting if entry[2] != link]
             heapq.heapify(self._waiting)
@@ -136,7 +136,7 @@ class Carrier:
     # -- packets
 
     def receive(self) -> None:
-        """Take what has come, some of it at a time."""
+        """Process up to BATCH received packets."""
         now = monotonic()
         for _ in range(BATCH):
             try:
@@ -160,7 +160,7 @@ class Carrier:
                 heapq.heappush(self._waiting, (at, next(self._numbers), link, packet))
 
     def send_due(self) -> float | None:
-        """Send what has waited long enough; in how many seconds there is more to send, if anything waits."""
+        """Send the packets that are due, and return the seconds until the next one, or None if none is queued."""
         while self._waiting:
             left = self._waiting[0][0] - monotonic()
             if left > 0:

@@ -1,6 +1,6 @@
-"""What is done to the packets of a broken link: a rule for each fault, which says when they go on, if they do.
+"""Packet-level faults. Each is a rule that decides when, and whether, a packet of a faulty link is forwarded.
 
-Rule: a rule counts what it did; what it kept is delivered when it ends, as far as its fault keeps anything.
+Invariant: a rule counts what it did, and delivers any packets that it holds when it ends.
 """
 
 from __future__ import annotations
@@ -12,22 +12,22 @@ from typing import Final, NamedTuple
 
 from seatrial.env import Rng
 
-# Of each packet the kernel tells first which checksums are left to hardware, and takes that back with the packet.
+# The kernel prefixes each packet with a header about checksum offload, and expects it back with the packet.
 HEAD_BYTES: Final = 10
 IP: Final = HEAD_BYTES + 14
 TCP: Final = 6
 FIN, SYN, RST, ACK = 1, 2, 4, 16
-HELD_MAX = 8192  # packets of a link; of more, TCP sends the rest again
-WAITING_S_MAX = 2.0  # of what a slow link has yet to send: a router's queue is full then
+HELD_MAX = 8192  # per link; TCP retransmits any others
+WAITING_S_MAX = 2.0  # maximum backlog of a slow link, like a router's queue
 _TCP_HEADER = struct.Struct("!HHIIBBHHH")
 
 
 class Segment(NamedTuple):
-    """What a TCP packet says of its connection."""
+    """The header fields of a TCP packet."""
 
     source: bytes
     target: bytes
-    sent: int  # by this port
+    sent: int  # source port
     to: int
     sequence: int
     acknowledged: int
@@ -36,18 +36,18 @@ class Segment(NamedTuple):
 
     @property
     def connection(self) -> tuple[bytes, int, bytes, int]:
-        """The same for both directions."""
+        """An identity of the connection that is the same for both directions."""
         ends = sorted([(self.source, self.sent), (self.target, self.to)])
         return (*ends[0], *ends[1])
 
 
 def nodes_of(packet: bytes) -> tuple[int, int]:
-    """Who sent it to whom: the last byte of a node's address is its number."""
+    """Return the sender and the receiver. The last byte of a node's address is its number."""
     return packet[IP + 15], packet[IP + 19]
 
 
 def segment_of(packet: bytes) -> Segment | None:
-    """None for what is no TCP."""
+    """Parse a TCP packet, or return None for another protocol."""
     if packet[IP + 9] != TCP:
         return None
     at = IP + (packet[IP] & 15) * 4
@@ -59,7 +59,7 @@ def segment_of(packet: bytes) -> Segment | None:
 
 
 def resets(segment: Segment) -> list[bytes]:
-    """Packets that end the connection: one for who sent this, one for who was to get it."""
+    """Return RST packets that end the connection, one for the sender and one for the receiver."""
     if segment.flags & RST:
         return []
     after = segment.sequence + segment.length & 0xFFFFFFFF
@@ -87,7 +87,7 @@ def _checksum(data: bytes) -> bytes:
 
 
 class Rule:
-    """Lets everything pass.  A link has one rule for each fault that is about it."""
+    """The base rule, which forwards everything. A link has one rule for each fault that affects it."""
 
     def __init__(self, attributes: Mapping[str, float], rng: Rng) -> None:
         self.counted: Counter[str] = Counter()
@@ -95,15 +95,15 @@ class Rule:
         self._rng = rng
 
     def times(self, packet: bytes, at: float) -> Sequence[float]:
-        """When it goes on, which comes at this time: once, several times or never."""
+        """Return the times at which a packet that arrives at `at` is forwarded, which may be none or several."""
         return (at,)
 
     def answers(self, packet: bytes) -> Sequence[bytes]:
-        """What is sent because of it, at once, whatever other rules say."""
+        """Return the packets to send immediately in response, regardless of other rules."""
         return ()
 
     def end(self) -> tuple[Sequence[bytes], Sequence[bytes]]:
-        """What was kept and comes now; what is sent besides, because it was not."""
+        """Return the held packets to release, and the extra packets to send because others were dropped."""
         return (), ()
 
     def _count(self, what: str, packet: bytes) -> None:
@@ -112,7 +112,7 @@ class Rule:
 
 
 class Hold(Rule):
-    """Keeps everything until the end."""
+    """A rule that holds everything until it ends."""
 
     def __init__(self, attributes: Mapping[str, float], rng: Rng) -> None:
         super().__init__(attributes, rng)
@@ -129,7 +129,7 @@ class Hold(Rule):
 
 
 class BlackHole(Rule):
-    """Drops everything; in the end the connections that lost something are closed."""
+    """A rule that drops everything, and resets the affected connections when it ends."""
 
     def __init__(self, attributes: Mapping[str, float], rng: Rng) -> None:
         super().__init__(attributes, rng)
@@ -139,7 +139,7 @@ class BlackHole(Rule):
         self._count("dropped", packet)
         segment = segment_of(packet)
         if segment is not None:
-            # The first that was lost is what its receiver still waits for.
+            # The receiver is still waiting for the first lost segment.
             first = self._lost.get(segment.connection, segment)
             self._lost[segment.connection] = first._replace(acknowledged=segment.acknowledged)
         return ()
@@ -149,7 +149,7 @@ class BlackHole(Rule):
 
 
 class Reset(Rule):
-    """Ends each connection that sends anything."""
+    """A rule that resets each connection that sends anything."""
 
     def __init__(self, attributes: Mapping[str, float], rng: Rng) -> None:
         super().__init__(attributes, rng)
@@ -169,7 +169,7 @@ class Reset(Rule):
 
 
 class Latency(Rule):
-    """Lets everything wait, and keeps the order."""
+    """A rule that delays every packet and preserves their order."""
 
     def __init__(self, attributes: Mapping[str, float], rng: Rng) -> None:
         super().__init__(attributes, rng)
@@ -184,7 +184,7 @@ class Latency(Rule):
 
 
 class Bandwidth(Rule):
-    """Lets so many kilobytes a second pass; what finds the queue full is dropped."""
+    """A rule that limits the rate in kilobytes per second and drops packets when the queue is full."""
 
     def __init__(self, attributes: Mapping[str, float], rng: Rng) -> None:
         super().__init__(attributes, rng)
@@ -201,7 +201,7 @@ class Bandwidth(Rule):
 
 
 class Loss(Rule):
-    """Loses some packets, by chance."""
+    """A rule that drops packets at random."""
 
     def times(self, packet: bytes, at: float) -> Sequence[float]:
         if not self._rng.chance(self._attributes["percent"] / 100):
@@ -211,7 +211,7 @@ class Loss(Rule):
 
 
 class Duplicate(Rule):
-    """Delivers some packets twice, by chance."""
+    """A rule that duplicates packets at random."""
 
     def times(self, packet: bytes, at: float) -> Sequence[float]:
         if not self._rng.chance(self._attributes["percent"] / 100):

@@ -1,7 +1,8 @@
-"""Lets clients outside reach the nodes in their namespaces, at the very addresses where the nodes listen.
+"""Forwards outside clients' connections to the nodes in their namespaces, at the same addresses as the nodes use.
 
-A socket stays in the namespace where it was made: those that clients connect to were made outside, and what they send
-is handed on to others that are made in the node's.  An address takes connections exactly while the node listens there.
+A socket stays in the namespace in which it was created. Clients connect to sockets that were created outside, and their
+data is relayed to sockets created inside the node's namespace. An address accepts connections exactly while the node
+listens on it.
 """
 
 from __future__ import annotations
@@ -19,15 +20,15 @@ from seatrial.harness.local.netns.unshare import enter_network
 
 PIECE_BYTES = 1 << 16
 BACKLOG = 1024
-# How often a node is looked at: at once after a change, then less and less.
+# The polling interval for a node's ports. It is short after a change and then grows.
 LOOK_S, LOOK_S_MAX, LOOK_GROWTH = 0.01, 0.1, 1.1
 _RESET_AT_CLOSE: Final = struct.pack("ii", 1, 0)
 
-Ready = Callable[[int], None]  # told the events of epoll
+Ready = Callable[[int], None]  # receives the epoll events
 
 
 class _Room:
-    """A node's namespace, and the doors to it: by port, the socket outside."""
+    """A node's namespace and its outside sockets by port."""
 
     def __init__(self, namespace: int, listeners: Listeners, doors: dict[int, socket.socket]) -> None:
         self.namespace = namespace
@@ -39,7 +40,7 @@ class _Room:
 
 
 class Doors:
-    """Those of all nodes of a cluster."""
+    """The port forwarder for all nodes of a cluster."""
 
     def __init__(self) -> None:
         self._epoll = select.epoll()
@@ -47,11 +48,11 @@ class Doors:
         self._rooms: list[_Room] = []
 
     def add(self, namespace: int, listeners: Listeners, doors: Sequence[socket.socket]) -> None:
-        """Bound sockets, each at the address where the node in this namespace will listen."""
+        """Add a namespace. `doors` are outside sockets bound to the addresses on which its node will listen."""
         self._rooms.append(_Room(namespace, listeners, {door.getsockname()[1]: door for door in doors}))
 
     def follow(self, file: socket.socket | int, mask: int, ready: Ready) -> None:
-        """Call `ready` with what happens to the file; 0: no longer."""
+        """Call `ready` for the file's events in `mask`. A mask of 0 stops watching it."""
         number = file if isinstance(file, int) else file.fileno()
         if not mask:
             if self._ready.pop(number, None):
@@ -63,7 +64,7 @@ class Doors:
             self._epoll.register(number, mask)
 
     def step(self) -> None:
-        """Wait for something to do, and do it."""
+        """Wait for events and handle them."""
         next_look = min((room.look_at for room in self._rooms), default=monotonic() + LOOK_S_MAX)
         for number, events in self._epoll.poll(max(0.0, next_look - monotonic())):
             if ready := self._ready.get(number):
@@ -75,7 +76,7 @@ class Doors:
                 room.look_at = now + room.pause
 
     def _look(self, room: _Room) -> None:
-        """Open the doors behind which the node listens, and no others."""
+        """Listen on exactly those outside ports on which the node listens."""
         wanted = room.listeners.ports() & room.doors.keys()
         room.pause = LOOK_S if wanted != room.open else min(room.pause * LOOK_GROWTH, LOOK_S_MAX)
         for port in wanted - room.open:
@@ -85,13 +86,13 @@ class Doors:
             self.follow(door, select.EPOLLIN, lambda events, port=port: self._accept(room, port))  # type: ignore[misc]
         for port in room.open - wanted:
             self.follow(room.doors[port], 0, lambda events: None)
-            room.doors[port].shutdown(socket.SHUT_RDWR)  # it stays bound, and refuses
+            room.doors[port].shutdown(socket.SHUT_RDWR)  # it stays bound and refuses connections
         room.open = wanted
 
     def _accept(self, room: _Room, port: int) -> None:
         try:
             outside, _ = room.doors[port].accept()
-        except OSError:  # who came has gone, or there are too many files open
+        except OSError:  # the client left, or too many files are open
             return
         address = outside.getsockname()
         enter_network(room.namespace)
@@ -106,7 +107,7 @@ class Doors:
             end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
 
         def gone() -> None:
-            room.look_at = 0.0  # the node may have ended
+            room.look_at = 0.0  # the node may have exited
 
         _Relay(self, outside, inside, gone)
 
@@ -116,13 +117,13 @@ class _End:
 
     def __init__(self, file: socket.socket) -> None:
         self.file = file
-        self.waiting = b""  # to be sent here
-        self.ended = False  # nothing more comes from here
-        self.told = False  # that nothing more comes
+        self.waiting = b""  # data to send to this side
+        self.ended = False  # this side has sent EOF
+        self.told = False  # EOF was forwarded to this side
 
 
 class _Relay:
-    """One connection, of two halves: what comes from one goes to the other, its end and its break as well."""
+    """One forwarded connection. Data, EOF and resets from each side are passed to the other."""
 
     def __init__(self, doors: Doors, outside: socket.socket, inside: socket.socket, gone: Callable[[], None]) -> None:
         self._doors = doors

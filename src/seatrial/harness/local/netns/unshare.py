@@ -1,4 +1,4 @@
-"""Makes and enters namespaces (unshare(2), setns(2)), as root or as a user who may have a user namespace."""
+"""Creates and enters namespaces (unshare(2), setns(2)), as root or with an unprivileged user namespace."""
 
 from __future__ import annotations
 
@@ -29,50 +29,52 @@ def _checked(result: int) -> None:
 
 
 def own_network() -> int:
-    """Leave for a new network namespace, and for a user namespace where that takes one; a descriptor of the latter, or
-    -1.  The process must have one thread.  Raises OSError."""
+    """Enter a new network namespace, and a new user namespace if that is required.
+
+    Returns a descriptor of the user namespace, or -1. The process must be single-threaded. Raises OSError.
+    """
     assert _libc is not None
     try:
         new_network()
-        Netlink().switch_on("lo")  # a container's root may make a network, and not change it
+        Netlink().switch_on("lo")  # a container's root may create a network but not configure it
         return -1
     except PermissionError:
         user, group = os.getuid(), os.getgid()
         _checked(_libc.unshare(_NEW_USER | _NEW_NETWORK))
-    # Everybody stays who they are: some programs refuse to run as root.
+    # Keep the same user and group IDs, because some programs refuse to run as root.
     for file, line in (("setgroups", "deny"), ("uid_map", f"{user} {user} 1"), ("gid_map", f"{group} {group} 1")):
         Path(f"/proc/self/{file}").write_text(line)
     return os.open("/proc/self/ns/user", os.O_RDONLY | os.O_CLOEXEC)
 
 
 def new_network() -> int:
-    """Leave for a new network namespace; a descriptor of it.  Raises OSError."""
+    """Enter a new network namespace and return its descriptor. Raises OSError."""
     assert _libc is not None
     _checked(_libc.unshare(_NEW_NETWORK))
     return os.open("/proc/self/ns/net", os.O_RDONLY | os.O_CLOEXEC)
 
 
 def own_mounts() -> None:
-    """What this thread mounts from now on is seen by it alone, and by what it starts.  Raises OSError."""
+    """Enter a new mount namespace, whose mounts only this thread and its children see. Raises OSError."""
     assert _libc is not None
     _checked(_libc.unshare(_NEW_MOUNTS))
     _checked(_libc.mount(b"none", b"/", None, ctypes.c_ulong(_ONE_WAY), None))
 
 
 def enter_network(namespace: int) -> None:
-    """Raises OSError."""
+    """Enter a network namespace. Raises OSError."""
     assert _libc is not None
     _checked(_libc.setns(namespace, _NEW_NETWORK))
 
 
 def enter_user(namespace: int) -> None:
-    """Raises OSError."""
+    """Enter a user namespace. Raises OSError."""
     assert _libc is not None
     _checked(_libc.setns(namespace, _NEW_USER))
 
 
 def explained(error: OSError) -> str:
-    """Why there is no network of its own for a node, and what to do."""
+    """Explain why network namespaces are unavailable and how to fix that."""
     reason = error.strerror or str(error)
     if error.errno in (errno.EPERM, errno.EACCES, errno.ENOSPC):
         return f"network namespaces are refused here ({reason}): {ALLOW}"
