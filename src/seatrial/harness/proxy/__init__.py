@@ -1,5 +1,5 @@
-"""A Toxiproxy-compatible TCP proxy, with what Toxiproxy lacks, and the client that drives either.
+"""A Toxiproxy-compatible TCP proxy with extensions, and a client for both servers.
 
-`python -m seatrial.harness.proxy` is the server; `seatrial.harness.proxy.client` is the client.  Nothing is
-re-exported here, so that a program that needs one of them does not pay for loading the other.
+`python -m seatrial.harness.proxy` runs the server, and `seatrial.harness.proxy.client` is the client. Nothing is
+re-exported here, so that importing one does not load the other.
 """

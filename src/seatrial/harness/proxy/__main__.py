@@ -1,4 +1,4 @@
-"""`python -m seatrial.harness.proxy`: the proxy server alone."""
+"""`python -m seatrial.harness.proxy` runs the proxy server."""
 
 import sys
 

@@ -1,6 +1,6 @@
-"""`host:port` as Toxiproxy writes it: `127.0.0.1:80`, `[::1]:80`, `localhost:80`, `:80` (every interface).
+"""Parses addresses in Toxiproxy's format: `127.0.0.1:80`, `[::1]:80`, `localhost:80` or `:80` for all interfaces.
 
-Rule: a bad address is refused when it is given, with the reason, and not when it is first used.
+Invariant: an invalid address is rejected with a reason when it is given, not when it is first used.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ LISTEN_BACKLOG = 1024
 
 
 class Address(NamedTuple):
-    """An empty host means every interface."""
+    """A host and port. An empty host means all interfaces."""
 
     host: str
     port: int
@@ -27,7 +27,7 @@ class Address(NamedTuple):
 
 
 def parse(text: str) -> Address:
-    """Raises ValueError that names the fault."""
+    """Parse an address. Raises ValueError that says what is wrong."""
     host, colon, port = text.rpartition(":")
     if not colon:
         raise ValueError(f"address {text}: missing port in address")
@@ -41,7 +41,7 @@ def parse(text: str) -> Address:
 
 
 def parse_upstream(text: str) -> Address:
-    """Raises ApiError 400.  A name is resolved only when a connection is made."""
+    """Parse an upstream address. Names are resolved at connection time. Raises ApiError 400."""
     try:
         address = parse(text)
     except ValueError as error:
@@ -50,9 +50,7 @@ def parse_upstream(text: str) -> Address:
 
 
 async def resolve_listen(text: str) -> Address:
-    """The numeric address to listen on; `text` may be empty (any port, every interface).  Raises ApiError
-    500, as Toxiproxy.
-    """
+    """Resolve a listen address. An empty one means any port on all interfaces. Raises ApiError 500, like Toxiproxy."""
     if not text:
         return Address("", 0)
     try:
@@ -75,9 +73,9 @@ async def resolve_listen(text: str) -> Address:
 
 
 def listen(address: Address) -> socket.socket:
-    """A non-blocking listening socket.  Raises ApiError 500 with the operating system's reason."""
+    """Return a non-blocking listening socket. Raises ApiError 500 with the operating system's reason."""
     ipv6 = ":" in address.host or (not address.host and socket.has_dualstack_ipv6())
-    # With its protocol named: asyncio's own loop sets TCP_NODELAY on no accepted socket without it, uvloop on each.
+    # Specify the protocol, because asyncio's own loop otherwise does not set TCP_NODELAY on accepted sockets.
     opened = socket.socket(socket.AF_INET6 if ipv6 else socket.AF_INET, socket.SOCK_STREAM, socket.IPPROTO_TCP)
     try:
         opened.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)

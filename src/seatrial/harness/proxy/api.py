@@ -1,31 +1,32 @@
-"""The HTTP API: Toxiproxy v2.12's routes, and ours beside them.
+"""The HTTP API: the routes of Toxiproxy v2.12, and extensions.
 
-Toxiproxy's, with its status codes, JSON shapes and error bodies (a bare JSON list for `populate`):
+These routes have Toxiproxy's status codes, JSON shapes and error bodies (a bare JSON list for `populate`):
 
     POST /reset 204 · GET /version · GET /metrics · GET|POST /proxies · POST /populate 201
     GET|POST|PATCH|DELETE /proxies/{proxy} · GET|POST /proxies/{proxy}/toxics
     GET|POST|PATCH|DELETE /proxies/{proxy}/toxics/{toxic}
 
-Ours:
+Extensions:
 
-    GET /proxies, /proxies/{proxy}             one more field, `counters` (counters.py); a toxic's outlive it
-    POST /proxies/{proxy}/toxics               `caller`: the toxic acts on that caller's connections only;
-                                               types hold, clog, stall, corrupt, half_open: see delays.py and
-                                               breaks.py
-    POST /proxies/{proxy}/reset_connections    RST live connections; body {} or {"caller": "n1"}; answers {"reset": N}
-    GET|PUT /callers                           {"n1": [pid, ...] or pid, ...}: who owns which process; replaces all
-    GET|PUT /segments?since=N                  when bytes came and went (segments.py), of the proxies in PUT
-    GET /events?since=N&limit=M                the event log as JSON Lines, from after sequence number N
-    GET /version                               one more field, `server`: "seatrial"
-    POST /proxies, /populate, --config         `toxics`: a list, as in GET; each is there from the first connection on
-    POST /proxies/{proxy}/toxics               an attribute may also stand beside `attributes`
+    GET /proxies, /proxies/{proxy}             an extra field, `counters`; a toxic's counters outlive it
+    POST /proxies/{proxy}/toxics               `caller` restricts the toxic to that caller's connections; extra
+                                               types: hold, clog, stall, corrupt, half_open
+    POST /proxies/{proxy}/reset_connections    RST live connections; body {} or {"caller": "n1"}; returns {"reset": N}
+    GET|PUT /callers                           {"n1": [pid, ...] or pid, ...}: each caller's processes; replaces all
+    GET|PUT /segments?since=N                  when bytes arrived and left, for the proxies listed by PUT
+    GET /events?since=N&limit=M                the event log as JSON Lines, after sequence number N
+    GET /version                               an extra field, `server`: "seatrial"
+    POST /proxies, /populate, --config         `toxics`: a list as in GET, active from the first connection
+    POST /proxies/{proxy}/toxics               an attribute may also be given next to `attributes`
 
-Departures from Toxiproxy: a key or attribute that there is not is refused with 400 and the names there are, where
-Toxiproxy answers 200 and leaves the fault out; /populate also enables or disables a proxy that is there already, where
-it says so; error bodies are sent as application/json (its Go runtime overrides its own header
-with text/plain); /metrics needs no flag; an upstream that is not host:port is refused at once rather than
-when first used.
-Rule: a User-Agent that begins with `Mozilla/` gets 403, so that no web page can drive this API.
+Differences from Toxiproxy:
+- An unknown key or attribute gives 400 with the valid names. Toxiproxy returns 200 and omits the fault.
+- /populate also enables or disables an existing proxy if the request says so.
+- Error bodies are application/json. Toxiproxy's Go runtime overrides its header with text/plain.
+- /metrics needs no flag.
+- An upstream that is not host:port is rejected immediately instead of on first use.
+
+A User-Agent that starts with `Mozilla/` gets 403, so that no web page can drive this API.
 """
 
 from __future__ import annotations
@@ -54,16 +55,14 @@ Route = Callable[[Request, list[str]], Awaitable[Response]]
 
 
 class Api:
-    """Answers requests; give `handle` to an HTTP server.  `runtime_metrics` adds the process's own to
-    /metrics.
-    """
+    """The request router. Pass `handle` to an HTTP server. `runtime_metrics` adds process metrics to /metrics."""
 
     def __init__(self, registry: Registry, *, runtime_metrics: bool = False) -> None:
         self._registry = registry
         self._requests = 0
         self.on_loopback = False  # set once the server listens
         self._runtime_metrics = runtime_metrics
-        # The path with each variable part as `*`, and what each method does there.
+        # Maps each path, with `*` for variable parts, to its handler for each method.
         self._routes: dict[tuple[str, ...], dict[str, Route]] = {
             ("reset",): {"POST": self._reset},
             ("version",): {"GET": self._version},
@@ -92,7 +91,7 @@ class Api:
         }
 
     async def handle(self, request: Request) -> Response:
-        """The answer, with an id of its own as Toxiproxy gives to each request."""
+        """Return the response with a request ID header, as Toxiproxy does."""
         self._requests += 1
         response = await self._answer(request)
         return replace(response, headers=(f"X-Toxiproxy-Request-Id: {self._requests:020d}",))
@@ -127,7 +126,7 @@ class Api:
         return answer(200, shown)
 
     async def _metrics(self, request: Request, names: list[str]) -> Response:
-        # Imported when first asked for: the library's import is a third of this server's start-up.
+        # Imported on first use, because the library would take a third of the server's startup time.
         from seatrial.harness.proxy.metrics import exposition
 
         body, content_type = exposition(self._registry, runtime=self._runtime_metrics)
@@ -206,7 +205,7 @@ class Api:
         return answer(200, {"last": last, "segments": segments})
 
     async def _follow(self, request: Request, names: list[str]) -> Response:
-        """From their next connection on."""
+        """Set the proxies whose traffic is logged, starting with their next connection."""
         wanted = read_json(request)
         if not isinstance(wanted, list) or not all(isinstance(name, str) for name in wanted):
             raise bad_request_body('a list of proxies\' names is needed here, such as ["1-2"]')
@@ -230,7 +229,7 @@ def error_json(error: ApiError) -> dict[str, Any]:
 
 
 def read_json(request: Request) -> object:
-    """The first JSON value of the body; like Go's decoder, whatever follows it is ignored."""
+    """Return the first JSON value of the body. Like Go's decoder, this ignores whatever follows it."""
     try:
         text = request.body.decode().lstrip()
         if not text:

@@ -1,11 +1,10 @@
-"""Who is calling: which node's process owns the other end of an accepted loopback connection.
+"""Identifies which node's process owns the other end of an accepted loopback connection. This is Linux only.
 
-Systems whose nodes all advertise one address each (etcd, Kafka, ZooKeeper) leave room for one proxy per
-destination only, and on loopback every source address is 127.0.0.1.  The kernel knows better: sock_diag(7)
-gives the inode of the socket with exactly this 4-tuple, and /proc/PID/fd says which of the known processes
-holds it.  About 0.3 ms an accept, no root.
-Rule: never a guess.  A connection whose owner is not found has no caller and is counted as unknown.  Linux
-only.
+Systems whose nodes advertise a single address (etcd, Kafka, ZooKeeper) allow only one proxy per destination, and on
+loopback every source address is 127.0.0.1. sock_diag(7) returns the inode of the socket with a given 4-tuple, and
+/proc/PID/fd shows which known process holds it. This takes about 0.3 ms per accept and does not need root.
+
+Invariant: the caller is never guessed. A connection whose owner is not found has no caller and is counted as unknown.
 """
 
 from __future__ import annotations
@@ -23,13 +22,13 @@ SOCK_DIAG_BY_FAMILY = 20
 NLM_F_REQUEST = 1
 NO_COOKIE = 0xFFFFFFFF
 HEADER = struct.Struct("=IHHII")
-# idiag_inode's place behind the header: family, state, timer, retrans (4 × u8), sockid (48), expires, rqueue,
-# wqueue, uid.
+# The offset of idiag_inode: the header, then family, state, timer, retrans (4 × u8), sockid (48), expires, rqueue,
+# wqueue and uid.
 INODE_OFFSET = HEADER.size + 4 + 48 + 4 * 4
 
 
 class Callers:
-    """The harness's map of names to process ids, and the look-up."""
+    """The map from caller names to process IDs, and the lookup of a connection's caller."""
 
     def __init__(self) -> None:
         self._pids: dict[str, tuple[int, ...]] = {}
@@ -43,7 +42,7 @@ class Callers:
         return {name: list(pids) for name, pids in sorted(self._pids.items())}
 
     def replace(self, pids: Mapping[str, Iterable[int]]) -> None:
-        """From now on these are the callers.  Raises ApiError 501 where the kernel cannot tell."""
+        """Replace the map of callers. Raises ApiError 501 if the kernel has no sock_diag."""
         if pids and self._netlink is None:
             try:
                 self._netlink = socket.socket(socket.AF_NETLINK, socket.SOCK_DGRAM, NETLINK_SOCK_DIAG)
@@ -55,9 +54,9 @@ class Callers:
     def identify(
         self, client: tuple[str, int], local: tuple[str, int], holders: Mapping[str, str] | None = None
     ) -> str | None:
-        """The caller that owns the connected socket `client` -> `local` (numeric addresses), or None.
+        """Return the caller that owns the socket `client` -> `local` (numeric addresses), or None.
 
-        holders: what `holders` said a moment ago; for looking up many.
+        For many lookups, pass a recent result of `holders()` as `holders`.
         """
         inode = self._inode(client, local)
         if not inode:
@@ -71,7 +70,7 @@ class Callers:
         return None
 
     def holders(self) -> dict[str, str]:
-        """Which caller holds which open file, as /proc names files, now: it costs as much as one look-up."""
+        """Map each open file, as /proc names it, to the caller that holds it. This costs as much as one lookup."""
         found: dict[str, str] = {}
         for name, pid in self._processes():
             for file in _open_files(pid):
@@ -79,9 +78,9 @@ class Callers:
         return found
 
     def _processes(self) -> Iterator[tuple[str, int]]:
-        """The callers' processes, and then what these have started.
+        """Yield the callers' processes and then their descendants.
 
-        Some systems connect from a child of the process that was started (a launcher, a forked worker).
+        Some systems connect from a child of the started process, for example under a launcher or from a forked worker.
         """
         for name, pids in self._pids.items():
             for pid in pids:
@@ -96,9 +95,7 @@ class Callers:
             self._netlink = None
 
     def _inode(self, client: tuple[str, int], local: tuple[str, int]) -> int:
-        """The inode of the client's socket; 0 if there is none (it was closed already) or the kernel does not
-        say.
-        """
+        """Return the inode of the client's socket, or 0 if it is already closed or the kernel does not report it."""
         assert self._netlink is not None, "identify() before any caller was set"
         self._sequence += 1
         family = socket.AF_INET6 if ":" in client[0] else socket.AF_INET
@@ -110,7 +107,7 @@ class Callers:
         length = HEADER.size + len(request)
         try:
             self._netlink.send(HEADER.pack(length, SOCK_DIAG_BY_FAMILY, NLM_F_REQUEST, self._sequence, 0) + request)
-            # The kernel answers within send(); answers to earlier requests that were not read are skipped.
+            # The kernel responds within send(). Unread responses to earlier requests are skipped.
             while True:
                 answer = self._netlink.recv(8192)
                 _, kind, _, sequence, _ = HEADER.unpack_from(answer)
@@ -126,15 +123,13 @@ class Callers:
 
 
 def numeric(address: tuple[str, int]) -> tuple[str, int]:
-    """An IPv4 peer of a dual-stack listener, in IPv4's own form: its socket is filed under that."""
+    """Convert an IPv4-mapped peer address to plain IPv4, under which the kernel lists its socket."""
     host = address[0]
     return (host[7:] if host.startswith("::ffff:") and "." in host else host), address[1]
 
 
 def _open_files(pid: int) -> Iterator[str]:
-    """What the process has open, as links say it: "socket:[INODE]", a path, ...  Nothing of a process that is gone, or
-    not ours to look into.
-    """
+    """Yield a process's open files, such as "socket:[INODE]" or a path. Nothing if it is gone or inaccessible."""
     directory = f"/proc/{pid}/fd"
     try:
         names = os.listdir(directory)  # noqa: PTH208
@@ -148,7 +143,7 @@ def _open_files(pid: int) -> Iterator[str]:
 
 
 def _descendants(pids: Iterable[int]) -> list[int]:
-    """Children of these processes, their children and so on; not the processes themselves."""
+    """Return all descendants of these processes, excluding the processes themselves."""
     found: list[int] = []
     waiting = list(pids)
     while waiting:

@@ -1,8 +1,8 @@
-"""An asyncio client for any server that speaks Toxiproxy's API: ours, or a real Toxiproxy.
+"""An asyncio client for the Toxiproxy API, for both the built-in proxy and a real Toxiproxy.
 
-Rules: every request has a deadline; a refusal raises `ProxyError` with the server's own words.  A `cut` is a
-`hold` where the server has it and `timeout` 0 where it has not.  Needs nothing but the standard library,
-because it is imported by programs that must start fast.
+Every request has a deadline, and a rejection raises `ProxyError` with the server's message. A `cut` uses `hold` if the
+server supports it, and otherwise `timeout` 0. The client needs only the standard library, because programs that must
+start quickly import it.
 """
 
 from __future__ import annotations
@@ -16,14 +16,13 @@ from urllib.parse import quote
 
 from seatrial.inputs.addresses import parse_address
 
-REQUEST_TIMEOUT_SECONDS = 30.0  # answers come within milliseconds; a machine may be too busy for that
+REQUEST_TIMEOUT_SECONDS = 30.0  # responses take milliseconds, except on an overloaded host
 
 
 class ProxyError(Exception):
-    """The proxy server refused a request or could not be asked.
+    """The proxy server rejected a request or was unreachable.
 
-    `status` is the HTTP status, or None if there was no answer; `definite` says that the request surely
-    changed nothing.
+    `status` is the HTTP status, or None if there was no response. `definite` means that the request changed nothing.
     """
 
     def __init__(self, message: str, *, status: int | None, definite: bool) -> None:
@@ -34,17 +33,17 @@ class ProxyError(Exception):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ServerVersion:
-    """What answers at the address.  `ours`: it has hold, callers, counters, events and reset_connections."""
+    """The server's version. `ours` means the built-in proxy, which has the extensions."""
 
     version: str
     ours: bool
 
 
 class ProxyClient:
-    """One server's API.  Safe to share between tasks: each request uses a connection of its own."""
+    """A client for one server. Tasks can share it, because each request uses its own connection."""
 
     def __init__(self, address: str, *, timeout: float = REQUEST_TIMEOUT_SECONDS) -> None:
-        """`address` is `host:port`, with or without `http://`; `timeout` is for each request, in seconds."""
+        """Create a client for `host:port`, with or without `http://`. `timeout` is in seconds per request."""
         self.address = address.removeprefix("http://").rstrip("/")
         try:
             self._host, self._port = parse_address(self.address, strict=False)
@@ -54,16 +53,14 @@ class ProxyClient:
         self._version: ServerVersion | None = None
 
     async def version(self) -> ServerVersion:
-        """Asked once, then remembered."""
+        """Return the server's version, which is cached after the first request."""
         if self._version is None:
             shown = await self._ask("GET", "/version")
             self._version = ServerVersion(version=shown["version"], ours=shown.get("server") == "seatrial")
         return self._version
 
     async def wait_until_ready(self, timeout: float) -> ServerVersion:
-        """Ask until the server answers.  Raises ProxyError, after `timeout` seconds, with what was last
-        seen.
-        """
+        """Poll until the server responds. After `timeout` seconds, raise ProxyError with the last error."""
         loop = asyncio.get_running_loop()
         deadline = loop.time() + timeout
         while True:
@@ -76,14 +73,15 @@ class ProxyClient:
             await asyncio.sleep(0.01)
 
     async def create(self, name: str, listen: str, upstream: str, *, enabled: bool = True) -> dict[str, Any]:
-        """A new proxy; `listen` may have port 0.  Returns the proxy as the server shows it, its real address
-        in `listen`.
+        """Create a proxy and return the server's view of it.
+
+        `listen` may have port 0, and the result has the real one.
         """
         body = {"name": name, "listen": listen, "upstream": upstream, "enabled": enabled}
         return await self._object("POST", "/proxies", body)
 
     async def populate(self, proxies: Iterable[Mapping[str, Any]]) -> list[dict[str, Any]]:
-        """Create or replace many at once; one that is already as wanted is kept with its toxics."""
+        """Create or replace many proxies at once. One that already matches is kept with its toxics."""
         shown = await self._object("POST", "/populate", list(proxies))
         return list(shown["proxies"] or [])
 
@@ -94,7 +92,7 @@ class ProxyClient:
         return await self._object("GET", _path(name))
 
     async def update(self, name: str, **changes: Any) -> dict[str, Any]:
-        """Change `listen`, `upstream` or `enabled`.  Sent by POST, which every version of Toxiproxy takes."""
+        """Change `listen`, `upstream` or `enabled`. This uses POST, which every Toxiproxy version accepts."""
         return await self._object("POST", _path(name), changes)
 
     async def enable(self, name: str) -> None:
@@ -108,7 +106,7 @@ class ProxyClient:
         await self._ask("DELETE", _path(name))
 
     async def reset(self) -> None:
-        """Enable all proxies, remove all toxics."""
+        """Enable all proxies and remove all toxics."""
         await self._ask("POST", "/reset")
 
     async def toxics(self, proxy: str) -> list[dict[str, Any]]:
@@ -125,10 +123,10 @@ class ProxyClient:
         toxicity: float = 1.0,
         caller: str | None = None,
     ) -> dict[str, Any]:
-        """Add a toxic and return it as the server shows it, with its `name`.
+        """Add a toxic and return the server's view of it, including its `name`.
 
-        Raises ProxyError if the server took it but ignored an attribute or the caller: a fault that is not
-        the one asked for.
+        Raises ProxyError if the server accepted it but ignored an attribute or the caller, which would be the wrong
+        fault.
         """
         wanted: dict[str, Any] = dict(attributes or {})
         body: dict[str, Any] = {"type": type, "stream": stream, "attributes": wanted, "toxicity": toxicity}
@@ -158,17 +156,17 @@ class ProxyClient:
         await self._ask("DELETE", _path(proxy, "toxics", name))
 
     async def cut(self, proxy: str, stream: str, *, name: str, caller: str | None = None) -> dict[str, Any]:
-        """Stop one direction until `remove_toxic(proxy, name)`.
+        """Block one direction until `remove_toxic(proxy, name)`.
 
-        Ours keeps the bytes and delivers them then.  A real Toxiproxy drops them and closes the connections
-        that lost some: also a cut, but one that TCP does not survive.
+        The built-in proxy holds the bytes and delivers them then. A real Toxiproxy drops them and closes the affected
+        connections, so TCP connections do not survive its cut.
         """
         type_name = "hold" if (await self.version()).ours else "timeout"
         attributes = {} if type_name == "hold" else {"timeout": 0}
         return await self.add_toxic(proxy, type_name, stream, attributes, name=name, caller=caller)
 
     async def reset_connections(self, proxy: str, *, caller: str | None = None) -> int:
-        """RST the live connections, of one caller or all; returns how many.  Ours only."""
+        """Reset the live connections of one caller or of all, and return their number. Built-in proxy only."""
         body = {} if caller is None else {"caller": caller}
         return int((await self._object("POST", _path(proxy, "reset_connections"), body))["reset"])
 
@@ -177,29 +175,29 @@ class ProxyClient:
         await self._ask("POST", _path(proxy, "refuse" if refusing else "accept"))
 
     async def set_callers(self, pids: Mapping[str, Iterable[int]]) -> int:
-        """Say which process ids each caller has (all callers at once); call it again after every restart.
+        """Set the process IDs of all callers. Call it again after every restart. Built-in proxy only.
 
-        Returns how many live connections have another caller by this.  Ours only.
+        Returns the number of live connections whose caller changed.
         """
         body = {name: list(those) for name, those in pids.items()}
         return int((await self._object("PUT", "/callers", body))["found"])
 
     async def counters(self, proxy: str) -> dict[str, Any]:
-        """The proxy's evidence, see counters.py; empty for a real Toxiproxy, which keeps none."""
+        """Return the proxy's counters (see `counters`). A real Toxiproxy has none, so the result is empty."""
         shown: dict[str, Any] = (await self.proxy(proxy)).get("counters", {})
         return shown
 
     async def follow(self, proxies: Iterable[str]) -> None:
-        """Have these proxies note when bytes come and go, from their next connection on.  Ours only."""
+        """Log the traffic of these proxies from their next connection on. Built-in proxy only."""
         await self._exchange("PUT", "/segments", list(proxies))
 
     async def segments(self, *, since: int = 0) -> tuple[int, list[list[Any]]]:
-        """What they noted after this number, and the last number (segments.py).  Ours only."""
+        """Return the last sequence number and the traffic logged after `since`. Built-in proxy only."""
         told = await self._object("GET", f"/segments?since={since}")
         return int(told["last"]), told["segments"]
 
     async def events(self, *, since: int = 0) -> list[dict[str, Any]]:
-        """The event log after sequence number `since`, oldest first.  Ours only."""
+        """Return the events after sequence number `since`, oldest first. Built-in proxy only."""
         _, body = await self._exchange("GET", f"/events?since={since}", None)
         return [json.loads(line) for line in body.splitlines()]
 
@@ -255,7 +253,7 @@ def _path(*parts: str) -> str:
 
 
 def _reason(answer: bytes) -> str:
-    """The server's own words, from Toxiproxy's error body or whatever else it sent."""
+    """Return the message from Toxiproxy's error body, or else the raw body."""
     try:
         return str(json.loads(answer)["error"])
     except (ValueError, KeyError, TypeError):
@@ -263,7 +261,7 @@ def _reason(answer: bytes) -> str:
 
 
 async def _read_answer(reader: asyncio.StreamReader) -> tuple[int, bytes]:
-    """(status, body) of one HTTP/1.1 answer on a connection that closes after it."""
+    """Read (status, body) of one HTTP/1.1 response on a connection that closes after it."""
     status_line = await reader.readline()
     try:
         status = int(status_line.split()[1])

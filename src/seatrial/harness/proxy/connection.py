@@ -1,8 +1,10 @@
-"""One proxied connection: the client's socket, the server's, and the two links between them.
+"""One proxied connection: the client's socket, the server's socket and the two links between them.
 
-Rules: a FIN is passed on as a FIN (half-open use works), an RST as an RST.  A reset is a real one: SO_LINGER
-0 on both sockets.  A connection that was accepted during a `hold` and whose client has gone before it ended
-never reaches the server: without the proxy its SYN would not have, either.
+Invariants:
+- A FIN is forwarded as a FIN, so half-closed connections work, and an RST as an RST.
+- A reset is a real one, with SO_LINGER 0 on both sockets.
+- If a connection is accepted during a `hold` and its client leaves before the hold ends, it never reaches the server.
+  Without the proxy, its SYN would not have either.
 """
 
 from __future__ import annotations
@@ -52,7 +54,7 @@ class Keeper(Protocol):
 
 
 class Endpoint(asyncio.Protocol):
-    """One socket of the connection; it feeds `outgoing` and is the target of `incoming`."""
+    """One socket of the connection. It feeds `outgoing` and is the target of `incoming`."""
 
     def __init__(self, connection: Connection, outgoing: Link, incoming: Link) -> None:
         self.connection = connection
@@ -61,10 +63,10 @@ class Endpoint(asyncio.Protocol):
         self.transport: asyncio.Transport | None = None
         self.gone = False
         self.found_reset = False
-        self.data_received = outgoing.from_source  # type: ignore[method-assign]  # one call less a chunk
+        self.data_received = outgoing.from_source  # type: ignore[method-assign]  # saves a call per chunk
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        # uvloop's transports are asyncio.Transports in all but ancestry.
+        # uvloop's transports implement asyncio.Transport without inheriting from it.
         transport = cast(asyncio.Transport, transport)
         self.transport = transport
         transport.set_write_buffer_limits(high=WRITE_BUFFER_BYTES)
@@ -86,13 +88,13 @@ class Endpoint(asyncio.Protocol):
         self.connection.lost(self, reset=exc is not None or self.found_reset)
 
     def finish(self) -> None:
-        """Send a FIN behind all that was written."""
+        """Send a FIN after all written data."""
         if self.transport is None or self.transport.is_closing():
             return
         try:
             self.transport.write_eof()
         except OSError:
-            # The peer has reset the connection.  asyncio's own loop says so here, uvloop by `connection_lost`.
+            # The peer has reset the connection. asyncio's own loop raises here, and uvloop calls `connection_lost`.
             self.found_reset = True
             self.transport.abort()
 
@@ -106,9 +108,9 @@ class Endpoint(asyncio.Protocol):
 
 
 class Connection:
-    """From accept until both sockets are gone.
+    """A connection from its accept until both sockets are closed.
 
-    `number` counts the proxy's connections from 1; `addresses` are the client's and ours, numeric.
+    `number` counts the proxy's connections from 1. `addresses` are the numeric addresses of the client and the proxy.
     """
 
     def __init__(
@@ -148,7 +150,7 @@ class Connection:
         )
 
     def start(self, accepted: socket.socket, toxics: Sequence[Toxic]) -> None:
-        """Take over the accepted socket; connect to the server unless a hold forbids it."""
+        """Take over the accepted socket, and connect to the server unless a hold prevents it."""
         counters = self.proxy.counters
         counters.connections_accepted += 1
         counters.connections_open_now += 1
@@ -160,7 +162,7 @@ class Connection:
         self.connect_if_allowed()
 
     def sync(self, toxics: Sequence[Toxic]) -> None:
-        """Bring both chains in line with the proxy's toxics, this connection's caller and its dice."""
+        """Update both chains to the toxics that apply to this connection, given its caller and their toxicity."""
         acting = [t for t in toxics if t.acts_on(rng=self.proxy.rng, connection=self.number, caller=self.caller)]
         for link in (self.upstream, self.downstream):
             if self.over:
@@ -198,7 +200,7 @@ class Connection:
         endpoint.incoming.target_gone()
         if reset or not endpoint.outgoing.source_ended:
             self.source_ended(endpoint, End.RST if reset else End.FIN)
-        # With nobody left to deliver to, what the stages still keep is of no use.
+        # With both sides gone, the data that the stages still hold cannot be delivered.
         if self.client.gone and self.server.gone:
             self._end("both sides gone")
 
@@ -214,21 +216,21 @@ class Connection:
             self.close("both sides closed")
 
     def close(self, cause: str) -> None:
-        """Deliver what has passed the stages, then FIN on both sides."""
+        """Deliver what has passed the stages, then send a FIN on both sides."""
         self._end(cause)
         for endpoint in (self.client, self.server):
             if endpoint.transport is not None:
                 endpoint.transport.close()
 
     def abort(self, cause: str) -> None:
-        """Close both sides at once; what was not sent yet is dropped."""
+        """Close both sides at once and drop unsent data."""
         self._end(cause)
         for endpoint in (self.client, self.server):
             if endpoint.transport is not None:
                 endpoint.transport.abort()
 
     def reset(self, cause: str, *, passed_on: bool = False) -> None:
-        """RST on both sides.  `passed_on`: it was one side's own doing and is not counted as a fault."""
+        """Send an RST on both sides. `passed_on` means that one side caused it, so it is not counted as a fault."""
         if self.over:
             return
         if not passed_on:
@@ -241,7 +243,7 @@ class Connection:
                 self.discard(endpoint.transport)
 
     def discard(self, transport: asyncio.Transport) -> None:
-        """Abort a socket of a connection that is over: with an RST if the connection was reset."""
+        """Abort a socket of a finished connection, with an RST if the connection was reset."""
         if self._by_reset:
             opened = transport.get_extra_info("socket")
             opened.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, LINGER_ZERO)
@@ -274,8 +276,7 @@ class Connection:
         if self.over:
             return
         self.over = True
-        # The accepted socket is adopted first and then discarded; a server not connected to yet never will
-        # be.
+        # The accepted socket is still adopted and then discarded. A pending connect to the server is cancelled.
         if self._connecting is not None:
             self._connecting.cancel()
         self.upstream.cancel()

@@ -1,7 +1,7 @@
-"""Evidence: what a proxy and each of its toxics have done to real bytes and connections.
+"""Counters of what a proxy and its toxics did to bytes and connections, which are the evidence for faults.
 
-Rule: counters only grow (but for the `_now` gauges), and a toxic's survive its removal, so that whoever
-injected a fault can take the difference of two readings and say whether it bit.
+Invariant: counters only grow, except the `_now` gauges, and a toxic's counters survive its removal. The difference of
+two readings therefore shows whether a fault took effect.
 """
 
 from __future__ import annotations
@@ -22,11 +22,10 @@ class StreamCounters:
 
 @dataclass(slots=True)
 class ToxicCounters:
-    """What toxics of one name have done on one proxy.
+    """The counters of the toxics with one name on one proxy.
 
-    `connections_matched` counts connections the toxic was put on (its toxicity was rolled, its caller
-    agreed); `connections_affected` those where it then did something: kept, delayed, dropped, changed or
-    closed.
+    `connections_matched` counts the connections that the toxic applied to, given its toxicity and caller.
+    `connections_affected` counts those on which it then held, delayed, dropped, changed or closed something.
     """
 
     connections_matched: int = 0
@@ -44,7 +43,7 @@ class ToxicCounters:
 
 @dataclass(slots=True)
 class ProxyCounters:
-    """Everything one proxy has done since it was created; restarts of the proxy do not clear it."""
+    """The counters of one proxy since its creation. Restarting the proxy does not clear them."""
 
     connections_accepted: int = 0
     connections_open_now: int = 0

@@ -1,7 +1,6 @@
-"""What the API answers when a request cannot be carried out.
+"""The errors of the proxy API.
 
-Rule: the words and status codes are Toxiproxy's own (v2.12, api.go) wherever it has any, because clients
-match on them. Knows nothing of HTTP beyond the status number.
+Messages and status codes are Toxiproxy's (v2.12, api.go) wherever it has them, because clients match on them.
 """
 
 from __future__ import annotations
@@ -12,7 +11,7 @@ from seatrial.inputs.suggestions import unknown
 
 
 class ApiError(Exception):
-    """A refused request: nothing was changed.  `status` is the HTTP status, the text is for people."""
+    """A request was rejected and changed nothing. `status` is the HTTP status."""
 
     definite = True
 
@@ -35,7 +34,7 @@ def invalid_stream() -> ApiError:
 
 
 def invalid_toxic_type(given: str, known: Iterable[str]) -> ApiError:
-    """Toxiproxy's own words, and the names behind them."""
+    """Return Toxiproxy's error, followed by the valid names."""
     return ApiError(f"invalid toxic type: {unknown('toxic', given, known)}", 400)
 
 

@@ -1,6 +1,6 @@
-"""The event log: who connected, who was cut off, which toxic came and went.
+"""The event log of connections, resets and toxic changes.
 
-Rule: bounded.  The oldest events are forgotten first, and a reader sees that by a gap in `sequence`.
+The log is bounded. The oldest events are dropped first, which a reader sees as a gap in `sequence`.
 """
 
 from __future__ import annotations
@@ -15,10 +15,9 @@ EVENTS_MAX = 65_536
 
 
 class EventLog:
-    """Events in the order they happened; each is a flat JSON object.
+    """Events in order of occurrence, each a flat JSON object.
 
-    `monotonic_us` is the machine's monotonic clock, comparable between processes of one machine; `wall_ms` is
-    for people.
+    `monotonic_us` is comparable between processes on one host. `wall_ms` is for display.
     """
 
     def __init__(self, clock: Clock, *, events_max: int = EVENTS_MAX) -> None:
@@ -39,6 +38,6 @@ class EventLog:
         )
 
     def since(self, sequence: int, limit: int | None = None) -> list[dict[str, Any]]:
-        """Events after `sequence`, oldest first, at most `limit`."""
+        """Return at most `limit` events after `sequence`, oldest first."""
         oldest = self._sequence - len(self._events)
         return list(islice(self._events, max(0, sequence - oldest), None))[:limit]

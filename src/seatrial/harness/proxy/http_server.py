@@ -1,8 +1,7 @@
-"""A small HTTP/1.1 server on asyncio: enough for a JSON API, and nothing that costs start-up time.
+"""A minimal HTTP/1.1 server on asyncio, sufficient for a JSON API and fast to start.
 
-Rules: requests of one connection are answered in order; bodies and header blocks are bounded; an idle
-connection is closed. httptools parses, so what reaches the handler is well-formed HTTP.  Knows nothing of
-proxies.
+Responses on a connection are sent in request order, bodies and headers are bounded, and idle connections are closed.
+httptools does the parsing, so the handler only receives well-formed HTTP.
 """
 
 from __future__ import annotations
@@ -24,7 +23,7 @@ IDLE_TIMEOUT_SECONDS = 60.0
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Request:
-    """`target` is the path with its query, still percent-encoded; header names are lower case."""
+    """An HTTP request. `target` is the percent-encoded path with its query. Header names are lowercase."""
 
     method: str
     target: str
@@ -38,7 +37,7 @@ class Response:
     status: int
     body: bytes = b""
     content_type: str = "application/json"
-    headers: tuple[str, ...] = ()  # more of them, each "Name: value"
+    headers: tuple[str, ...] = ()  # extra headers, each "Name: value"
 
     def encoded(self, *, keep_alive: bool, with_body: bool) -> bytes:
         head = [f"HTTP/1.1 {self.status} {HTTPStatus(self.status).phrase}"]
@@ -56,7 +55,7 @@ Handler = Callable[[Request], Awaitable[Response]]
 
 
 class HttpConnection(asyncio.Protocol):
-    """One client of the API."""
+    """One client connection."""
 
     def __init__(self, handler: Handler) -> None:
         self._handler = handler
@@ -68,7 +67,7 @@ class HttpConnection(asyncio.Protocol):
         self._clear()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        # uvloop's transports are asyncio.Transports in all but ancestry.
+        # uvloop's transports implement asyncio.Transport without inheriting from it.
         self._transport = cast(asyncio.Transport, transport)
         self._restart_idle_timer()
 
@@ -84,7 +83,7 @@ class HttpConnection(asyncio.Protocol):
         except httptools.HttpParserUpgrade:
             self._refuse(HTTPStatus.NOT_IMPLEMENTED, "this server does not upgrade connections")
         except httptools.HttpParserError as error:
-            # Our own refusals come back wrapped by the parser.
+            # The parser wraps exceptions that its callbacks raise.
             refusal = error.__context__ if isinstance(error.__context__, _TooLarge) else None
             status = HTTPStatus.REQUEST_ENTITY_TOO_LARGE if refusal else HTTPStatus.BAD_REQUEST
             self._refuse(status, str(refusal or f"malformed HTTP request: {error}"))
@@ -127,7 +126,7 @@ class HttpConnection(asyncio.Protocol):
             try:
                 response = await self._handler(request)
             except Exception as error:
-                # A bug of ours: tell the client, and let the event loop report it with its traceback.
+                # This is a bug. Respond with an error, and let the event loop log the traceback.
                 self._refuse(HTTPStatus.INTERNAL_SERVER_ERROR, f"internal error: {error!r}")
                 raise
             self._reply(request, response)
@@ -171,4 +170,4 @@ class HttpConnection(asyncio.Protocol):
 
 
 class _TooLarge(Exception):
-    """A request over a limit; raised inside the parser's callbacks."""
+    """A request exceeded a limit. This is raised inside the parser's callbacks."""

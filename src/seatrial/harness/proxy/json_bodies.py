@@ -1,7 +1,7 @@
-"""JSON bodies as Toxiproxy reads them, except that nothing in them is passed over.
+"""Reads JSON bodies as Toxiproxy does, except that unknown keys are errors.
 
-Rule: letter case makes no difference in keys (Go's JSON has none), null means "not given", and a key that there is not
-is refused with the nearest one that there is: a fault that was asked for is never silently absent.
+Keys are case-insensitive, as in Go, and null means that a value is not given. An unknown key is rejected with the
+closest valid one, so that a requested fault is never silently omitted.
 """
 
 from __future__ import annotations
@@ -22,9 +22,9 @@ def json_object(body: object) -> dict[str, Any]:
 
 
 def fields_of(body: object, known: Iterable[str], of: str = "") -> dict[str, Any]:
-    """What a JSON object gives, by the names in `known`; of a key that is there twice, the last counts.
+    """Return the fields of a JSON object under the names in `known`. If a key is repeated, the last one counts.
 
-    of: what the object is, for people.  Raises ApiError for what is no object, and for a key that is not known.
+    `of` describes the object in error messages. Raises ApiError for a non-object or an unknown key.
     """
     names = {name.casefold(): name for name in known}
     given = {}
@@ -56,7 +56,7 @@ def read_boolean(fields: Mapping[str, Any], key: str, default: bool) -> bool:
 
 
 def describe(value: object) -> str:
-    """A JSON value's kind, in words."""
+    """Describe the type of a JSON value."""
     if isinstance(value, bool):
         return "a boolean"
     if isinstance(value, int | float):

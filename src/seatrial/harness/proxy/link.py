@@ -1,7 +1,8 @@
-"""One direction of one connection: source -> stages -> sink, with back-pressure from the sink to the source.
+"""One direction of a connection: source -> stages -> sink, with backpressure from the sink to the source.
 
-Rule: without toxics a chunk costs one call from the source's transport to the target's.  The chain is changed
-on the live link, and order survives every change.  Knows nothing of how connections are made or accepted.
+Without toxics, a chunk costs one call from the source's transport to the target's.
+
+Invariant: the chain can change on a live link, and byte order survives every change.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from seatrial.harness.proxy.counters import StreamCounters
 from seatrial.harness.proxy.stages import End, Receiver, Stage, Timers
 from seatrial.harness.proxy.toxic import Toxic
 
-# What is kept for a server that is still being connected to; more stays in the client's TCP window.
+# The buffer limit while connecting to the server. Further data stays in the client's TCP window.
 PENDING_BYTES_MAX = 256 * 1024
 
 
@@ -24,15 +25,15 @@ class Owner(Protocol):
     def reset(self, cause: str) -> None: ...
 
     def link_ended(self, link: Link, how: End) -> None:
-        """The end of the stream has come out of the last stage."""
+        """Handle the end of the stream after it has left the last stage."""
 
     def connect_if_allowed(self) -> None: ...
 
 
 class Link:
-    """Both the host of its stages and the sink behind them.
+    """A link, which is both the host of its stages and the sink after them.
 
-    `source` and `target` are transports; either may be None: not connected yet, or lost.
+    `source` and `target` are transports. Either is None if it is not yet connected or was lost.
     """
 
     def __init__(self, *, owner: Owner, stream: str, counters: StreamCounters, timers: Timers) -> None:
@@ -47,7 +48,7 @@ class Link:
         self.target_lost = False
         self.ended = False
         self.stages: list[Stage] = []
-        # Where the source pushes to: the first stage, or this link itself.
+        # The first receiver: the first stage, or this link itself.
         self.head: Receiver = self
         self._toxics: list[Toxic] = []
         self._pending: list[bytes] = []
@@ -77,7 +78,7 @@ class Link:
         self.head.end(how)
 
     def receive(self, data: bytes) -> None:
-        """The sink: what has passed all stages goes to the target."""
+        """Write data that has passed all stages to the target."""
         if self.target is not None:
             self.counters.bytes_sent += len(data)
             self.target.write(data)
@@ -111,7 +112,7 @@ class Link:
         self.balance()
 
     def balance(self) -> None:
-        """Read the source exactly while there is room for what it sends."""
+        """Pause or resume reading from the source, depending on the available buffer space."""
         room = (
             not self.target_full
             and self._pending_bytes <= PENDING_BYTES_MAX
@@ -126,12 +127,10 @@ class Link:
             self.source.pause_reading()
 
     def sync(self, toxics: Sequence[Toxic], make: Callable[[Toxic], Stage]) -> None:
-        """Make the chain hold one stage for each of `toxics`, in that order; those that stay keep their
-        state.
-        """
+        """Make the chain have one stage per toxic, in order. Stages that remain keep their state."""
         if list(toxics) == self._toxics:
             return
-        # From the sink's end, and past the stages that go too: what one lets go must not be caught by another.
+        # Work from the sink's end and bypass removed stages, so that one does not catch what another releases.
         following: Receiver = self
         for toxic, stage in reversed(list(zip(self._toxics, self.stages, strict=True))):
             stage.next = following
@@ -140,7 +139,7 @@ class Link:
                 continue
             stage.release()
             stage.cancel()
-            if self._cancelled:  # what was let go has ended the connection
+            if self._cancelled:  # the released data ended the connection
                 return
         staying = dict(zip(self._toxics, self.stages, strict=True))
         new = [toxic for toxic in toxics if toxic not in staying]
@@ -162,14 +161,14 @@ class Link:
                 stage.updated()
 
     def holding(self) -> Stage | None:
-        """The stage that keeps new connections from reaching the server, if there is one."""
+        """Return the stage that keeps new connections from reaching the server, if any."""
         return next((stage for stage in self.stages if stage.holds_connects), None)
 
     def kept_bytes(self) -> int:
         return self._pending_bytes + sum(stage.buffered for stage in self.stages)
 
     def cancel(self) -> None:
-        """The connection is over: whatever is still kept is dropped and counted."""
+        """Drop and count all buffered data, because the connection has ended."""
         self._cancelled = True
         self.counters.bytes_dropped += self.kept_bytes()
         for stage in self.stages:
@@ -189,11 +188,11 @@ class Link:
 
     @property
     def is_connected(self) -> bool:
-        """The socket to the server is there."""
+        """Whether the socket to the server is connected."""
         return (self.target if self.stream == "upstream" else self.source) is not None
 
     def _tell_connected(self) -> None:
-        """Before a byte that has waited for the server goes there."""
+        """Run the connect callbacks, before any buffered data is sent to the server."""
         if self._when_connected and self.is_connected:
             waiting, self._when_connected = self._when_connected, []
             for then in waiting:

@@ -1,6 +1,6 @@
 """`GET /metrics`: the counters in Prometheus's text format.
 
-The two names of Toxiproxy's METRICS.md keep their names and labels; the rest is ours.
+The two metrics in Toxiproxy's METRICS.md keep their names and labels. The others are extensions.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ TOXIC_FIELDS = ("connections_affected", "connections_reset", "bytes_held", "byte
 
 
 class _Counters(Collector):
-    """Reads the proxies' counters when Prometheus asks."""
+    """A collector that reads the proxies' counters on each scrape."""
 
     def __init__(self, registry: Registry) -> None:
         self._registry = registry
@@ -47,7 +47,7 @@ class _Counters(Collector):
 
 
 def exposition(registry: Registry, *, runtime: bool) -> tuple[bytes, str]:
-    """(body, content type); `runtime` adds the process's memory, CPU and descriptors."""
+    """Return (body, content type). `runtime` adds the process's memory, CPU and file descriptors."""
     collected = CollectorRegistry()
     collected.register(_Counters(registry))
     if runtime:

@@ -1,9 +1,9 @@
-"""The proxy as a process of its own: options, start, one line on stdout when ready, and an end that is never
-missed.
+"""The proxy process: its options, startup, the ready line on stdout, and shutdown.
 
-Rule: it goes when it is told to (SIGTERM, SIGINT: exit status 0) and when whoever started it is gone
-(`--parent-pid`, `--exit-on-stdin-eof`), whatever killed that.  Options of toxiproxy-server are taken too,
-with one dash or two.
+It accepts the options of toxiproxy-server too, with one or two dashes.
+
+Invariant: it exits with status 0 on SIGTERM or SIGINT. With `--parent-pid` or `--exit-on-stdin-eof`, it also exits when
+its parent does, however that died.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ EXIT_CANNOT_LISTEN = 69
 
 
 class StartError(Exception):
-    """The server could not be started; nothing is left running."""
+    """The server could not start. Nothing is left running."""
 
     definite = True
 
@@ -45,7 +45,7 @@ class StartError(Exception):
 
 
 class _Parser(argparse.ArgumentParser):
-    """Usage errors end with 64, as all of seatrial's commands."""
+    """A parser that exits with status 64 on usage errors, like all of Seatrial's commands."""
 
     def error(self, message: str) -> None:  # type: ignore[override]
         self.print_usage(sys.stderr)
@@ -78,7 +78,7 @@ def parser() -> argparse.ArgumentParser:
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Run until told to stop; returns the exit status."""
+    """Run until stopped and return the exit status."""
     options = parser().parse_args(arguments)
     with asyncio.Runner(loop_factory=loop_factory(options.event_loop)) as runner:
         try:
@@ -91,7 +91,7 @@ def main(arguments: Sequence[str]) -> int:
 
 
 def loop_factory(wanted: str) -> Callable[[], asyncio.AbstractEventLoop] | None:
-    """uvloop's where it is installed (less CPU for small messages), unless asyncio's own is asked for."""
+    """Return uvloop's factory if it is installed and asyncio's is not requested. It uses less CPU on small messages."""
     if wanted == "asyncio":
         return None
     try:
@@ -103,7 +103,7 @@ def loop_factory(wanted: str) -> Callable[[], asyncio.AbstractEventLoop] | None:
 
 
 async def serve(options: argparse.Namespace) -> int:
-    """Start everything, say so on stdout in one line of JSON, and wait for the end.  Raises StartError."""
+    """Start the server, print one JSON line to stdout, and wait until stopped. Raises StartError."""
     stopped = asyncio.Event()
     loop = asyncio.get_running_loop()
     for number in (signal.SIGTERM, signal.SIGINT):
@@ -130,7 +130,7 @@ async def serve(options: argparse.Namespace) -> int:
     registry.close()
     for descriptor in watched:
         loop.remove_reader(descriptor)
-    # One turn of the loop, so that aborted sockets are closed before the loop is.
+    # Run one loop iteration, so that aborted sockets are closed before the loop is.
     await asyncio.sleep(0)
     return 0
 
@@ -146,7 +146,7 @@ def api_address(options: argparse.Namespace) -> str:
 
 
 async def populate(registry: Registry, path: Path) -> None:
-    """Create the proxies of a Toxiproxy configuration file.  Raises StartError that names the file."""
+    """Create the proxies of a Toxiproxy configuration file. Raises StartError that names the file."""
     try:
         body = json.loads(text_of(path.read_bytes()))
     except (OSError, ValueError, RecursionError) as error:
@@ -158,13 +158,13 @@ async def populate(registry: Registry, path: Path) -> None:
 
 
 def watch_parent(options: argparse.Namespace, stopped: asyncio.Event) -> list[int]:
-    """Set `stopped` when the parent ends.  Returns the descriptors that are watched."""
+    """Set `stopped` when the parent exits, and return the watched descriptors."""
     loop = asyncio.get_running_loop()
     watched = []
     if options.parent_pid is not None:
         try:
-            # A pidfd becomes readable when its process ends.  Unlike PR_SET_PDEATHSIG it does not fire when
-            # merely the thread that spawned us does.
+            # A pidfd becomes readable when its process exits. Unlike PR_SET_PDEATHSIG, it does not fire when only the
+            # spawning thread exits.
             descriptor = open_pidfd(options.parent_pid)
         except ProcessLookupError:
             raise StartError(f"--parent-pid {options.parent_pid} is not running", EXIT_USAGE) from None
@@ -186,7 +186,7 @@ def watch_parent(options: argparse.Namespace, stopped: asyncio.Event) -> list[in
 
 
 def raise_descriptor_limit() -> None:
-    """Two sockets a connection: take all the descriptors we may have."""
+    """Raise the descriptor limit to its maximum, because each connection needs two sockets."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if soft != hard:
         resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))

@@ -25,14 +25,12 @@ from seatrial.harness.proxy.traffic_log import Segments
 ACCEPTS_PER_TURN = 64
 ACCEPT_PAUSE_SECONDS = 0.1
 UPSTREAM_POLL_SECONDS = 0.05
-# Evidence of this many toxic names is kept for each proxy; the oldest that are gone make room.
+# The number of toxic names whose counters each proxy keeps. The oldest removed toxics are evicted first.
 TOXIC_NAMES_MAX = 1024
 
 
 class Proxy:
-    """`listen` is the text it was given until it listens, and the real address (port 0 filled in) from then
-    on.
-    """
+    """One proxy. `listen` is the requested address until it listens, and the actual address after that."""
 
     def __init__(
         self,
@@ -74,7 +72,7 @@ class Proxy:
         }
 
     def start(self, address: Address) -> None:
-        """Listen on the resolved `address`.  Raises ApiError; the proxy is then not enabled."""
+        """Listen on the resolved `address`. Raises ApiError, in which case the proxy is not enabled."""
         assert self._listener is None, f"{self.name} listens already"
         self._listener = listen(address)
         self.listen = str(bound_address(self._listener))
@@ -133,12 +131,12 @@ class Proxy:
             self._listener = None
 
     def set_upstream(self, upstream: str) -> None:
-        """Takes effect for connections made from now on."""
+        """Set the upstream for new connections."""
         self.upstream_address = parse_upstream(upstream)
         self.upstream = upstream
 
     def toxics_in_order(self) -> list[Toxic]:
-        """As Toxiproxy lists them: upstream first, then in the order they were added."""
+        """Return the toxics as Toxiproxy lists them: upstream first, then in the order they were added."""
         return [toxic for stream in STREAMS for toxic in self.toxics if toxic.stream == stream]
 
     def toxic(self, name: str) -> Toxic:
@@ -169,7 +167,7 @@ class Proxy:
         return toxic
 
     def put_toxic(self, wanted: Toxic) -> None:
-        """Have this toxic: add it, or give the one of its name these settings."""
+        """Add the toxic, or update the existing one with its name."""
         there = next((toxic for toxic in self.toxics if toxic.name == wanted.name), None)
         if there is not None and there.as_json() == wanted.as_json():
             return
@@ -188,17 +186,17 @@ class Proxy:
         self._remove(list(self.toxics))
 
     def reset_connections(self, caller: str | None) -> int:
-        """RST the live connections (of one caller, or all); returns how many."""
+        """Reset the live connections of one caller or of all, and return their number."""
         those = [c for c in self._connections.values() if caller is None or c.caller == caller]
         for connection in those:
             connection.reset("reset_connections")
         return len(those)
 
     def identify_again(self, holders: Mapping[str, str]) -> int:
-        """Look for the caller of each live connection once more; returns how many have another one now.
+        """Look up the caller of each live connection again, and return how many changed.
 
-        The map of callers may have been late (a node connects before the harness has told its process id), and a child
-        of one caller may have become a caller of its own.  holders: what `Callers.holders` gave, once for all proxies.
+        A node can connect before the harness registers its process ID, and a caller's child can become a caller itself.
+        `holders` is the result of `Callers.holders`, computed once for all proxies.
         """
         changed = 0
         for connection in list(self._connections.values()):
@@ -254,8 +252,7 @@ class Proxy:
             except (BlockingIOError, InterruptedError, ConnectionAbortedError):
                 return
             except OSError as error:
-                # Out of descriptors or memory: the kernel keeps the connection queued; try again soon, do not
-                # spin.
+                # Out of descriptors or memory. The kernel keeps the connection queued, so retry after a pause.
                 assert error.errno in (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM), error
                 self.events.add("accept_failed", proxy=self.name, reason=error.strerror)
                 self._accept_off()

@@ -1,7 +1,7 @@
-"""All proxies of one server, and the operations of the API on them.
+"""All proxies of one server, and the API's operations on them.
 
-Rule: the semantics of Toxiproxy's proxy_collection.go.  Everything is checked before anything is changed, as
-far as that can be known without asking the operating system for a port.
+The semantics are those of Toxiproxy's proxy_collection.go. A request is validated before anything is changed, as far as
+that is possible without binding a port.
 """
 
 from __future__ import annotations
@@ -28,13 +28,13 @@ from seatrial.harness.proxy.toxic import Toxic, toxic_from_json
 from seatrial.harness.proxy.traffic_log import Segments
 
 T = TypeVar("T")
-# `counters` is in our answers only: whoever sends one back means nothing by it.
+# `counters` only appears in responses. It is ignored if a client sends it back.
 FIELDS = ("name", "listen", "upstream", "enabled", "toxics", "counters")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Wanted:
-    """A proxy that is asked for; `enabled`: None where it was not said."""
+    """A requested proxy. `enabled` is None if it was not given."""
 
     name: str
     listen: str
@@ -63,17 +63,17 @@ class Registry:
         if wanted.name in self.proxies:
             raise proxy_already_exists()
         proxy = await self._made(wanted)
-        if wanted.name in self.proxies:  # created by another request while the name was being looked up
+        if wanted.name in self.proxies:  # another request created it during name resolution
             proxy.stop()
             raise proxy_already_exists()
         self._add(proxy, wanted.toxics)
         return proxy
 
     async def update(self, name: str, body: object) -> Proxy:
-        """Change `listen`, `upstream`, `enabled`.
+        """Change `listen`, `upstream` or `enabled`.
 
-        Clients send back the whole proxy as they last saw it, so toxics that it has or had stay as they are now, and
-        only those that are new to it are added.
+        Clients send back the whole proxy as they last saw it. Toxics that it has or had are therefore left unchanged,
+        and only new ones are added.
         """
         proxy = self.get(name)
         fields = fields_of(body, FIELDS)
@@ -95,11 +95,10 @@ class Registry:
         return proxy
 
     async def populate(self, body: object) -> tuple[list[Proxy], ApiError | None]:
-        """Create or replace a list of proxies; the first failure ends it and is returned with what was
-        done.
+        """Create or replace a list of proxies. Stop at the first error and return it with the completed ones.
 
-        One that is there already, with this address and upstream, stays with its connections and toxics; the
-        toxics that are listed for it are added to those, or get these settings.
+        An existing proxy with the same address and upstream keeps its connections and toxics. The toxics listed for it
+        are added or updated.
         """
         if not isinstance(body, list):
             return [], bad_request_body(f"a JSON list of proxies is needed here, not {describe(body)}")
@@ -127,14 +126,14 @@ class Registry:
         self.events.add("proxy_deleted", proxy=name, counters=proxy.counters.as_json())
 
     async def reset(self) -> None:
-        """Enable every proxy, remove every toxic."""
+        """Enable every proxy and remove every toxic."""
         for proxy in list(self.proxies.values()):
             if not proxy.enabled:
                 await self._start(proxy)
             proxy.remove_all_toxics()
 
     def set_callers(self, body: object) -> int:
-        """Replace the map of callers; returns how many live connections have another caller by it."""
+        """Replace the map of callers, and return the number of live connections whose caller changed."""
         pids: dict[str, list[int]] = {}
         for name, given in json_object(body).items():
             those = given if isinstance(given, list) else [given]
@@ -154,7 +153,7 @@ class Registry:
         self.callers.close()
 
     async def _made(self, wanted: Wanted) -> Proxy:
-        """The proxy, listening unless it is to be disabled; nobody finds it by its name yet."""
+        """Create a proxy and start it unless it is disabled. It is not yet registered."""
         proxy = Proxy(
             name=wanted.name,
             listen_text=wanted.listen,
@@ -169,7 +168,7 @@ class Registry:
         return proxy
 
     def _add(self, proxy: Proxy, toxics: list[Toxic]) -> None:
-        """Without a turn of the event loop since it listens: its first connection meets the toxics."""
+        """Register a proxy. Call it in the loop iteration that started it, so its first connection has the toxics."""
         self.proxies[proxy.name] = proxy
         self.events.add("proxy_created", proxy=proxy.name, listen=proxy.listen, upstream=proxy.upstream)
         for toxic in toxics:
@@ -195,7 +194,7 @@ class Registry:
 
 
 def each_of(bodies: list[object], read: Callable[[object], T], placed: str) -> list[T]:
-    """Every element read.  Raises ApiError; `placed` puts the number of the wrong one to the message."""
+    """Read every element. Raises ApiError, with the element's number added by the format string `placed`."""
     done: list[T] = []
     for number, body in enumerate(bodies, 1):
         try:
@@ -206,7 +205,7 @@ def each_of(bodies: list[object], read: Callable[[object], T], placed: str) -> l
 
 
 def read_proxy(body: object) -> Wanted:
-    """A proxy as the API takes it, with its toxics.  Raises ApiError."""
+    """Parse a proxy with its toxics. Raises ApiError."""
     fields = fields_of(body, FIELDS)
     name, upstream = read_string(fields, "name"), read_string(fields, "upstream")
     if not name:
@@ -224,7 +223,7 @@ def read_proxy(body: object) -> Wanted:
 
 
 def read_toxics(fields: Mapping[str, Any]) -> list[Toxic]:
-    """What stands in a proxy's `toxics`.  Raises ApiError."""
+    """Parse a proxy's `toxics` field. Raises ApiError."""
     given = fields.get("toxics", [])
     if not isinstance(given, list):
         raise bad_request_body(f"toxics must be a list of objects, not {describe(given)}")

@@ -1,9 +1,10 @@
-"""Stages: what a toxic is made of on one direction of one connection.
+"""Stages, which implement a toxic on one direction of one connection.
 
-A link is a chain `source -> stage -> ... -> sink`; bytes and the end of the stream are pushed along it.
-Rule: a stage keeps order and, unless dropping is its purpose, loses nothing; what it still keeps when its
-toxic is removed goes on at once.  Time comes from `Timers` (the event loop, or a virtual clock in tests),
-randomness from its own `Rng`. Knows nothing of sockets, HTTP or other connections.
+A link is a chain `source -> stage -> ... -> sink`, along which bytes and the end of the stream are pushed. A stage gets
+its time from `Timers`, which is the event loop or a virtual clock in tests, and has its own `Rng`.
+
+Invariant: a stage preserves order and loses nothing, unless dropping is its purpose. When its toxic is removed, it
+forwards its buffered data at once.
 """
 
 from __future__ import annotations
@@ -17,18 +18,17 @@ from typing import Any, Protocol
 from seatrial.env import Rng
 from seatrial.harness.proxy.counters import ToxicCounters
 
-# Event loops round timers to a millisecond: what is due within half of one is due now, or the loop would
-# spin.
+# Event loops round timers to a millisecond. Anything due within half of one counts as due, or the loop would spin.
 TIMER_SLACK_SECONDS = 0.0005
 BUFFERED_BYTES_MAX = 4 * 1024 * 1024
 
 
 class End(Enum):
-    """How a stream ends; it travels along the chain behind the stream's last byte."""
+    """The way a stream ends. It travels along the chain after the stream's last byte."""
 
-    FIN = auto()  # the source sends no more; the other direction goes on
-    RST = auto()  # the source was reset, so will be the other side
-    CLOSE = auto()  # a toxic closes the connection, both directions
+    FIN = auto()  # the source stops sending; the other direction continues
+    RST = auto()  # the source was reset, and the other side will be too
+    CLOSE = auto()  # a toxic closes both directions
 
 
 class Timer(Protocol):
@@ -44,7 +44,7 @@ class Timers(Protocol):
 
 
 class Receiver(Protocol):
-    """What bytes are pushed into: the next stage, or the sink."""
+    """A receiver of bytes: the next stage or the sink."""
 
     def receive(self, data: bytes) -> None: ...
 
@@ -52,7 +52,7 @@ class Receiver(Protocol):
 
 
 class Host(Protocol):
-    """The link that a stage stands in."""
+    """The link that contains a stage."""
 
     @property
     def timers(self) -> Timers: ...
@@ -61,20 +61,20 @@ class Host(Protocol):
     def stream(self) -> str: ...
 
     def balance(self) -> None:
-        """Stop or go on reading the source: what the stages keep has changed."""
+        """Pause or resume reading from the source after the stages' buffers have changed."""
 
     def reset_connection(self, cause: str) -> None: ...
 
     @property
     def is_connected(self) -> bool:
-        """The server has accepted the connection."""
+        """Whether the server has accepted the connection."""
 
     def when_connected(self, then: Callable[[], None]) -> None:
-        """Call it now, or as soon as `is_connected` is true."""
+        """Call `then` now, or as soon as `is_connected` is true."""
 
 
 class Settings(Protocol):
-    """The toxic that a stage belongs to, shared by all its stages; its attributes may change at any time."""
+    """The toxic that a stage belongs to. All its stages share it, and its attributes can change at any time."""
 
     @property
     def name(self) -> str: ...
@@ -87,11 +87,11 @@ class Settings(Protocol):
 
 
 class Stage:
-    """Passes everything on: the `noop` toxic, and the base of the others."""
+    """A stage that forwards everything. It is the `noop` toxic and the base class of the others."""
 
-    # With more than this kept, the source is not read any further: its own TCP window then fills up.
+    # Above this many buffered bytes, reading from the source pauses and its TCP window fills.
     buffered_max = BUFFERED_BYTES_MAX
-    # True where a connection accepted now should not reach the server yet.
+    # Whether new connections are kept from reaching the server.
     holds_connects = False
 
     def __init__(self, toxic: Settings, host: Host, rng: Rng) -> None:
@@ -106,7 +106,7 @@ class Stage:
         self.counters.connections_matched += 1
 
     def start(self) -> None:
-        """It stands in its chain now, `next` is set."""
+        """Start the stage after it was linked into its chain and `next` is set."""
 
     def receive(self, data: bytes) -> None:
         self.counters.bytes_seen += len(data)
@@ -116,27 +116,27 @@ class Stage:
         self.next.end(how)
 
     def updated(self) -> None:
-        """The toxic's attributes have changed; what is kept follows the new ones."""
+        """Apply the toxic's new attributes to the buffered data."""
 
     def release(self) -> None:
-        """The toxic no longer acts on this link: pass on what is kept.  `cancel` follows."""
+        """Forward the buffered data, because the toxic no longer applies. `cancel` follows."""
 
     def cancel(self) -> None:
-        """Never act again: stop timers, forget what is kept."""
+        """Stop all timers and discard the buffered data."""
 
     def bite(self) -> None:
-        """It has just done something to this connection."""
+        """Record that the toxic affected this connection."""
         if not self._bitten:
             self._bitten = True
             self.counters.connections_affected += 1
 
     def milliseconds(self, attribute: str) -> float:
-        """The attribute in seconds; a negative one is none."""
+        """Return a millisecond attribute in seconds, with negative values as 0."""
         return max(0.0, self.toxic.attributes[attribute] / 1000)
 
 
 class _Nowhere:
-    """The end of a chain that is not linked yet."""
+    """The placeholder receiver of a stage that is not yet linked."""
 
     def receive(self, data: bytes) -> None:
         raise AssertionError(f"{len(data)} bytes pushed into an unlinked stage")
@@ -149,7 +149,7 @@ _NOWHERE = _Nowhere()
 
 
 class Item:
-    """A piece of the stream that is kept; `data` is None for its end, and `how` means something only then."""
+    """A buffered piece of the stream. For the stream's end, `data` is None and `how` applies."""
 
     __slots__ = ("arrived", "data", "draw", "due", "how")
 
@@ -166,13 +166,12 @@ class Item:
 
 
 class QueueStage(Stage):
-    """A delay line: pieces enter as they come and leave, in order, each at its own time.
+    """A delay line. Pieces leave in order, each at the time that the subclass's `due` returns.
 
-    Subclasses say when (`due`); any number of pieces is under way at once, so a delay does not limit
-    throughput.
+    Any number of pieces can be in flight, so a delay does not limit throughput.
     """
 
-    # Whether a piece that is due at once may overtake the event loop's next turn.
+    # Whether a piece that is already due is forwarded without waiting for the next loop iteration.
     passes_directly = True
     counter = "bytes_delayed"
 
@@ -180,17 +179,15 @@ class QueueStage(Stage):
         super().__init__(toxic, host, rng)
         self._items: deque[Item] = deque()
         self._timer: Timer | None = None
-        # When the piece before the queue's first left: what `due` gets as `previous`.
+        # When the last piece left. `due` receives it as `previous` for the first queued piece.
         self._left = -math.inf
 
     def due(self, item: Item, previous: float) -> float:
-        """When `item` leaves; `previous` is when the piece before it does (or did).  Earlier than now means
-        now.
-        """
+        """Return when `item` leaves. `previous` is when the piece before it leaves. A past time means now."""
         raise NotImplementedError
 
     def pieces(self, data: bytes) -> Iterable[bytes]:
-        """`data` cut as this toxic cuts it."""
+        """Split `data` into the pieces that this toxic schedules."""
         return (data,)
 
     def receive(self, data: bytes) -> None:

@@ -1,8 +1,7 @@
-"""Toxics: the catalogue of types, one toxic's settings, and reading both from JSON.
+"""The catalog of toxic types, the settings of one toxic, and their JSON parsing.
 
-Rule: JSON shapes and defaults are Toxiproxy's; `caller` and the types marked ours are additions that its
-clients never see unless they use them.  Where Toxiproxy passes over an attribute that it does not know, and
-answers as if the fault were there, this refuses it.
+JSON shapes and defaults are Toxiproxy's. `caller` and the types marked `ours` are extensions, which Toxiproxy clients
+see only if they use them. An unknown attribute is rejected, whereas Toxiproxy ignores it and reports success.
 """
 
 from __future__ import annotations
@@ -22,7 +21,7 @@ FIELDS = ("name", "type", "stream", "toxicity", "attributes", "caller")
 
 
 class ToxicType(NamedTuple):
-    """How a toxic acts, and its attributes with their defaults (an integer default admits integers only)."""
+    """A toxic's stage class and its attribute defaults. An integer default allows only integers."""
 
     stage: type[Stage]
     defaults: Mapping[str, int | float]
@@ -47,9 +46,7 @@ TYPES: Mapping[str, ToxicType] = {
 
 
 class Toxic:
-    """One toxic of one proxy.  `ordinal` counts the proxy's toxics, so that a toxic added again rolls
-    anew.
-    """
+    """One toxic of one proxy. `ordinal` numbers the proxy's toxics, so a re-added one gets new random choices."""
 
     def __init__(
         self,
@@ -73,12 +70,10 @@ class Toxic:
         self.counters = ToxicCounters()
 
     def acts_on(self, *, rng: Rng, connection: int, caller: str | None) -> bool:
-        """Whether this connection gets it: decided by the proxy's seed, so an update of the toxicity never
-        re-rolls.
-        """
+        """Return whether the toxic applies to this connection. The draw is seeded, so updating toxicity keeps it."""
         if self.caller is not None and self.caller != caller:
             return False
-        # The draw costs some microseconds; the usual toxicity of 1 needs none.
+        # The draw costs a few microseconds, and the usual toxicity of 1 does not need it.
         return self.toxicity >= 1 or self._rng(rng, connection).child("toxicity").random() < self.toxicity
 
     def stage(self, *, rng: Rng, connection: int, host: Host) -> Stage:
@@ -88,10 +83,10 @@ class Toxic:
         return rng.child(f"{self.name}/{self.ordinal}/{connection}")
 
     def update(self, body: object) -> bool:
-        """Take over `attributes` and `toxicity` from a JSON object; `name`, `type`, `stream` and `caller`, which
-        clients send along, stay as they are.
+        """Update `attributes` and `toxicity` from a JSON object, and return whether an attribute changed.
 
-        Returns whether an attribute changed.  Raises ApiError, with nothing changed.
+        `name`, `type`, `stream` and `caller`, which clients also send, are ignored. Raises ApiError and changes nothing
+        if the body is invalid.
         """
         fields = toxic_fields(self.type_name, body)
         before = self.attributes
@@ -114,12 +109,12 @@ class Toxic:
 
 
 def toxic_from_json(body: object) -> Toxic:
-    """Read a toxic as `POST /proxies/{proxy}/toxics` takes it.  Raises ApiError that says what is wrong."""
+    """Parse the body of `POST /proxies/{proxy}/toxics`. Raises ApiError that says what is wrong."""
     given = next((value for key, value in json_object(body).items() if key.casefold() == "type"), None)
     if isinstance(given, str) and given not in TYPES:
         raise invalid_toxic_type(given, TYPES)
     if not isinstance(given, str):
-        read_string(fields_of(body, FIELDS), "type")  # it is of another kind, misspelt, or missing
+        read_string(fields_of(body, FIELDS), "type")  # reports a wrong type or a misspelled key
         raise invalid_toxic_type("", TYPES)
     type_name, fields = given, toxic_fields(given, body)
     stream = read_string(fields, "stream", "downstream").lower()
@@ -139,7 +134,7 @@ def toxic_from_json(body: object) -> Toxic:
 
 
 def toxic_fields(type_name: str, body: object) -> dict[str, Any]:
-    """A toxic's JSON object, in which an attribute may also stand beside `attributes`."""
+    """Return the fields of a toxic's JSON object. Attributes may also appear next to `attributes`."""
     return fields_of(body, (*FIELDS, *TYPES[type_name].defaults), f"a {type_name} toxic")
 
 
@@ -155,7 +150,7 @@ def read_toxicity(fields: Mapping[str, Any], default: float) -> float:
 def read_attributes(
     type_name: str, fields: Mapping[str, Any], current: Mapping[str, int | float]
 ) -> dict[str, int | float]:
-    """`current` with the attributes that a toxic's fields give put over it."""
+    """Return `current` updated with the attributes in a toxic's fields."""
     attributes, defaults = dict(current), TYPES[type_name].defaults
     given = {key: value for key, value in fields.items() if key in defaults}
     given |= fields_of(fields.get("attributes"), defaults, f"attributes of {type_name}")

@@ -1,7 +1,7 @@
-"""Toxics that keep bytes for a while and lose none.
+"""Toxics that delay bytes without losing any. Times are in milliseconds unless noted otherwise.
 
-Toxiproxy's: latency, bandwidth, slow_close, slicer.  Ours: hold (a cut that TCP survives), clog (hold, then a
-burst), stall (what packet loss looks like above TCP).  Times are milliseconds unless said otherwise.
+latency, bandwidth, slow_close and slicer are Toxiproxy's. The extensions are hold (a cut that TCP survives), clog (a
+hold followed by a burst) and stall (packet loss as seen above TCP).
 """
 
 from __future__ import annotations
@@ -13,9 +13,9 @@ from seatrial.harness.proxy.stages import Item, QueueStage
 
 
 class Latency(QueueStage):
-    """`latency` +/- `jitter`.  Order is kept: a piece with little jitter waits for the one before it."""
+    """A delay of `latency` +/- `jitter`. Order is preserved, so a piece waits for the one before it."""
 
-    # The product of 100 MB/s and 0.6 s: below that, latency must not limit throughput.
+    # 100 MB/s for 0.6 s. Below that bandwidth-delay product, latency must not limit throughput.
     buffered_max = 64 * 1024 * 1024
 
     def due(self, item: Item, previous: float) -> float:
@@ -25,14 +25,12 @@ class Latency(QueueStage):
 
 
 class Bandwidth(QueueStage):
-    """At most `rate` KB (1,000 bytes) a second.  A rate of 0 lets nothing through, as Toxiproxy's does in
-    effect.
-    """
+    """A limit of `rate` KB (1,000 bytes) per second. A rate of 0 blocks everything, as in Toxiproxy."""
 
     buffered_max = 64 * 1024
 
     def pieces(self, data: bytes) -> Iterator[bytes]:
-        """Pieces of a tenth of a second: at a low rate bytes trickle rather than come in one lump."""
+        """Yield pieces of a tenth of a second each, so that bytes trickle at a low rate."""
         size = max(1, int(self.toxic.attributes["rate"] * 100))
         if size == 1 or len(data) <= size:
             yield data
@@ -48,17 +46,17 @@ class Bandwidth(QueueStage):
 
 
 class SlowClose(QueueStage):
-    """The end of the stream comes `delay` later; bytes are not delayed."""
+    """A delay of the end of the stream by `delay`. Bytes are not delayed."""
 
     def due(self, item: Item, previous: float) -> float:
         return item.arrived + self.milliseconds("delay") if item.data is None else previous
 
 
 class Slicer(QueueStage):
-    """Cuts what comes into pieces of `average_size` +/- `size_variation` bytes, `delay` microseconds apart.
+    """A stage that splits data into pieces of `average_size` +/- `size_variation` bytes, `delay` µs apart.
 
-    Each piece gets a turn of the event loop of its own, so that pieces do not meet again in one write.  With
-    an average size of 0 (where Toxiproxy recurses without end) nothing is cut.
+    Each piece gets its own loop iteration, so that pieces are not merged into one write. An average size of 0, which
+    makes Toxiproxy recurse forever, splits nothing.
     """
 
     passes_directly = False
@@ -79,10 +77,9 @@ class Slicer(QueueStage):
 
 
 class Hold(QueueStage):
-    """A cut: keeps all bytes and the end, delivers them in order when it is removed, as TCP does when a cut
-    heals.
+    """A cut that holds all bytes and the end, and delivers them in order when removed, as TCP does after a partition.
 
-    Connections are still accepted; with a hold on their upstream stream they reach the server only after it.
+    Connections are still accepted. With a hold on the upstream stream, they reach the server only after it ends.
     """
 
     counter = "bytes_held"
@@ -93,9 +90,9 @@ class Hold(QueueStage):
 
 
 class Clog(QueueStage):
-    """Keeps everything for `duration`, then lets it go in one burst; again every `interval` (0: only once).
+    """A stage that holds everything for `duration` and then releases it in a burst, every `interval` (0 for once).
 
-    Counted from when the toxic met the connection.
+    Times count from when the toxic was applied to the connection.
     """
 
     counter = "bytes_held"
@@ -108,10 +105,9 @@ class Clog(QueueStage):
 
 
 class Stall(QueueStage):
-    """What a lost packet does above TCP: with `probability` for each 1,448-byte segment the stream stops for
-    `duration`.
+    """Packet loss as seen above TCP: each 1,448-byte segment stalls the stream for `duration` with `probability`.
 
-    Bytes behind it wait, none are lost.  200 ms is Linux's smallest retransmission time-out.
+    Later bytes wait, and none are lost. 200 ms is Linux's minimum retransmission timeout.
     """
 
     SEGMENT_BYTES = 1448

@@ -1,6 +1,6 @@
-"""Toxics that end connections, lose bytes or change them.
+"""Toxics that end connections, drop bytes or change them.
 
-Toxiproxy's: timeout, reset_peer, limit_data.  Ours: corrupt, half_open.
+timeout, reset_peer and limit_data are Toxiproxy's. corrupt and half_open are extensions.
 """
 
 from __future__ import annotations
@@ -13,10 +13,9 @@ from seatrial.harness.proxy.toxics_delay import Hold
 
 
 class Timeout(Stage):
-    """Drops all bytes; closes the connection after `timeout` ms (0: never), and when it is removed.
+    """A stage that drops all bytes and closes the connection after `timeout` ms (0 for never) or when removed.
 
-    The time counts from when the toxic met the connection; in Toxiproxy every chunk that arrives starts it
-    again.
+    The time counts from when the toxic was applied to the connection. In Toxiproxy, every arriving chunk restarts it.
     """
 
     def __init__(self, toxic: Settings, host: Host, rng: Rng) -> None:
@@ -43,8 +42,7 @@ class Timeout(Stage):
         self.start()
 
     def release(self) -> None:
-        # Bytes were dropped: going on behind the gap would be corruption, so the connection must end (as in
-        # Toxiproxy).
+        # Bytes were dropped, so continuing would corrupt the stream. Close the connection, as Toxiproxy does.
         self._close()
 
     def cancel(self) -> None:
@@ -54,16 +52,15 @@ class Timeout(Stage):
 
 
 class ResetPeer(Hold):
-    """Sends both ends an RST `timeout` ms after the toxic met the connection, idle or not; until then keeps
-    all bytes.
+    """A stage that holds all bytes and resets both ends `timeout` ms after it was applied, even if they are idle.
 
-    The server accepts a new connection first.  On the upstream stream, where no byte can slip through meanwhile,
-    it is then reset with the client's first byte, or when the client stays silent; else at once.  Toxiproxy leaves
-    silent connections alone, and sends a FIN on those that are older than the toxic; this does neither.
+    The server accepts a new connection first. On the upstream stream, where no byte can get through meanwhile, the
+    reset then comes with the client's first byte or after a short silence. On the downstream stream it comes at once.
+    Unlike this, Toxiproxy leaves idle connections alone and sends a FIN on connections that predate the toxic.
     """
 
     holds_connects = False
-    SILENT_SECONDS = 0.1  # in which a client's connect() has returned
+    SILENT_SECONDS = 0.1  # long enough for the client's connect() to return
 
     def __init__(self, toxic: Settings, host: Host, rng: Rng) -> None:
         super().__init__(toxic, host, rng)
@@ -78,7 +75,7 @@ class ResetPeer(Hold):
         self._deadline = self.host.timers.call_at(deadline, self.host.when_connected, self._meet)
 
     def _meet(self) -> None:
-        if self._deadline is None:  # removed, or given more time, while the server was being connected to
+        if self._deadline is None:  # removed or extended while connecting to the server
             return
         self._is_due = True
         if self.buffered or self.host.timers.time() >= self._spared_until:
@@ -112,9 +109,7 @@ class ResetPeer(Hold):
 
 
 class LimitData(Stage):
-    """Lets `bytes` bytes through, then closes the connection.  What has passed is remembered across
-    updates.
-    """
+    """A stage that passes `bytes` bytes and then closes the connection. The count survives updates."""
 
     def __init__(self, toxic: Settings, host: Host, rng: Rng) -> None:
         super().__init__(toxic, host, rng)
@@ -144,10 +139,9 @@ class LimitData(Stage):
 
 
 class Corrupt(Stage):
-    """Flips one bit in every `bytes` bytes, at a random place in each; 0 flips none.  Lengths never change.
+    """A stage that flips one random bit in every `bytes` bytes, or none if that is 0. Lengths never change.
 
-    The places depend on the seed and on the position in the stream alone, not on how the bytes were cut into
-    reads.
+    The positions depend only on the seed and the stream offset, not on how the bytes were split into reads.
     """
 
     def __init__(self, toxic: Settings, host: Host, rng: Rng) -> None:
@@ -182,9 +176,9 @@ class Corrupt(Stage):
 
 
 class HalfOpen(Stage):
-    """Swallows the end of the stream, FIN or RST: the other side goes on believing in a peer that is gone.
+    """A stage that holds back a FIN or RST, so that the other side does not notice that its peer is gone.
 
-    Bytes sent towards the lost peer vanish.  The end is delivered when the toxic is removed.
+    Bytes sent to the lost peer are dropped. The end is delivered when the toxic is removed.
     """
 
     def __init__(self, toxic: Settings, host: Host, rng: Rng) -> None:

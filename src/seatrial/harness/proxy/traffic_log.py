@@ -1,6 +1,6 @@
-"""When pieces of a stream came to a proxy, and when they went on: a diagram of messages between nodes is made of it.
+"""Logs when pieces of a stream reached a proxy and when they left, for diagrams of messages between nodes.
 
-Rule: bounded, as the event log is; only the proxies that somebody named are followed, and the others pay nothing.
+The log is bounded. Only the proxies that were requested are logged, and the others have no overhead.
 """
 
 from __future__ import annotations
@@ -14,13 +14,16 @@ from seatrial.env import Clock
 from seatrial.harness.proxy.link import Link
 
 SEGMENTS_MAX = 50_000
-MERGED_US = 2_000  # pieces of one stream that come and go within so long are one
+MERGED_US = 2_000  # pieces of one stream within this interval are merged
 
 Passed = Callable[[int, int | None, int], None]  # came_us, went_us, bytes
 
 
 class Segments:
-    """Those of one server: [proxy, stream, caller, came_us, went_us (None: never), bytes]; monotonic microseconds."""
+    """One server's log of [proxy, stream, caller, came_us, went_us, bytes].
+
+    Times are monotonic microseconds. `went_us` is None for data that was never delivered.
+    """
 
     def __init__(self, clock: Clock, *, segments_max: int = SEGMENTS_MAX) -> None:
         self.followed: Collection[str] = frozenset()
@@ -39,13 +42,13 @@ class Segments:
         self._segments.append(segment)
 
     def since(self, sequence: int) -> tuple[int, list[list[Any]]]:
-        """The number of the last, and all after that number."""
+        """Return the last sequence number and all segments after `sequence`."""
         oldest = self._sequence - len(self._segments)
         return self._sequence, list(islice(self._segments, max(0, sequence - oldest), None))
 
 
 class FollowedLink(Link):
-    """A link that tells of each piece once it has gone on, or never will."""
+    """A link that reports each piece when it is delivered or dropped."""
 
     def __init__(self, *, passed: Passed, now_us: Callable[[], int], **named: Any) -> None:
         super().__init__(**named)
@@ -53,7 +56,7 @@ class FollowedLink(Link):
         self._now_us = now_us
         self._came = 0  # bytes
         self._went = 0
-        self._under_way: deque[tuple[int, int, int]] = deque()  # bytes that came until its end, when, and its own
+        self._under_way: deque[tuple[int, int, int]] = deque()  # (end offset, arrival time, size)
 
     def from_source(self, data: bytes) -> None:
         self._came += len(data)
