@@ -1,9 +1,10 @@
-"""What a case may ask for: so much damage that the protocol claims to survive it, and no more.  PURE.
+"""Limits the faults of a case to what the protocol claims to survive.
 
-Rule: within the budget a violation is always a bug.  A fixed majority of the first members, the sturdy ones, keep good
-copies and stay members while anything else is damaged; clocks stay within what leases allow; timeouts are longer
-than the network and the disks are slow, so that a healed cluster must elect and catch up.
-Knows nothing of how a case is drawn or run.
+A fixed majority of the initial members keep intact data and stay members while anything else is damaged. Clock drift
+stays within what leases allow. Timeouts exceed the network and disk delays, so a healed cluster must elect a leader and
+catch up.
+
+Invariant: within the budget, a violation is always a bug.
 """
 
 from __future__ import annotations
@@ -17,9 +18,9 @@ from seatrial.sim.case import Case, Fault
 from seatrial.sim.faults import KINDS
 
 LEASE_DRIFT_PPM: Final = RaftConfig(node_id=1).lease_drift_ppm  # type: ignore[arg-type]
-# An election asks for a vote and for its answer, and for a sync on each side; it may be unlucky once.
+# A timeout covers this many round trips with syncs, so that an election can be unlucky once.
 ROUNDS_IN_A_TIMEOUT: Final = 3
-CATCH_UP_FACTOR: Final = 4  # a healed node must be sent entries so many times as fast as clients make them
+CATCH_UP_FACTOR: Final = 4  # a healed node must receive entries this many times faster than clients create them
 ENTRY_OVERHEAD_BYTES: Final = 64
 BASE_LOSS_MAX: Final = 0.25
 TAIL_MAX: Final = 0.2
@@ -27,7 +28,7 @@ LEAVING: Final = frozenset({"remove", "replace", "joint-explicit"})
 
 
 def malformed(case: Case) -> str | None:
-    """What in the case means nothing at its level, for cases that people write; None if all is well."""
+    """Return what is invalid in a handwritten case at its level, or None."""
     if not 1 <= case.nodes <= 9 or not 0 <= case.spares <= 4:
         return f"nodes = {case.nodes}, spares = {case.spares}: a case has 1 to 9 nodes and up to 4 spares"
     if case.duration_us <= 0:
@@ -63,7 +64,7 @@ def _malformed_fault(case: Case, fault: Fault) -> str | None:
 
 
 def over_budget(case: Case) -> str | None:
-    """Why a violation under this case would not surely be a bug; None if it would."""
+    """Return why a violation in this case might not be a bug, or None if it would be one."""
     return _lies(case) or _damage(case) or _leases(case) or _timing(case) or _base_network(case)
 
 
@@ -83,7 +84,7 @@ def _damage(case: Case) -> str | None:
         if fault.kind == "membership" and fault.mode in LEAVING and fault.nodes[0] <= case.nodes:
             leavers.add(fault.nodes[0])
     if not damaged:
-        return None  # who leaves loses nothing: the protocol alone decides who may
+        return None  # removal loses no data, and the protocol decides which are allowed
     if max(damaged) > case.nodes:
         return f"spare {max(damaged)} loses durable data: only first members may"
     minority = (case.nodes - 1) // 2
@@ -106,7 +107,7 @@ def _leases(case: Case) -> str | None:
 
 
 def round_us(case: Case) -> int:
-    """How long a request, its sync and its answer may take on the links and disks as they are without faults."""
+    """Return the maximum time for a request, its syncs and its response without faults."""
     return 2 * case.network.delay_us[1] + 2 * case.disk.sync_us[1]
 
 
@@ -133,6 +134,6 @@ def _base_network(case: Case) -> str | None:
 
 
 def replication(case: Case) -> int:
-    """Of topics: all nodes where disks are damaged, for a minority of the nodes could be a majority of three."""
+    """Return the replication factor. With disk damage it is all nodes, as a minority could be a majority of three."""
     damaging = any(KINDS[fault.kind].damaging for fault in case.faults)
     return case.nodes if damaging else min(3, case.nodes)

@@ -1,8 +1,7 @@
-"""A cluster in the simulator, as faults, waits and status polls see one: they cannot tell it from processes.
+"""A simulated cluster with the same interface for faults, waits and status polls as a cluster of processes.
 
-Rule: its coroutines run on the harness's own simulated host; what a node is asked to do, it does as its own code.
-A node that ends by itself is started again by its supervisor, and is told of as an unexpected exit all the same.
-Knows nothing of workloads, plans and verdicts.
+Its coroutines run on the harness's simulated host, and work that a node is asked to do runs on that node. A node that
+exits by itself is restarted by its supervisor and is still reported as an unexpected exit.
 """
 
 from __future__ import annotations
@@ -35,15 +34,15 @@ from seatrial.inputs.cancellation import to_the_end
 
 T = TypeVar("T")
 START_TIMEOUT_S = 20.0
-STOP_DEADLINE_S = 4.0  # as `seatrial serve` gives itself
+STOP_DEADLINE_S = 4.0  # the same as in `seatrial serve`
 POLL_S = 0.005
 ANSWER_S = 2.0
 LOG_LINES = 20
-HTTP_ANSWER_S = 120.0  # who asks has a limit of its own
+HTTP_ANSWER_S = 120.0  # callers set their own timeouts
 
 
 class SimulatedCluster(Cluster):
-    """The nodes of `hosts`; all are down at first."""
+    """The cluster of the nodes in `hosts`. All are initially down."""
 
     answers_at_once = True
 
@@ -61,7 +60,7 @@ class SimulatedCluster(Cluster):
 
     @property
     def clock(self) -> Clock:
-        """The harness's, which runs as the world does."""
+        """The harness's clock, which follows the world's time."""
         return self._hosts.harness.clock
 
     async def sent_messages(self) -> list[Message]:
@@ -69,7 +68,7 @@ class SimulatedCluster(Cluster):
         return [message for segment in segments if (message := message_of(*segment)) is not None]
 
     def _follow(self) -> None:
-        """Note what the nodes send to each other, by the harness's clock."""
+        """Record the traffic between nodes on the harness's clock."""
         names = {f"{host_name(a)}>{host_name(b)}": f"{a}-{b}" for a, b in self.all_links()}
         world, ahead_us = self._hosts.world, self.clock.now_us() - self._hosts.world.now_us
 
@@ -87,7 +86,7 @@ class SimulatedCluster(Cluster):
 
     @property
     def unexpected_exits(self) -> list[NodeExited]:  # type: ignore[override]
-        """What ended by itself, oldest first."""
+        """The nodes that exited by themselves, oldest first."""
         ended = [
             (time_us, node, error) for node, server in self._hosts.servers.items() for time_us, error in server.exits
         ]
@@ -102,14 +101,14 @@ class SimulatedCluster(Cluster):
     def _log(self, node: int) -> str:
         return "\n".join(self._server(node).last_log(LOG_LINES))
 
-    # -- who is there
+    # -- node state
 
     def node_state(self, node: int) -> NodeState:
         host = self._server(node).host
         state: Literal["running", "paused", "down"] = "paused" if host.is_paused else "running"
         if not host.is_up:
             state = "down"
-        # A process id that is as new with each start as an operating system's.
+        # Like a real process ID, this changes with each start.
         return NodeState(node=node, state=state, pid=host.incarnation * 100 + node, incarnation=host.incarnation)
 
     def process_state(self, node: int) -> str:
@@ -128,7 +127,7 @@ class SimulatedCluster(Cluster):
         return self.node_state(node).describe()
 
     def add_node(self, node: int) -> dict[str, str]:
-        """A node of this new number, down, on an empty disk, that will wait to be made a member; its addresses."""
+        """Add a stopped node with an empty disk that will wait to be made a member, and return its addresses."""
         if node in self._hosts.servers:
             raise ClusterError(f"there is a node {node} already; the cluster has {list(self.nodes)}")
         server = self._hosts.add_server(node)
@@ -137,7 +136,7 @@ class SimulatedCluster(Cluster):
         self._exits[node] = 0
         return server.addresses()
 
-    # -- lives and deaths
+    # -- process lifecycle
 
     async def start(self, node: int, timeout: float | None = None) -> None:
         server = self._server(node)
@@ -153,7 +152,7 @@ class SimulatedCluster(Cluster):
             node,
         )
         if len(server.exits) > exits:
-            server.hold()  # as a process that ended: nobody starts it again but by name
+            server.hold()  # like an exited process, it stays down until started explicitly
             error = server.exits[exits][1]
             raise NodeExited(f"node {node}", error.status, f"{error}\n{self._log(node)}")
 
@@ -171,7 +170,7 @@ class SimulatedCluster(Cluster):
                 assert server.node is not None
                 await asyncio.wait_for(server.node.stop(), STOP_DEADLINE_S)
             except TimeoutError:
-                pass  # as the process does: it ends all the same
+                pass  # the real process also exits at the deadline
             finally:
                 stopped.append(True)
 
@@ -190,7 +189,7 @@ class SimulatedCluster(Cluster):
 
     def _ended(self, node: int, exit_status: int) -> ExitReport:
         server, state = self._running_server(node), self.node_state(node)
-        server.hold()  # until it is started again by name
+        server.hold()  # until it is started explicitly
         server.crash(power=False)
         return ExitReport(node=node, pid=state.pid, incarnation=state.incarnation, exit_status=exit_status)
 
@@ -214,7 +213,7 @@ class SimulatedCluster(Cluster):
                 raise DeadlineExceeded(what, timeout, {node: f"{self._seen(node)}\n{self._log(node)}"})
             await asyncio.sleep(POLL_S)
 
-    # -- what the nodes say and do
+    # -- status and calls
 
     async def _ask(self, node: int, *, digest: bool) -> tuple[NodeStatus, ...]:
         server = self._server(node)
@@ -224,7 +223,7 @@ class SimulatedCluster(Cluster):
         return tuple(status_of(node, group, incarnation) for group in server.node.groups_info())
 
     async def _as_node(self, node: int, function: Callable[[Any], T]) -> T:
-        """Have the node run a function as its own code.  Raises ClusterError when it cannot or does not."""
+        """Run a function on the node. Raises ClusterError if the node is down, the call fails or it times out."""
         answered: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
 
         def done(result: object) -> None:
@@ -246,7 +245,7 @@ class SimulatedCluster(Cluster):
     async def filtered(self, nodes: Sequence[int], requests: Sequence[Mapping[str, Any]]) -> AsyncIterator[FilterFault]:
         fault = FilterFault()
         bodies = [msgspec.json.encode(request) for request in requests]
-        attached: list[tuple[int, Any, int]] = []  # of every life that a node has meanwhile
+        attached: list[tuple[int, Any, int]] = []  # for every incarnation during the fault
 
         def attach(number: int, node: Any) -> None:
             for body in bodies:
@@ -266,7 +265,7 @@ class SimulatedCluster(Cluster):
 
     async def _detach(self, attached: Sequence[tuple[int, Any, int]], fault: FilterFault) -> None:
         for number, node, filter_number in attached:
-            if self._server(number).node is not node:  # of a life that is over: its counters are still to be read
+            if self._server(number).node is not node:  # an earlier incarnation, whose counters are still readable
                 fault.count(number, _counters(node, filter_number))
                 continue
             try:

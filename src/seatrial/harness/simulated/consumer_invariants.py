@@ -1,7 +1,7 @@
-"""What holds of groups of the consumer protocol after each entry that a replica applies, whatever members did.
+"""Invariants of consumer protocol groups, checked after each entry that a replica applies.
 
-partition-of-two-members    a partition is assigned to one member, or has to be given up by it, and by nobody else
-group-epoch-went-back       neither a member nor its group comes to an epoch, or a generation, before the last one
+partition-of-two-members    a partition is assigned to, or being revoked from, at most one member
+group-epoch-went-back       the epoch or generation of a member or a group never decreases
 """
 
 from __future__ import annotations
@@ -12,18 +12,18 @@ from seatrial.server.state.groups import GroupsMachine, StoredGroup
 
 
 class ConsumerPromises:
-    """Of one replica, for as long as its machine lives."""
+    """The invariant checker for one incarnation of one replica."""
 
     def __init__(self) -> None:
-        self._epochs: dict[tuple[str, str], int] = {}  # by group and member; "": of the group
+        self._epochs: dict[tuple[str, str], int] = {}  # by (group, member); "" is the group itself
 
     def broken(self, machine: GroupsMachine) -> Iterator[tuple[str, str]]:
-        """The name of each promise that does not hold, and what shows it."""
+        """Yield the name and a description of each violated invariant."""
         for group_id, group in machine.groups.items():
             yield from self._shared(group_id, group)
             yield from self._back(group_id, group)
         for key in [key for key in self._epochs if key[0] not in machine.groups]:
-            del self._epochs[key]  # a group that was deleted begins anew
+            del self._epochs[key]  # a deleted group starts over
 
     def _shared(self, group_id: str, group: StoredGroup) -> Iterator[tuple[str, str]]:
         owners: dict[tuple[bytes, int], str] = {}

@@ -1,8 +1,9 @@
-"""What each node has told others of its own disk: votes, entries and snapshots that every later life must know.
+"""Tracks the votes, entries and snapshots that each node has acknowledged and must still have after a restart.
 
-Rule: a promise counts from the moment its message leaves; only the last of each kind is kept, because a later one of
-the same node stands for those before it.  Sources: Raft figure 2 (persistent state), §5.3, §7.
-Knows nothing of how a disk was damaged: who asks leaves those out.
+An acknowledgement counts from the moment its message is sent. Only the last of each kind is kept, because it supersedes
+the node's earlier ones. The caller must exclude nodes whose disks were deliberately damaged.
+
+Sources: Raft figure 2 (persistent state), §5.3, §7.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ Place = tuple[int, GroupId]  # node, group
 
 
 class Recovered(Protocol):
-    """As much of a replica's storage as promises are about."""
+    """The part of a replica's storage that the invariants concern."""
 
     @property
     def hard_state(self) -> Any: ...
@@ -34,15 +35,15 @@ class Recovered(Protocol):
 
 
 class Promises:
-    """Of all nodes of a run."""
+    """The acknowledgements of all nodes in a run."""
 
     def __init__(self) -> None:
         self._votes: dict[Place, tuple[int, int]] = {}  # (term, candidate)
-        self._acknowledged: dict[Place, tuple[int, int]] = {}  # (term, index): all up to there, in that term
+        self._acknowledged: dict[Place, tuple[int, int]] = {}  # (term, highest index acknowledged in it)
         self._snapshot_bytes: dict[tuple[int, GroupId, int], int] = {}  # by sender, group and last index
 
     def leave(self, node_id: int, group: GroupId, messages: Sequence[Message]) -> None:
-        """These leave the node."""
+        """Record the messages that a node sends."""
         for message in messages:
             if isinstance(message, AppendEntriesResponse):
                 if message.success:
@@ -64,12 +65,12 @@ class Promises:
         self._acknowledged[place] = max(self._acknowledged.get(place, (0, 0)), (term, index))
 
     def forget(self, node_id: int, group: GroupId) -> None:
-        """The node gives the replica up: one that comes back is another."""
+        """Forget a deleted replica. A replica that is created again starts from scratch."""
         self._votes.pop((node_id, group), None)
         self._acknowledged.pop((node_id, group), None)
 
     def broken(self, node_id: int, group: GroupId, storage: Recovered) -> str | None:
-        """What the node said of its disk, and what is on it, where that differs."""
+        """Describe how the recovered storage contradicts what the node acknowledged, or return None."""
         state = storage.hard_state
         term, candidate = self._votes.get((node_id, group), (0, 0))
         if term and (state.term < term or (state.term == term and state.voted_for != candidate)):
@@ -78,7 +79,7 @@ class Promises:
                 f"{state.voted_for or 'nobody'} in term {state.term}"
             )
         term, index = self._acknowledged.get((node_id, group), (0, 0))
-        # A leader of a later term may have replaced what was not committed; that of the same term never does.
+        # A leader of a later term may have replaced uncommitted entries. A leader of the same term never does.
         if state.term < term or (state.term == term and storage.last_index < index):
             return (
                 f"acknowledged everything up to {index} in term {term}, and after a restart it has entries up to "

@@ -1,7 +1,6 @@
-"""The simulated machines of a trial: nodes with the server as shipped, and one host for the harness and its clients.
+"""The simulated hosts of a trial: nodes that run the production server, and one for the harness and its clients.
 
-Rule: a node's settings are those that `seatrial serve` would be given, read by the server's own table of options.
-Knows nothing of faults, workloads and verdicts.
+A node's settings are those of `seatrial serve`, parsed by the server's own option table.
 """
 
 from __future__ import annotations
@@ -23,16 +22,16 @@ from seatrial.sim.trace import Trace
 from seatrial.sim.world import World
 
 T = TypeVar("T")
-EVENTS_A_SECOND_MAX: Final = 400_000  # of virtual time: more is a storm
-SECONDS_BESIDE_FAULTS: Final = 300  # set-up, waiting for consensus, final reads
+EVENTS_A_SECOND_MAX: Final = 400_000  # per virtual second; more is an event storm
+SECONDS_BESIDE_FAULTS: Final = 300  # for setup, waiting for consensus and final reads
 
 
 class TrialServer(ServerHost):
-    """A node with the options of a trial.  serving: it is started, and answers."""
+    """A node with a trial's options. `serving` is true once it has started and handles requests."""
 
     def __init__(self, network: SimNetwork, case: Case, node_id: int, observer: Observer, options: Mapping[str, Any]):
         self.serving = False
-        self.peers: dict[NodeId, str] = {}  # of a node that comes later: those whose connections it accepts at first
+        self.peers: dict[NodeId, str] = {}  # for a node added later: the peers that it initially accepts
         self._options = dict(options)
         super().__init__(network, case, node_id, observer)
 
@@ -49,12 +48,12 @@ class TrialServer(ServerHost):
         self.serving = self.node is not None and self.host.is_up
 
     def call(self, function: Callable[[Node], T], done: Callable[[T | Exception], None]) -> bool:
-        """Run a function on the node, as its own code, and hand on what comes of it; False where it does not run."""
+        """Run a function on the node and pass its result or exception to `done`. Return False if it is down."""
 
         def run(node: Node) -> None:
             try:
                 result: T | Exception = function(node)
-            except Exception as error:  # handed to who asked
+            except Exception as error:  # passed to the caller
                 result = error
             done(result)
 
@@ -62,7 +61,7 @@ class TrialServer(ServerHost):
 
 
 class TrialHosts:
-    """The machines of one trial.  servers: by node id; none is started.  harness: where everything else runs."""
+    """The hosts of one trial. `servers` holds the stopped nodes by ID, and everything else runs on `harness`."""
 
     def __init__(self, *, seed: int, nodes: int, duration_s: float, options: Mapping[str, str]) -> None:
         values = read_options(options)
@@ -84,8 +83,7 @@ class TrialHosts:
         self.harness = self.network.add_host("harness")
 
     def add_server(self, node: int) -> TrialServer:
-        """Another machine, not started; one of those that the cluster begins with up to its size, else one that waits
-        to be made a member."""
+        """Add a stopped host. It is a founder if its ID is within the cluster size, and otherwise waits to be added."""
         assert node not in self.servers, f"there is a node {node} already"
         server = TrialServer(self.network, self._case, node, self.observer, self._options)
         if node > self._case.nodes:
@@ -97,7 +95,7 @@ class TrialHosts:
         return self.network.link(host_name(source), host_name(target))
 
     def reset(self, source: int, target: int) -> None:
-        """Break the connections between two nodes, whoever dialled them."""
+        """Reset the connections between two nodes, whichever side opened them."""
         self.network.reset(host_name(source), host_name(target))
         self.network.reset(host_name(target), host_name(source))
 
@@ -109,10 +107,10 @@ class TrialHosts:
 
 
 def read_options(options: Mapping[str, str]) -> dict[str, Any]:
-    """What the options of a trial mean to the server, by its settings' names.
+    """Parse a trial's options into the server's settings.
 
     Raises:
-        ValueError: the server has no such option, or cannot have this value for it.
+        ValueError: The server has no such option, or the value is invalid.
     """
     known = {option.attribute: option for option in OPTIONS}
     values: dict[str, Any] = {}
@@ -126,5 +124,5 @@ def read_options(options: Mapping[str, str]) -> dict[str, Any]:
             values[name] = option.read(str(text))
         except ValueError as error:
             raise ValueError(f"option {name}: {error}") from None
-    values.pop("uvloop", None)  # there is one kind of loop in a simulation
+    values.pop("uvloop", None)  # a simulation has only one kind of loop
     return values

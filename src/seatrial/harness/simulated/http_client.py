@@ -1,9 +1,9 @@
-"""A lean HTTP/1.1 client on asyncio streams, parsing with httptools: answers and raises as httpx does, at a tenth of
-its cost, which decides how many virtual seconds a second the full level has.
+"""A minimal HTTP/1.1 client on asyncio streams and httptools, with httpx's responses and exceptions.
 
-Rule: an exception says whether a byte of the request can have left (`httpx.ConnectError`, `httpx.ConnectTimeout`: none
-did); connections are kept and used again, and one that failed under a request is dropped, never tried again.
-Knows nothing of what is asked.
+It costs a tenth as much as httpx, which determines the speed of full-level simulations. Connections are reused. One
+that fails during a request is dropped, and the request is not retried.
+
+Invariant: `httpx.ConnectError` and `httpx.ConnectTimeout` mean that no byte of the request was sent.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ READ_BYTES: Final = 64 << 10
 
 
 class Response:
-    """What came back; as much of `httpx.Response` as clients here use."""
+    """The part of `httpx.Response` that the clients use."""
 
     def __init__(self) -> None:
         self.status_code = 0
@@ -47,7 +47,7 @@ class Response:
 
 
 class LeanHttp:
-    """One connection a host and port, opened when it is first needed.  answer_s: how long an answer is waited for."""
+    """A client with one lazily opened connection per host and port. `answer_s` is the response timeout."""
 
     def __init__(self, *, answer_s: float = ANSWER_S) -> None:
         self._answer_s = answer_s
@@ -62,7 +62,10 @@ class LeanHttp:
         content: bytes | None = None,
         headers: Mapping[str, str] | None = None,
     ) -> Response:
-        """Ask once.  Raises httpx's ConnectError, ConnectTimeout, ReadTimeout, ReadError, RemoteProtocolError."""
+        """Send one request.
+
+        Raises httpx's ConnectError, ConnectTimeout, ReadTimeout, ReadError or RemoteProtocolError.
+        """
         parts = urlsplit(url)
         path = parts.path + (f"?{urlencode(params)}" if params else "")
         body = content or b""

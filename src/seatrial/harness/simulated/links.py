@@ -1,12 +1,12 @@
-"""The links of a simulated cluster, with the proxy's words for what is done to them.
+"""Link faults of a simulated cluster, under the names of the proxy's toxics.
 
-    hold        nothing passes; the bytes wait, and arrive when it ends, as TCP delivers them across a healed network
-    timeout     nothing passes; the connections are broken when it ends, and the bytes are lost
-    reset_peer  every connection is broken at once, and each new one
-    latency     everything is late, by a time that is drawn anew again and again where there is jitter
-    bandwidth   so many kilobytes a second
+    hold        blocks the link; the bytes arrive when it ends, as with TCP across a healed partition
+    timeout     blocks the link; the connections are reset when it ends, and the bytes are lost
+    reset_peer  resets every existing and new connection
+    latency     delays everything; with jitter, the delay is chosen again periodically
+    bandwidth   limits the link to a rate in kilobytes per second
 
-Rule: as `cluster.links`: what was done is undone by the same object, and tells afterwards what it touched.
+As in `cluster.links`, the object that applies a fault also removes it and then reports its effect.
 """
 
 from __future__ import annotations
@@ -20,8 +20,8 @@ from seatrial.harness.cluster.connectivity import Cuts, Link
 from seatrial.harness.cluster.links import SEVERING, LinkFault, count
 from seatrial.harness.simulated.hosts import TrialHosts
 
-AGAIN_S = 0.02  # between two draws of a jittery delay, and two looks for new connections to break
-# What the simulated network calls the evidence, and what it is called here.
+AGAIN_S = 0.02  # interval for choosing a new jittered delay and for resetting new connections
+# Maps each fault to the simulated network's name for its evidence and the name that is reported.
 EVIDENCE: Mapping[str, tuple[str, str]] = {
     "hold": ("cut", "segments_held"),
     "timeout": ("cut", "segments_held"),
@@ -32,7 +32,7 @@ EVIDENCE: Mapping[str, tuple[str, str]] = {
 
 
 class SimulatedLinks:
-    """Implements `cluster.LinkControl`."""
+    """The `cluster.LinkControl` of the simulated network."""
 
     has_clients = False
 
@@ -76,7 +76,7 @@ class SimulatedLinks:
     async def _imposed(
         self, kind: str, attributes: Mapping[str, int | float], links: Sequence[Link], rng: Rng
     ) -> AsyncIterator[None]:
-        """Do it, keep doing it where once is not enough, undo it."""
+        """Apply a fault, repeat it periodically if necessary, and remove it on exit."""
         undo: list[Callable[[], None]] = []
 
         def impose(what: str, value: float = 0) -> None:
@@ -108,7 +108,7 @@ class SimulatedLinks:
             delay()
             again = delay_anew if attributes.get("jitter") else None
         else:
-            impose("cut")  # between two looks a new connection may come about, and shall carry nothing
+            impose("cut")  # connections opened between two resets must carry no data
             reset()
             again = reset
         repeating = asyncio.ensure_future(_repeat(again)) if again is not None else None
@@ -118,7 +118,7 @@ class SimulatedLinks:
             if repeating is not None:
                 repeating.cancel()
             if kind in ("timeout", "reset_peer"):
-                reset()  # what was held is lost with the connections
+                reset()  # held data is lost with the connections
             for undone in undo:
                 undone()
 

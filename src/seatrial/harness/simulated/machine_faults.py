@@ -1,4 +1,4 @@
-"""What simulated machines can be made to suffer: each node has a disk, clocks and power of its own."""
+"""Host faults in the simulator, where each node has its own disk, clocks and power."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from seatrial.harness.simulated.hosts import TrialHosts, TrialServer
 
 
 class SimulatedMachines(Machines):
-    """Those of one simulated cluster."""
+    """The hosts of one simulated cluster."""
 
     def __init__(self, hosts: TrialHosts) -> None:
         self._hosts = hosts
@@ -100,7 +100,7 @@ class SimulatedMachines(Machines):
         for node in nodes:
             server = self._server(node)
             lost -= server.disk.counts["unsynced-lost"]
-            server.hold()  # until it is started by name
+            server.hold()  # until it is started explicitly
             server.crash(power=True)
             lost += server.disk.counts["unsynced-lost"]
         return lost

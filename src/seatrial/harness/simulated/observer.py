@@ -1,11 +1,11 @@
-"""Looks into the nodes while they run: what every replica applied, who led when, what nobody caught.
+"""Inspects running nodes for applied entries, leaders and unhandled exceptions.
 
-Rule: it changes nothing that a node does, except that a case's settings which the server's options do not offer (of
-Raft, of the table of producers) are put in here.  The first violation of each promise is kept.
-Checked at every step: one leader a term (Raft §5.2), a new leader holds all that was applied (§5.4), the same entry at
-the same index on every replica (§5.4.3), entries applied without a gap, votes known again after a restart (figure 2).
-The statuses that it samples are judged by the checkers when the run is over.
-Knows nothing of clients and of faults.
+It checks at every step that each term has one leader (Raft §5.2), a new leader has every applied entry (§5.4), all
+replicas apply the same entry at each index (§5.4.3), entries are applied without gaps, and votes survive a restart
+(figure 2). It keeps the first violation of each invariant. The checkers examine its status samples after the run.
+
+Invariant: it does not change a node's behavior, except to inject the case's settings for Raft and the producer table
+that the server's options do not offer.
 """
 
 from __future__ import annotations
@@ -34,12 +34,12 @@ from seatrial.server.state.partition_log import PartitionLog
 from seatrial.sim.case import Case, Violation
 from seatrial.sim.world import World
 
-ANOTHER_REPLICA: Final = 1_000  # added to a node's id for each replica of a group that it deleted before
-DAMAGE_STATUSES: Final = frozenset({11, 13})  # how a process exits that will not serve what it found on its disk
+ANOTHER_REPLICA: Final = 1_000  # added to a node's ID for each earlier replica of the group that it deleted
+DAMAGE_STATUSES: Final = frozenset({11, 13})  # exit statuses of a node that rejects its disk contents
 
 
 class ObservedMachine:
-    """A state machine whose every applied entry is shown to the observer first."""
+    """A state machine wrapper that shows each entry to the observer before applying it."""
 
     __slots__ = ("_applied", "_machine", "_show", "_skip", "snapshot_parts")
 
@@ -75,9 +75,9 @@ class ObservedMachine:
 
 
 class Applied:
-    """What was applied at each index of one group, by whomever first; and the furthest index, for leaders' logs.
+    """The entry that was first applied at each index of one group, and the last such entry.
 
-    starts: where the log of a partition started then.
+    `starts` holds a partition's log start offset after each index.
     """
 
     __slots__ = ("entries", "last", "starts")
@@ -89,12 +89,15 @@ class Applied:
 
 
 class Observer:
-    """Collects violations and samples of one run.
+    """The collector of one run's violations and samples.
 
-    damaged: nodes whose disks were damaged on purpose, which may refuse to serve; unreadable: those on which a read
-    was made to fail, which may until it reads again; exits: how nodes ended by themselves.  tell: given a line of the
-    trace for each change of role.  remark: given one for each message, where somebody reads them.  stops_at_first: halt
-    the world when a promise was broken.
+    Attributes:
+        damaged: The nodes whose disks were deliberately damaged, which may refuse to serve.
+        unreadable: The nodes with an injected read failure, which may refuse to serve until reads work again.
+        exits: The times at which nodes exited by themselves, with the node and the reason.
+        tell: Receives a trace line for each role change.
+        remark: If set, receives a trace line for each message.
+        stops_at_first: Whether to halt the world at the first violation.
     """
 
     def __init__(self, world: World, case: Case) -> None:
@@ -117,22 +120,22 @@ class Observer:
         self.elections = 0
 
     def report(self, name: str, message: str, **detail: Any) -> None:
-        """A promise was broken; the first time it was is kept."""
+        """Record a violation, unless this invariant was already violated."""
         if self.stops_at_first:
             self._world.halt()
         if name not in self.violations:
             detail["logs"] = self.logs()
             self.violations[name] = Violation(name=name, message=message, at_us=self._world.now_us, detail=detail)
 
-    # ---- nodes come and go -----------------------------------------------------------------------------------------
+    # ---- node lifecycle --------------------------------------------------------------------------------------------
 
     def attach(self, node_id: int, node: Node, at_point: Callable[[str], bool]) -> None:
-        """A new life of a node, before it opens its groups; `at_point` is told what named points it comes to."""
+        """Instrument a new incarnation before it opens its groups. `at_point` is called at each named crash point."""
         multiraft, raft = node.multiraft, self._case.raft
         opened, role_changed = multiraft.open, multiraft.role_changed
         multiraft._raft = self._with_settings(multiraft._raft)
         if self._case.load.deletes:
-            node.retaining.free_bytes = 1  # or no disk would ever be freed in so short a time
+            node.retaining.free_bytes = 1  # otherwise no space would be freed in a short run
         multiraft._quiet.groups_min, multiraft._quiet.idle_beats = raft.quiet_groups, raft.quiet_beats
 
         def open_observed(
@@ -172,11 +175,11 @@ class Observer:
         multiraft.role_changed = role_changed_observed  # type: ignore[method-assign]
 
     def _leave(self, node_id: int, group: GroupId, messages: Sequence[Message]) -> None:
-        """Messages leave the node; what they promise it must know of from now on in every later life."""
+        """Record outgoing messages. Every later incarnation must remember what they acknowledge."""
         for message in messages:
             if self.remark is not None:
                 self.remark(f"group {group} {describe_message(message)}")
-            # Two of three promise nothing.
+            # Two thirds of all messages are heartbeats, which acknowledge nothing.
             if type(message) is not Heartbeat and type(message) is not HeartbeatResponse:
                 self._promises.leave(node_id, group, (message,))
 
@@ -208,12 +211,12 @@ class Observer:
         expected: int | None = replica.last_applied + 1
         machine, load = replica.machine, self._case.load
         is_crowded = load.spare_producers > 0 and replica.name.startswith(RAW_TOPIC)
-        new: Entry | None = None  # being applied, and by no replica before
+        new: Entry | None = None  # the entry being applied, if no replica applied it before
 
         def show(entry: Entry) -> None:
             nonlocal expected, new
             new = entry if load.transacts and entry.index not in known.entries else None
-            if is_crowded and isinstance(machine, PartitionLog):  # each time, for a snapshot brings a new table
+            if is_crowded and isinstance(machine, PartitionLog):  # every time, because a snapshot replaces the table
                 machine.producers._limit = load.raw_producers + load.spare_producers
             if expected is not None and entry.index != expected:
                 self.report(
@@ -253,7 +256,7 @@ class Observer:
         return ObservedMachine(machine, show, applied_and_started, skip)
 
     def _started(self, node_id: int, group: str, known: Applied, machine: PartitionLog) -> None:
-        """Where a log starts goes back for nobody, whatever a replica was restored from."""
+        """Check that the log start offset is not lower than on another replica, even after a restore."""
         index, start = machine.applied_index, machine.log_start_offset
         first = known.starts.setdefault(index, start)
         if start < first:
@@ -307,7 +310,7 @@ class Observer:
             )
 
     def exited(self, node_id: int, error: StartError) -> None:
-        """A process ended by itself: after a failed write that is right; for damage, only where there was any."""
+        """Record an exit. It is correct after a failed write, and for damage only if the disk was damaged."""
         self.exits.append((self._world.now_us, node_id, str(error)))
         if error.status == 1:
             self.report("crash", f"node {node_id} ended itself: {error}", trace=_trace(error.__cause__))
@@ -321,25 +324,25 @@ class Observer:
     # ---- statuses --------------------------------------------------------------------------------------------------
 
     def sample(self, nodes: Sequence[tuple[int, Node | None, int]]) -> None:
-        """What each node (with its incarnation) holds of each of its groups now."""
+        """Record the current status of every replica on these (node ID, node, incarnation) triples."""
         time_ns = self._world.now_us * 1000
         for node_id, node, incarnation in nodes:
             if node is None:
                 continue
             for _, replica in sorted(node.multiraft.replicas.items()):
                 if not _is_saving_its_state(replica):
-                    # A replica that was deleted and comes back is another one: it has promised nothing yet.
+                    # A replica that was deleted and created again is a new one, with no earlier state to honor.
                     known_as = node_id + ANOTHER_REPLICA * self._removals[node_id, replica.group]
                     self.samples.append(sample_of(known_as, replica, time_ns, incarnation))
 
 
 def _is_saving_its_state(replica: Replica) -> bool:
-    """A term that is not durable yet was told to nobody, and a crash may take it back."""
+    """Return whether state is being saved. A term that is not yet durable is unpublished and a crash may undo it."""
     return replica.node.has_ready() or any(ready.hard_state is not None for ready in replica.saves)
 
 
 def sample_of(node_id: int, replica: Replica, time_ns: int, incarnation: int) -> StatusSample:
-    """One replica's status, as the checkers want it."""
+    """Return one replica's status in the form that the checkers take."""
     node = replica.node
     return StatusSample(
         time_ns=time_ns,

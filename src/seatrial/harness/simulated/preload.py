@@ -1,9 +1,10 @@
-"""Imports, before any simulated code runs, what the server and the clients would import while they run.
+"""Imports everything that the server and clients would import lazily, before any simulated code runs.
 
-The same for what the server compiles for the versions of Kafka's messages that those clients speak.
-Rule: an import under simulation would open files, and take what a cached or a fresh compilation allocates into the run.
-It happens when this module is imported, and so in the zygote: in each case's own process it would take a tenth of a
-second.  This is about the real process: it is imported for its effect.
+It also compiles the server's codecs for the Kafka message versions that those clients use. An import during a
+simulation would open files, and its allocations would depend on whether the bytecode was cached.
+
+The work happens when this module is imported, and therefore in the zygote. In each case's process it would take a tenth
+of a second.
 """
 
 from __future__ import annotations
@@ -36,18 +37,17 @@ LATE_IMPORTS: Final = (
     "uvicorn.protocols.http.httptools_impl",
     "uvicorn.protocols.utils",
 )
-CONSUMERS_SAY: Final = (0, 1)  # versions of what aiokafka's members of a group tell each other
+CONSUMERS_SAY: Final = (0, 1)  # versions of the consumer protocol metadata that aiokafka uses
 
 
 def _spoken() -> Iterator[tuple[str, int, int]]:
-    """(module, key, version) of every request that the clients may send; which they are is known once they are
-    imported."""
+    """Yield (module, key, version) for every request that the imported clients may send."""
     for request in RequestStruct.__subclasses__():
         yield request.__module__, int(request.API_KEY), int(request.API_VERSION)
 
 
 def _prepare_codecs() -> None:
-    """For each request the newest version that both sides know, which is what they agree upon."""
+    """Compile each request's codec for the newest version that both sides support, which is the one negotiated."""
     newest: dict[tuple[str, int], int] = {}
     for module, key, version in _spoken():
         if key in APIS and APIS[key].serves(version):
@@ -62,10 +62,10 @@ def _prepare_codecs() -> None:
 
 for _name in LATE_IMPORTS:
     importlib.import_module(_name)
-group_handlers(), admin_handlers()  # which import whatever serves requests
+group_handlers(), admin_handlers()  # these import the handlers
 _prepare_codecs()
 
 
 def warm() -> None:
-    """Before a run: whatever is imported only now, all the same, leaves no file."""
+    """Disable bytecode files before a run, in case something is still imported late."""
     sys.dont_write_bytecode = True

@@ -1,9 +1,8 @@
-"""One simulated machine that runs the server as shipped, and the supervisor that starts it again.
+"""One simulated host that runs the production server, and the supervisor that restarts it.
 
-Rule: the node is built by `build_node`, as its process builds it; a fatal error ends the process at that instant, and
-nothing that it would still have said is heard.  The supervisor starts it again a moment later, unless it is held down
-(a crash that lasts).  What the server says in its log is kept, the last lines of it.
-Knows nothing of clients, faults or verdicts.
+The node is built by `build_node`, as in a real process. A fatal error ends the process at that instant, and none of its
+later output is sent. The supervisor restarts it shortly afterwards, unless it is held down. The last lines of the
+server's log are kept.
 """
 
 from __future__ import annotations
@@ -34,12 +33,12 @@ RAFT_PORT: Final = 7101
 KAFKA_PORT: Final = 9092
 HTTP_PORT: Final = 9644
 LOG_LINES_MAX: Final = 200
-RESTART_US: Final = 300_000  # what a supervisor waits before it starts a process again that ended by itself
+RESTART_US: Final = 300_000  # the supervisor's delay before restarting a process that exited
 RESTART_US_MAX: Final = 2_000_000
 
 
-FOR_GOOD: Final = frozenset({16, 17})  # how a process exits that is no member, or whose disk is not the one it had
-NEXT_LIFE: Final = 20  # added to the id of a node that comes back without its disk: a removed id never does
+FOR_GOOD: Final = frozenset({16, 17})  # exit statuses of a node that is not a member or has the wrong disk
+NEXT_LIFE: Final = 20  # added to the ID of a node that returns without its disk, as removed IDs are never reused
 
 
 def host_name(node: int) -> str:
@@ -47,12 +46,15 @@ def host_name(node: int) -> str:
 
 
 class ServerHost:
-    """A machine, its disk and its lives.
+    """A host with its disk and its incarnations.
 
-    slot: which machine it is, from 1; node_id: what its server calls itself, which is the same until its disk was
-    wiped.  join: None for a founder of the cluster, which every node is that is no spare; else as in `ServerConfig`.
-    exits: how each life that ended by itself ended: the time in µs and the reason.  holds: the process stays down while
-    there is any.  born: told of each new life, before it opens its groups.
+    Attributes:
+        slot: The host's number, from 1.
+        node_id: The server's ID, which changes only when its disk is wiped.
+        join: None for a founder, which is every node except the spares. Otherwise as in `ServerConfig`.
+        exits: The time in µs and the error of each incarnation that exited by itself.
+        holds: The process stays down while this is not zero.
+        born: Callbacks for each new incarnation, called before it opens its groups.
     """
 
     def __init__(
@@ -64,7 +66,7 @@ class ServerHost:
         self.wall_offset_us = chance.integer(-case.wall_offset_us, case.wall_offset_us)
         self.slot = self.node_id = node_id
         self.join: tuple[str, ...] | None = None if node_id <= case.nodes else ()
-        self.enabled = node_id <= case.nodes  # a spare is not started before somebody wants it
+        self.enabled = node_id <= case.nodes  # a spare is not started until it is needed
         self.host: SimHost = network.add_host(
             host_name(node_id), drift_ppm=self.drift_ppm, wall_offset_us=self.wall_offset_us
         )
@@ -78,17 +80,17 @@ class ServerHost:
         self._case = case
         self._observer = observer
         self._unsafe = unsafe
-        self._failures = 0  # starts in a row that ended by themselves
+        self._failures = 0  # consecutive starts that ended in an exit
         self._pauses = 0
         self._raft_port = RAFT_PORT
-        self._armed: dict[str, Callable[[], None]] = {}  # by point: told when it is reached, after the crash
+        self._armed: dict[str, Callable[[], None]] = {}  # by point: called after the crash there
         self.disk.on_point = self.at_point
-        self.host.crash(power=False)  # it is switched on by `start`
+        self.host.crash(power=False)  # `start` powers it on
 
-    # ---- lives -----------------------------------------------------------------------------------------------------
+    # ---- incarnations ----------------------------------------------------------------------------------------------
 
     def start(self) -> None:
-        """Switch it on, if nothing holds it down and it is not up."""
+        """Boot the host unless it is up or held down."""
         if self.holds or self.host.is_up or not self.enabled:
             return
         self.host.boot()
@@ -97,7 +99,7 @@ class ServerHost:
         self.host.spawn(self._serve(), name="serve")
 
     def crash(self, *, power: bool) -> bool:
-        """Stop it now; whether it was up.  power: the machine, and what its disk had not synced."""
+        """Crash the node and return whether it was up. With `power`, the host and unsynced data are lost too."""
         was_up = self.host.is_up
         if was_up:
             self.host.crash(power=power)
@@ -107,7 +109,7 @@ class ServerHost:
         return was_up
 
     def hold(self) -> None:
-        """Keep it down, once more, until as many `release`."""
+        """Keep the node down until the matching `release`."""
         self.holds += 1
 
     def release(self) -> None:
@@ -115,7 +117,7 @@ class ServerHost:
         self.start()
 
     def addresses(self) -> dict[str, str]:
-        """Where the node is reached, as its HTTP API names it."""
+        """Return the node's addresses under the names that its HTTP API uses."""
         name = host_name(self.slot)
         return {
             "raft_addr": f"{name}:{self._raft_port}",
@@ -125,22 +127,22 @@ class ServerHost:
         }
 
     def bring_in(self, join: tuple[str, ...]) -> None:
-        """Let a spare begin to join, if it never was: by these URLs, or when somebody else asks."""
+        """Start a spare that was never started. It joins through these URLs, or waits to be added."""
         if not self.enabled:
             self.enabled, self.join = True, join
             self.start()
 
     def lose_disk(self, join: tuple[str, ...]) -> int:
-        """Come back, when it starts, as another node on an empty disk; the id that it had."""
+        """Wipe the disk so that the host restarts as a new node, and return the old ID."""
         self.crash(power=True)
         self.disk.wipe()
         lost, self.node_id = self.node_id, self.node_id + NEXT_LIFE
-        self._raft_port += 1  # the address of the lost one is taken as long as it is a member
+        self._raft_port += 1  # the old address stays taken while the old node is a member
         self.join = join
         return lost
 
     def pause(self) -> bool:
-        """Stand still until as many `resume`; whether it was running."""
+        """Pause the node until the matching `resume`, and return whether it is up."""
         self._pauses += 1
         if self.host.is_up:
             self.host.pause()
@@ -152,20 +154,20 @@ class ServerHost:
             self.host.resume()
 
     def drift_by(self, ppm: int) -> None:
-        """Let the clock run so much faster than it does, or slower."""
+        """Change the clock's drift by `ppm`."""
         self.host.clock.set_drift(self.host.clock.drift_ppm + ppm)
         if self.host.is_up:
             self.host.arm()
 
     def arm(self, point: str, reached: Callable[[], None]) -> None:
-        """Crash (power) the next time that it comes to the named point, and tell."""
+        """Cut the power the next time the node reaches the named point, and then call `reached`."""
         self._armed[point] = reached
 
     def disarm(self, point: str) -> None:
         self._armed.pop(point, None)
 
     def at_point(self, point: str) -> bool:
-        """The node came to a named point; whether it crashed there."""
+        """Handle reaching a named point, and return whether the node crashed there."""
         reached = self._armed.pop(point, None)
         if reached is None:
             return False
@@ -174,7 +176,7 @@ class ServerHost:
         return True
 
     def heal(self) -> None:
-        """Nothing is wrong with the machine any more; what is damaged stays damaged."""
+        """Remove all faults from the host. Damaged data stays damaged."""
         self._armed.clear()
         self._pauses = self.holds = 0
         self.host.resume()
@@ -185,7 +187,7 @@ class ServerHost:
         self.start()
 
     def _exited(self, error: StartError) -> None:
-        """The process ends itself, as `os._exit` does."""
+        """End the process immediately, like `os._exit`."""
         self.exits.append((self.world.now_us, error))
         self._observer.exited(self.node_id, error)
         self._failures += 1
@@ -222,7 +224,7 @@ class ServerHost:
             self._exited(error)
         except LifeEnded:
             return
-        except Exception as error:  # a bug of the server's: told as such
+        except Exception as error:  # reported as a server bug
             self._observer.unhandled(self.node_id, "starting failed", error)
         else:
             self._failures = 0
@@ -249,13 +251,13 @@ class ServerHost:
         )
 
     def _unhandled(self, loop: asyncio.AbstractEventLoop, context: Mapping[str, Any]) -> None:
-        """An exception that nobody in the server caught."""
+        """Report an exception that the server did not handle."""
         error = context.get("exception")
         if isinstance(error, LifeEnded):
             return
         self._observer.unhandled(self.node_id, str(context.get("message")), error)
 
-    # ---- what can be seen of it ------------------------------------------------------------------------------------
+    # ---- inspection ------------------------------------------------------------------------------------------------
 
     @property
     def is_up(self) -> bool:
@@ -266,7 +268,7 @@ class ServerHost:
         return self.is_up and self.node is not None and self.node.is_ready() is None
 
     def ask(self, function: Callable[[Node], None]) -> bool:
-        """Run a function on the node as its own code, now; whether it was up."""
+        """Run a function on the node now, and return whether the node was up."""
         node = self.node
         if node is None or not self.host.is_up:
             return False
@@ -274,7 +276,7 @@ class ServerHost:
         return True
 
     def last_log(self, count: int = 8) -> list[str]:
-        """The last lines, shortened to their event and its fields."""
+        """Return the last log lines without their `node` field."""
         shown = []
         for line in list(self.log)[-count:]:
             fields = json.loads(line)

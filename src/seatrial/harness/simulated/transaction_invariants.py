@@ -1,9 +1,9 @@
-"""What holds between coordinators and those who take part in transactions, whatever producers did.
+"""Invariants between transaction coordinators and participants, whatever the producers do.
 
-marker-without-decision   a partition or a group is told of no end but that which the coordinator's log has committed
-hanging-transaction       nothing is open, in a partition or a group, of a transaction that its coordinator is done with
+marker-without-decision   a partition or group only receives an outcome that the coordinator's log has committed
+hanging-transaction       no partition or group has an open transaction that its coordinator has finished
 
-Rule: it is shown each entry once, after the first replica has applied it.
+The checker sees each entry once, after the first replica has applied it.
 """
 
 from __future__ import annotations
@@ -16,20 +16,20 @@ from seatrial.server.state import groups, transactions
 from seatrial.server.state.partition_log import COMMAND_HEAD, NUMBER, CommandKind, PartitionLog
 from seatrial.server.state.transactions import TransactionState
 
-Key: TypeAlias = tuple[int, int]  # of a transaction: its producer's id, its number
+Key: TypeAlias = tuple[int, int]  # a transaction's producer ID and number
 Broken: TypeAlias = Iterator[tuple[str, str]]
 
 
 class TransactionPromises:
-    """Of all Raft groups of a run."""
+    """The invariant checker for all Raft groups of a run."""
 
     def __init__(self) -> None:
-        self._commits: dict[Key, bool] = {}  # of all that were decided
-        self._coordinated: dict[str, Key] = {}  # by transactional id: open, or being ended
+        self._commits: dict[Key, bool] = {}  # the outcome of every decided transaction
+        self._coordinated: dict[str, Key] = {}  # by transactional ID: open or ending
         self._open: dict[str, list[Key]] = {}  # by Raft group
 
     def broken(self, name: str, machine: object, entry: Entry) -> Broken:
-        """The name of each promise that does not hold after this entry of a Raft group, and what shows it."""
+        """Yield the name and a description of each invariant that is violated after this entry of a Raft group."""
         if entry.kind != COMMAND:
             return
         if isinstance(machine, transactions.TransactionsMachine):
