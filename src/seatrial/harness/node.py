@@ -1,4 +1,4 @@
-"""What a driver, a client or a fault is told of one node of a cluster."""
+"""The description of a node that drivers, clients and faults receive."""
 
 from __future__ import annotations
 
@@ -26,26 +26,31 @@ class Address(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class KafkaLogin:
-    """How Kafka clients come in: whom they trust, what they show, and who they are; nothing of it where anybody may."""
+    """The TLS and SASL settings of Kafka clients. All are empty if the brokers need neither."""
 
-    authority: str = ""  # file with the authority of the nodes' certificates; "": they talk in clear
-    certificate: str = ""  # file with the client's own; "": none is asked for
+    authority: str = ""  # the CA file for the nodes' certificates; "" means no TLS
+    certificate: str = ""  # the client's certificate file; "" if none is required
     key: str = ""
-    mechanism: str = ""  # of SASL; "": nobody logs in
+    mechanism: str = ""  # the SASL mechanism; "" means no login
     user: str = ""
     password: str = field(default="", repr=False)
 
     @property
     def protocol(self) -> str:
-        """By Kafka's names."""
+        """The security protocol under Kafka's name."""
         return ("SASL_" if self.mechanism else "") + ("SSL" if self.authority else "PLAINTEXT")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Node:
-    """One node: its number, where it listens, under which addresses it reaches its peers, itself included.
+    """One node of a cluster.
 
-    `http`, `kafka`, `endpoints`: where clients reach it.  `directory`: what it stores is below it.
+    Attributes:
+        id: The node's number.
+        ports: The addresses on which it listens, by port name.
+        peers: The addresses at which it reaches each node, including itself.
+        directory: The directory in which it stores its data.
+        http, kafka, endpoints: The addresses at which clients reach it.
     """
 
     id: int
@@ -58,14 +63,16 @@ class Node:
     endpoints: Mapping[str, str] = field(default_factory=dict)
 
     def address(self, port: str = "peer") -> Address:
-        """Where it listens on this port, by the name that the driver gives it.  Raises ValueError."""
+        """Return the listen address of a port, by the driver's name for it. Raises ValueError if there is none."""
         if port not in self.ports:
             raise ValueError(f"node {self.id} has no port {port!r}; there are: {', '.join(self.ports) or 'none'}")
         return self.ports[port]
 
     def peer(self, other: int, port: str = "peer") -> Address:
-        """Where this node reaches another one, or tells others that it is, by this port: through a proxy that faults of
-        the network act on.  Raises ValueError."""
+        """Return the address at which this node reaches a node's port, or that it advertises for its own.
+
+        The address leads through a proxy, on which network faults act. Raises ValueError for an unknown node or port.
+        """
         known = {"peer": self.peers, **self.reached}
         if port not in known or other not in known[port]:
             raise ValueError(f"there is no port {port!r} of node {other}; there are: {', '.join(known)}")

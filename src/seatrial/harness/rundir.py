@@ -31,7 +31,7 @@ from seatrial.history import AnyRecord, FaultEvent, History, StatusSample, load_
 
 @dataclass(frozen=True, slots=True)
 class RunDirectory:
-    """Paths inside one run's directory."""
+    """The paths inside one run's directory."""
 
     root: Path
 
@@ -110,12 +110,12 @@ class RunDirectory:
 
 
 class CannotRecord(OSError):
-    """The run directory takes no more; whoever goes on would lose what happens."""
+    """A write to the run directory failed. Continuing would lose records."""
 
 
 @contextmanager
 def writing(path: Path) -> Iterator[None]:
-    """Raises CannotRecord for an OSError, with the file's name, which a failed write does not have."""
+    """Convert an OSError to CannotRecord, adding the file name that a failed write lacks."""
     try:
         yield
     except OSError as error:
@@ -124,10 +124,7 @@ def writing(path: Path) -> Iterator[None]:
 
 @contextmanager
 def client_log_of(run: RunDirectory) -> Iterator[None]:
-    """What is logged by libraries in this process goes to a file; else Python prints it in the middle of our output.
-
-    Raises CannotRecord.
-    """
+    """Send this process's library logs to a file, so that they do not mix with the output. Raises CannotRecord."""
     with writing(run.client_log):
         handler = _Quiet(run.client_log, encoding="utf-8")
     handler.setFormatter(logging.Formatter("%(asctime)s %(levelname)s %(name)s: %(message)s"))
@@ -144,14 +141,14 @@ def client_log_of(run: RunDirectory) -> Iterator[None]:
 
 
 class _Quiet(logging.FileHandler):
-    """Says nothing of a full disk: the records tell that first."""
+    """A log handler that ignores write errors. The record files report a full disk first."""
 
     def handleError(self, record: logging.LogRecord) -> None:  # noqa: N802
         pass
 
 
 def write_whole(path: Path, text: str) -> None:
-    """Write a file that whoever looks finds whole, or not at all, whenever we are ended."""
+    """Write a file atomically, so that it is either complete or absent if the process is killed."""
     new = path.with_name(f"{path.name}.tmp")
     try:
         new.unlink(missing_ok=True)  # it may be a symbolic link to a file elsewhere
@@ -163,15 +160,15 @@ def write_whole(path: Path, text: str) -> None:
 
 
 class RecordWriter:
-    """Appends records to a JSON Lines file, each line whole or not at all, so that an ended run leaves a readable file.
+    """A JSON Lines writer that appends whole lines only, so that an interrupted run leaves a readable file.
 
-    Raises CannotRecord, and from then on for every record.
+    After the first CannotRecord, every further write raises it too.
     """
 
     def __init__(self, path: Path) -> None:
         self._path = path
         self._size = 0
-        self._error: OSError | None = None  # the first one: what comes after it would not follow on what is there
+        self._error: OSError | None = None  # the first error; later records would leave a gap
         with writing(path):
             path.parent.mkdir(parents=True, exist_ok=True)
             self._file = path.open("wb", buffering=0)
