@@ -32,7 +32,7 @@ def main() -> NoReturn:
 
 
 def run_arguments(arguments: list[str]) -> int:
-    """Run one command line and return its exit status.  Raises KeyboardInterrupt."""
+    """Run one command line and return its exit status. Raises KeyboardInterrupt."""
     if not arguments:
         run_arguments(["--help"])
         return USAGE_ERROR

@@ -119,7 +119,7 @@ def fresh_seed() -> int:
 
 
 class File(Protocol):
-    """One open data file.  Every method may raise OSError; none retries."""
+    """One open data file. Every method may raise OSError; none retries."""
 
     def write(self, offset: int, buffers: Sequence[Buffer]) -> None:
         """Write all buffers consecutively, starting at `offset`. A short write is continued until complete."""
@@ -150,7 +150,7 @@ class Worker(Protocol):
         """Queue `job`. `done` is called on the event loop with its result or with the exception that it raised."""
 
     def close(self) -> None:
-        """Wait for the submitted jobs, then stop.  Their `done` callbacks still run on the loop."""
+        """Wait for the submitted jobs, then stop. Their `done` callbacks still run on the loop."""
 
 
 class Files(Protocol):

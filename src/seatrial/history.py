@@ -216,7 +216,7 @@ class History:
 
     @classmethod
     def load(cls, path: Path) -> Self:
-        """Read a JSON Lines file.  Raises MalformedRecord with file and line."""
+        """Read a JSON Lines file. Raises MalformedRecord with file and line."""
         return cls(load_records(path, Op))
 
 

@@ -82,7 +82,7 @@ async def ended(tasks: Iterable[asyncio.Future[Any]]) -> None:
 async def to_the_end(work: Coroutine[Any, Any, T]) -> T:
     """Await `work` to its end even if we are cancelled meanwhile; the cancellation is raised afterwards.
 
-    `work` must have a deadline of its own.  If it fails after we were cancelled, its error is the cancellation's cause.
+    `work` must have a deadline of its own. If it fails after we were cancelled, its error is the cancellation's cause.
     """
     task = asyncio.ensure_future(work)
     cancelled: asyncio.CancelledError | None = None

@@ -1,0 +1,1 @@
+"""The built-in server: a Raft-replicated log with Kafka and HTTP interfaces."""

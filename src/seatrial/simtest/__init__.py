@@ -1,0 +1,1 @@
+"""The simulation tests of the built-in server."""

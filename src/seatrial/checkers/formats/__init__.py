@@ -1,0 +1,1 @@
+"""Reads histories in the formats of Seatrial and other tools."""

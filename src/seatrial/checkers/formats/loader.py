@@ -1,7 +1,7 @@
-"""Histories as people have them: read, put in order of time, and paired.
+"""Loads a stored history: reads its records, orders them by time, and pairs invocations with completions.
 
-`seatrial check` takes the history of a run, and any other: a file with one record for each event of an operation, such
-as a JSON object a line.
+`seatrial check` accepts the history of a run, or any other file with one record per event of an operation, such as one
+JSON object per line.
 
 ```json
 {"type": "invoke", "f": "write", "key": "x", "value": 1, "client": 0, "time_ns": 1000}
@@ -10,40 +10,44 @@ as a JSON object a line.
 
 | field | meaning |
 | --- | --- |
-| `type` | `invoke`: the client sent it. The answer: `ok`, it took effect; `fail`, it did not and never will; `info`, |
-| | as without an answer: it may take effect at any time after it was sent, or never. |
+| `type` | `invoke`: the client sent the request. `ok`: it took effect. `fail`: it did not and never will. |
+| | `info`, like a missing response: it may take effect at any time after it was sent, or never. |
 | `f` | The operation, from the table below. |
-| `client` or `process` | Who asked: a number or a name. What `nemesis` did is passed over. |
-| `time_ns`, `time` or `timestamp` | When, by one clock for all: a number, or a date as in ISO 8601. Optional. |
-| `key` | What it was about: text, a number or a list. Each key is judged alone. Optional: one register needs none. |
+| `client` or `process` | The client, as a number or a name. Events of `nemesis` are ignored. |
+| `time_ns`, `time` or `timestamp` | The time on a clock that clients share: a number or an ISO 8601 date. Optional. |
+| `key` | A string, a number or a list. Each key is checked separately. Optional for a single register. |
 | `value` | See the table below. |
-| `index` | How the verdict calls the event. Optional; gaps are allowed. |
-| `error`, `node` | What a failure said, and the number of the node that answered. Optional. |
+| `index` | The number by which the verdict refers to the event. Optional; gaps are allowed. |
+| `error`, `node` | The error message of a failure, and the number of the node that responded. Optional. |
 
-**Time decides**, and not the order of lines: files of several clients can simply be joined. Equal times are concurrent.
-Without any times, `index` decides where each event has its own, and the order of lines where not.
+**Order.** Events are ordered by time, not by line, so the files of several clients can simply be concatenated. Events
+with equal times are concurrent. Without times, the order follows `index` if each event has a distinct one, and the
+lines otherwise.
 
-**An answer belongs to its client's request.** Where a client has several requests under way, `f`, `key` and `value`
-tell which one. If they cannot, the verdict is UNKNOWN and names the line; so it is for an answer without a request and
-for an operation that the model does not have. A violation on another key is INVALID all the same.
+**Pairing.** A response belongs to its client's request. If a client has several requests in flight, `f`, `key` and
+`value` identify the right one. If they cannot, the verdict is UNKNOWN and names the line. The same applies to a
+response without a request, and to an operation that the model does not have. A violation on another key is still
+INVALID.
 
-**A client that goes on** after a request without an answer gave it up: it may take effect at any time, or never. Not so
-where any client was answered out of turn.
+**Abandoned requests.** A client that continues after a request without a response has abandoned that request, which may
+take effect at any time, or never. This does not apply if any client received responses out of order.
 
-**Files** hold JSON objects, one a line or in an array; EDN, as Jepsen's `history.edn`; or a table whose header has the
-names of the fields, with commas, semicolons or tabs between its cells, where an empty cell is no value. The text may be
-in UTF-8 or UTF-16, and compressed (gzip, bzip2, xz, zstd, zip). If the last line is cut off, the rest is judged, with a
-warning. A damaged line before it is an error. A record that stands there twice, as where exports overlap, counts once.
+**Files** can contain JSON objects, one per line or in an array; EDN, such as Jepsen's `history.edn`; or a table with
+the field names as its header, separated by commas, semicolons or tabs, in which an empty cell has no value. The text
+may be UTF-8 or UTF-16, and may be compressed (gzip, bzip2, xz, zstd, zip). If the last line is truncated, the rest is
+checked, with a warning. Any earlier damaged line is an error. A duplicate record, as from overlapping exports, counts
+once.
 
-**Other tools' runs.** A directory stands for the history in it: a run of Seatrial's, a test of Jepsen's or Maelstrom's,
-or their `store`, of which the latest test is taken. Jepsen's `jepsen.log` and `history.txt` are read too, and so are
-Porcupine's logs: those of etcd with `--model cas-register`, those with get, put and append with `--model string-kv`.
-Maelstrom's `lin-kv` takes the model `kv`, `txn-list-append` takes `list-append`, `txn-rw-register` `rw-register`.
+**Other tools' runs.** You can pass a directory in place of its history: a Seatrial run, a Jepsen or Maelstrom test, or
+their `store`, from which the latest test is used. Jepsen's `jepsen.log` and `history.txt` are also supported, as are
+Porcupine's logs: use `--model cas-register` for those of etcd, and `--model string-kv` for those with get, put and
+append. For Maelstrom, `lin-kv` uses the model `kv`, `txn-list-append` uses `list-append`, and `txn-rw-register` uses
+`rw-register`.
 
-**Values as others write them.** Where no record has a key and each value is `[key, value]`, as in Jepsen's
-`independent` workloads, the keys are taken from there. Where numbers were written and only text was read, the text is
-taken for numbers. What was read as `""`, `"nil"` or `"null"` is no value, unless somebody wrote that. A
-`cas` may have `{"from": 1, "to": 2}` for `[1, 2]`, and `acquire` and `release` of a lock are taken for one from null to
+**Other tools' values.** If no record has a key and each value is `[key, value]`, as in Jepsen's `independent`
+workloads, the keys are taken from the values. If numbers were written and only strings were read, the strings are
+parsed as numbers. A read of `""`, `"nil"` or `"null"` means no value, unless that string was written. A `cas` may use
+`{"from": 1, "to": 2}` instead of `[1, 2]`. The `acquire` and `release` of a lock are treated as a `cas` from null to
 `"held"` and back.
 
 **Transactions** have Jepsen's shape, `:value [[:append 1 2] [:r 1 [1 2]]]`, with any `:f` or none, and `:read` and

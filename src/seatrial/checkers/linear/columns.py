@@ -59,7 +59,7 @@ class Row(NamedTuple):
 class Columns:
     """All operations on one register.
 
-    `values[i]` is the value with id i; `values[INITIAL]` is the initial one.  Columns have equal length, in any order.
+    `values[i]` is the value with id i; `values[INITIAL]` is the initial one. Columns have equal length, in any order.
     """
 
     key: str | None

@@ -1,0 +1,1 @@
+"""Checks transactions for isolation anomalies."""

@@ -1,0 +1,1 @@
+"""The faults, and the plans that schedule them."""

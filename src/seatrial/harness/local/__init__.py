@@ -1,0 +1,1 @@
+"""Runs a cluster as real processes on this host."""

@@ -1,0 +1,1 @@
+"""Runs a cluster of the built-in server in the simulator."""

@@ -1,0 +1,1 @@
+"""The drivers that start and query each system under test."""

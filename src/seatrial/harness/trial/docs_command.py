@@ -34,7 +34,7 @@ def docs_command(page: str | None) -> int:
 
 
 def examples_command(directory: Path) -> int:
-    """Copy the examples into the directory and print their paths.  Returns the exit status."""
+    """Copy the examples into the directory and print their paths. Returns the exit status."""
     root = shipped("examples")
     files = {
         directory / path.relative_to(root): path.read_bytes()

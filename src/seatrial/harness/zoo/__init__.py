@@ -1,0 +1,1 @@
+"""`seatrial zoo`: reproduces known bugs of released systems."""

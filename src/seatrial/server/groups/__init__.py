@@ -1,0 +1,1 @@
+"""The coordination of consumer groups."""

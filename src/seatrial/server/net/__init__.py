@@ -1,0 +1,1 @@
+"""Socket-level networking for the server."""

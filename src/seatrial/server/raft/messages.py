@@ -22,7 +22,7 @@ ENTRY_BYTES_MAX: Final = (64 << 20) - 4096  # limit on an entry's data; proposer
 
 
 class Entry:
-    """One entry of the log.  `data` is opaque to Raft and never changed after it was proposed."""
+    """One entry of the log. `data` is opaque to Raft and never changed after it was proposed."""
 
     __slots__ = ("data", "index", "kind", "term")
 

@@ -1,0 +1,1 @@
+"""Runs a node's Raft groups on top of its storage and transport."""

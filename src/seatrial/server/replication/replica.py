@@ -97,7 +97,7 @@ class ReplicaOptions:
 
 
 class Replica:
-    """One group on this node.  All methods run on the event loop; none blocks."""
+    """One group on this node. All methods run on the event loop; none blocks."""
 
     def __init__(
         self,

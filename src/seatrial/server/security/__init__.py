@@ -1,0 +1,1 @@
+"""TLS, user credentials and related security support for the server."""

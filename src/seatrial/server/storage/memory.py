@@ -122,7 +122,7 @@ class MemoryGroup:
 
 
 class MemoryStorage:
-    """Implements LogStorage.  `defer` runs a callback a little later; by default, on the running event loop."""
+    """Implements LogStorage. `defer` runs a callback a little later; by default, on the running event loop."""
 
     def __init__(self, defer: Defer = _on_running_loop) -> None:
         self._defer = defer

@@ -1,0 +1,1 @@
+"""The Linux-specific mechanisms for injecting faults into processes."""

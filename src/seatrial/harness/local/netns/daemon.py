@@ -60,7 +60,7 @@ def _tried() -> int:
 
 
 class _Network:
-    """All namespaces of one cluster.  Raises OSError."""
+    """All namespaces of one cluster. Raises OSError."""
 
     def __init__(self, parent: int, seed: int) -> None:
         self._user = own_network()

@@ -1,0 +1,1 @@
+"""The workloads that use the Kafka protocol."""

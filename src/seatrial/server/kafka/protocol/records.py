@@ -29,7 +29,7 @@ MAGIC_AT: Final = 16
 MAGIC: Final = 2
 _COVERED: Final = struct.Struct(">hiqqqhii")  # the part of the header that the CRC covers
 # attributes, time and offset delta; length and version of the key, 0 abort or 1 commit; length and version of the
-# value, the coordinator's epoch; no headers.  Lengths are varints of one byte
+# value, the coordinator's epoch; no headers. Lengths are varints of one byte
 _MARKER: Final = struct.Struct(">bbbbhhbhib")
 
 COMPRESSION_MASK: Final = 0x07
