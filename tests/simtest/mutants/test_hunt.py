@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import subprocess
 import sys
+import warnings
 from pathlib import Path
 
 import pytest
@@ -28,10 +29,14 @@ def hunting_process(*arguments: str) -> dict[str, object]:
 
 
 @pytest.mark.slow
+@pytest.mark.timeout(1200)
 @BY_NAME
 def test_a_mutant_is_found_on_its_recorded_case(path: Path) -> None:
-    result = hunting_process(path.stem, "--case", str(path))
-    assert result["found"], f"{result}; to record a new case, run scripts/record-mutant-cases.py {path.stem}"
+    """A change to the server can shift the timing of a case. The mutant must then be found by a search from seed 0."""
+    if not hunting_process(path.stem, "--case", str(path))["found"]:
+        (result,) = hunt_mutants([path.stem], seconds_max=900)
+        assert result.found, result
+        warnings.warn(f"the case is outdated; run scripts/record-mutant-cases.py {path.stem}", stacklevel=1)
 
 
 @pytest.mark.slow
