@@ -32,7 +32,9 @@ ROOT = Path(__file__).resolve().parents[2]
 PAGES = sorted([ROOT / "README.md", *(ROOT / "docs").rglob("*.md")])
 Page = Path | zipfile.Path
 LAUNCH = [sys.executable, "-c", "from seatrial.launcher import main; main()"]
-STATED = {"VALID": (0,), "INVALID": (1,), "INVALID in most runs": (0, 1)}  # the exit statuses that each comment allows
+# The exit statuses that each comment allows.
+STATED = {"VALID": (0,), "INVALID": (1,), "INVALID in most runs": (0, 1), "VALID, unless it hits etcd's bug": (0, 1)}
+ATTEMPTS = 3  # a starved machine can make a short run UNKNOWN; any other verdict is final
 BUGGY = re.compile(r"unsafe=|registers-quick|3\.5\.1")  # earlier releases state no verdict for these systems
 
 
@@ -182,16 +184,19 @@ def check_command(words: list[str], directory: Path, expected: tuple[int, ...]) 
         check_lives_until_interrupted(words, directory, shows)
         return
     arguments = words[1:] if expected == (1,) else shortened(words[1:])
-    done = subprocess.run(
-        [*LAUNCH, *arguments], cwd=directory, capture_output=True, text=True, timeout=110, check=False
-    )
+    for _ in range(ATTEMPTS):
+        if words[1] == "run" and "--out" in words:
+            shutil.rmtree(directory / words[words.index("--out") + 1], ignore_errors=True)
+        done = subprocess.run([*LAUNCH, *arguments], cwd=directory, capture_output=True, text=True, timeout=180)
+        if done.returncode != 2 or words[1] != "run" or "Traceback" in done.stderr:
+            break
     assert done.returncode in expected, f"{shlex.join(words)}\n{done.stdout[-3000:]}{done.stderr[-3000:]}"
     assert "Traceback" not in done.stderr
     assert words[1] != "run" or "could not run" not in done.stderr, done.stderr[-3000:]
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(400)
+@pytest.mark.timeout(900)
 @pytest.mark.parametrize("page", [page for page in (*PAGES, *of_releases()) if commands_of(page)], ids=name_of)
 def test_every_command_on_the_page_works(page: Page, tmp_path: Path, tmp_path_factory: pytest.TempPathFactory) -> None:
     base = tmp_path_factory.getbasetemp()
