@@ -68,8 +68,7 @@ class Commands(click.Group):
 def command_line() -> click.Group:
     """Return the group of all commands, for `main` and for the generated reference."""
     group = Commands(
-        help="Sea trials for replicated systems: start a real cluster, break it on purpose, prove whether it kept its "
-        "word.",
+        help="Fault-injection testing for distributed systems: start a cluster, inject faults and check the history.",
         commands=[
             *(command_of(function) for function in (run, explore, sim, up, view, check, report)),
             command_of(catalogue, "list"),
@@ -88,7 +87,7 @@ def run(
     etcd_version: Annotated[str | None, Option(help="Short for --system-version with --system etcd.")] = None,
     nodes: Annotated[int | None, Option(help="How many nodes.")] = None,
     workload: Annotated[str | None, Option(help="Comma-separated: see `seatrial list workloads`.")] = None,
-    client: Annotated[str | None, Option(help="FILE.py:NAME: your client, driven by the workload kv.")] = None,
+    client: Annotated[str | None, Option(help="FILE.py:NAME: your client for kv, set, txn, queue, stream.")] = None,
     consistency: Annotated[str | None, Option(help="The level to check transactions at (the client's own).")] = None,
     read_from: Annotated[
         str | None, Option(help="leader, or followers: where the workload log reads (leader).")

@@ -39,7 +39,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         help="where clusters run: simulated (exact replay), as real processes, or these in network namespaces; "
         "by default each test's first choice",
     )
-    add("--cluster-system", metavar="NAME", help="own, etcd, or a driver's TOML file; by default as the test says")
+    add("--cluster-system", metavar="NAME", help="a system's name, FILE.toml or FILE.py:NAME (default: the test's)")
     add("--cluster-seed", type=int, metavar="N", help="seed of every test; by default each test has its own")
     add("--cluster-repeat", type=int, default=1, metavar="N", help="run each test up to N times, until a seed fails")
     add(

@@ -214,7 +214,7 @@ class SyntheticRun:
         for checker, anomaly in zip(checkers, anomalies, strict=False):
             checker |= {"validity": "INVALID", "anomalies": [anomaly]}
         if validity == "UNKNOWN":
-            checkers[-1] |= {"validity": "UNKNOWN", "reason": "no pause left evidence that it bit"}
+            checkers[-1] |= {"validity": "UNKNOWN", "reason": "no pause had an observable effect"}
         count = {kind: sum(o.kind == kind for o in self.outages) for kind in ("partition", "kill", "pause", "latency")}
         return {
             "validity": validity, "seed": 7, "system": "own", "environment": "local",

@@ -86,7 +86,7 @@ def test_the_verdict_comes_first_with_its_reason_the_seed_and_the_replay_command
 
 def test_an_unknown_verdict_says_why_and_that_it_is_no_pass(synthetic: Synthetic) -> None:
     page = Page(render(synthetic(seconds=6.0, rate=60.0).write("UNKNOWN")))
-    assert "No pause left evidence that it bit. This is not a pass." in page.text
+    assert "No pause had an observable effect. This is not a pass." in page.text
 
 
 def test_the_page_counts_acknowledged_operations_as_the_run_does(synthetic: Synthetic) -> None:

@@ -38,7 +38,7 @@ def test_a_fault_that_never_bit_makes_the_run_unknown() -> None:
     evidence = Evidence(history=history(OpType.INVOKE, OpType.OK), faults=faults)
     verdict = check_assumptions(TRIAL, evidence, ())
     assert verdict.validity is Validity.UNKNOWN
-    assert verdict.reason == "no pause left evidence that it bit"
+    assert verdict.reason == "no pause had an observable effect"
 
 
 def test_the_reason_includes_the_note_of_a_fault_that_had_no_effect() -> None:
@@ -60,7 +60,7 @@ def test_of_very_many_kinds_a_few_may_find_nothing_to_break(missing: int, validi
     evidence = Evidence(history=history(OpType.INVOKE, OpType.OK), faults=faults)
     verdict = check_assumptions(Trial(faults=kinds), evidence, ())
     assert verdict.validity is validity
-    assert verdict.reason == "; ".join(f"no {kind} left evidence that it bit" for kind in kinds[:missing])
+    assert verdict.reason == "; ".join(f"no {kind} had an observable effect" for kind in kinds[:missing])
 
 
 def test_what_had_no_time_is_not_missed_where_a_run_ended_early() -> None:

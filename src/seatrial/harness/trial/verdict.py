@@ -50,7 +50,7 @@ def check_assumptions(trial: Trial, evidence: Evidence, unfinished: Sequence[str
         elif not bit.get(kind):
             details = [event.evidence or {} for event in evidence.faults if event.fault == kind]
             notes = [detail["note"] for detail in details if "note" in detail]
-            missing.append(f"no {kind} left evidence that it bit" + (f": {notes[0]}" if notes else ""))
+            missing.append(f"no {kind} had an observable effect" + (f": {notes[0]}" if notes else ""))
     if unfinished and evidence.duration_ns < trial.duration_s * 1e9:
         missing = []  # the run ended before they were due, for a reason that is already listed
     excused = len(kinds) >= MANY_KINDS and len(missing) <= len(kinds) // 4
