@@ -29,6 +29,7 @@ from typing import Any, Final
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.machine_faults import CallKind, PowerCut
 from seatrial.harness.local.linux import ptrace, seccomp_attach, seccomp_exec, seccomp_supervisor
+from seatrial.harness.local.linux.io_uring import only_polls
 from seatrial.harness.local.persistence import Operation
 from seatrial.harness.local.process import Processes
 from seatrial.inputs.cancellation import to_the_end
@@ -134,6 +135,8 @@ def asynchronous_io(processes: Sequence[int]) -> str | None:
             if b"/[aio]" in mappings:
                 return "Linux AIO"
             if b"anon_inode:[io_uring]" in mappings:
+                if only_polls(pid):
+                    continue
                 return "io_uring"
             for descriptor in Path(f"/proc/{pid}/fd").iterdir():
                 with suppress(FileNotFoundError):

@@ -33,6 +33,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from seatrial.harness.local.linux import seccomp_exec
+from seatrial.harness.local.linux.io_uring import only_polls
 from seatrial.harness.local.linux.seccomp_calls import Call, Request, copy_descriptor, read_proc
 from seatrial.harness.local.linux.seccomp_tracking import Recorder, Tracker, UnsyncedWrites, open_regardless, relative
 from seatrial.harness.local.persistence import Operation
@@ -323,7 +324,8 @@ class Supervisor:
             if isinstance(node.tracker, Recorder):  # A program that is rejected from its start uses ordinary calls.
                 notification.respond(error=errno.ENOSYS)
                 return
-            node.asynchronous = ASYNCHRONOUS[call.name]
+            if not node.asynchronous and (call.name != "io_uring_enter" or not only_polls(call.thread)):
+                node.asynchronous = ASYNCHRONOUS[call.name]
         elif node.rules or node.tracker or node.interrupted:
             with node.examining(f"a call of {call.name}"):
                 request = self._decode(node, call)

@@ -1,0 +1,29 @@
+"""Distinguish an io_uring that can write files from one that an event loop uses only for epoll."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Final
+
+SUBMISSION_ENTRIES: Final = b"10000000"  # IORING_OFF_SQES, as an offset in /proc/PID/maps
+ENTRY_BYTES: Final = 64
+UNUSED: Final = 0
+EPOLL_CTL: Final = 29
+
+
+def only_polls(pid: int) -> bool:
+    """Return whether the process's rings hold only `epoll_ctl` requests, as those of libuv (uvloop, Node.js) do.
+
+    Submitted entries stay in a ring until they are overwritten. A ring that cannot be read counts as one that writes.
+    """
+    opcodes: set[int] = set()
+    try:
+        with Path(f"/proc/{pid}/mem").open("rb", buffering=0) as memory:
+            for line in Path(f"/proc/{pid}/maps").read_bytes().splitlines():
+                if line.endswith(b"anon_inode:[io_uring]") and line.split()[2] == SUBMISSION_ENTRIES:
+                    start, end = (int(address, 16) for address in line.split()[0].split(b"-"))
+                    memory.seek(start)
+                    opcodes.update(memory.read(end - start)[::ENTRY_BYTES])
+    except OSError:
+        return False
+    return opcodes - {UNUSED} == {EPOLL_CTL}
