@@ -85,7 +85,10 @@ class OwnDriver:
         others = dict(options or {})
         others = {name.replace(".", "_").replace("-", "_"): value for name, value in others.items()}  # Kafka's spelling
         self._clients = OwnClients(others)
-        self._flags = _flags(others)
+        # An earlier release, as in a rolling upgrade, rejects an unknown flag but ignores an unknown variable.
+        journal = others.get("test_journal")
+        self._environment = {"SEATRIAL_TEST_JOURNAL": str(journal)} if journal else {}
+        self._flags = _flags({name: value for name, value in others.items() if name != "test_journal"})
         self.test_hooks = is_on((options or {}).get("test_hooks", False))
 
     def unavailable(self) -> str | None:
@@ -113,7 +116,7 @@ class OwnDriver:
             *self._clients.flags(place),
             *self._flags,
         ]
-        return Command(argv=tuple(argv))
+        return Command(argv=tuple(argv), environment=self._environment)
 
     def addresses(self, place: NodePlace) -> NodeAddresses:
         return NodeAddresses(
