@@ -29,7 +29,7 @@ def test_nothing_recorded_is_nothing_checked(simulate: Run) -> None:
         cluster.check()
         with pytest.raises(CheckFailed, match="linearizability: UNKNOWN"):
             cluster.check("linearizability")
-        with pytest.raises(ValueError, match="there are: linearizability"):
+        with pytest.raises(ValueError, match=r"there are: .*kv"):
             cluster.check("beauty")
 
     simulate(scenario)
