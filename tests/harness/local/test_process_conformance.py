@@ -239,4 +239,5 @@ def test_a_server_outside_the_node_is_noticed():
 def test_descendants_are_found_on_any_kernel(children_files, monkeypatch):
     monkeypatch.setattr(subreaper, "HAS_CHILDREN_FILES", children_files)
     with subprocess.Popen(["sh", "-c", "exec 3<&0; cat <&3 & echo $!; wait"], stdin=-1, stdout=-1) as shell:
-        assert subreaper.descendants(shell.pid) == [int(shell.stdout.readline())]
+        child = int(shell.stdout.readline())
+        assert subreaper.descendants(shell.pid) == [child]
