@@ -83,7 +83,10 @@ def test_transactions_queues_and_streams_are_lost_where_writers_do_not_compare(
     ("words", "reason"),
     [
         (("--workload", f"{BROUGHT}:Counting"), "brought.py:.*: LookupError: out of numbers"),
-        (("--workload", f"{BROUGHT}:Sets", "--faults", f"{BROUGHT}:DoesNothing"), "no does-nothing left evidence"),
+        (
+            ("--workload", f"{BROUGHT}:Sets", "--faults", f"{BROUGHT}:DoesNothing"),
+            "no does-nothing had an observable effect",
+        ),
         (("--workload", f"{BROUGHT}:Sets", "--faults", f"{BROUGHT}:Mistyped"), "brought.py:.*no_such_thing"),
         (("--workload", "kv", "--checker", f"{BROUGHT}:broken_checker"), "KeyError: 'x'"),
     ],
