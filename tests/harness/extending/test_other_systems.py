@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import shutil
@@ -71,4 +72,6 @@ def test_what_redis_loses_is_found_in_every_kind_of_data(
     words = ("--faults", "isolate:leader", "--duration", "10s")
     done = verdict(tmp_path, f"{file}:Redis", f"{file}:{client}", *words, workload=workload)
     assert done.returncode == 1, done.stdout + done.stderr
-    assert f"INVALID  {checker} ({workload})" in done.stdout
+    (stored,) = tmp_path.glob("runs/*/verdict.json")
+    results = {result["checker"]: result["validity"] for result in json.loads(stored.read_text())["checkers"]}
+    assert results[f"{checker} ({workload})"] == "INVALID"
