@@ -1,7 +1,8 @@
 """The broker, which owns this node's Raft groups and implements `kafka.backend.Backend`.
 
-The metadata group is the only authority on topics and nodes. `hosting` applies it to partitions, and `membership` to
-Raft configurations. Group 0 is the metadata, group 1 is the key-value store, and partitions start at 16.
+The metadata group is the only authority on topics and nodes. `partitions.manager` opens and removes replicas to match
+it, and `members.reconciler` changes Raft configurations to match it. Group 0 is the metadata, group 1 is the key-value
+store, and partitions start at 16.
 """
 
 from __future__ import annotations
@@ -66,16 +67,17 @@ METADATA_GROUP: Final = GroupId(0)
 KEY_VALUE_GROUP: Final = GroupId(1)
 REGISTER_ATTEMPT_S: Final = 1.0
 PRODUCER_ID_S: Final = 5.0
-RETRY_S: Final = 0.02  # retry interval when the leader is full or is transferring leadership
-TRANSACTIONS: Final = "transactions"  # features that older releases lack, as announced between nodes
+RETRY_S: Final = 0.02  # retry interval while the leader has too much uncommitted data or is transferring leadership
+# Names of the features that nodes announce to each other, because older releases lack them.
+TRANSACTIONS: Final = "transactions"
 CONSUMERS: Final = "consumers"
 COMPACTION: Final = "compaction"
 SECURITY: Final = "security"
 ALIVE_SILENCE_US: Final = 2_000_000
 ALIVE_US: Final = 10_000  # how long the result of `alive_nodes` is cached
 ROLE_CHANGES_MAX: Final = 1_000
-# Partition replicas allowed per file descriptor. Idle partitions keep no file open, but with many more than this the
-# active ones would constantly evict each other.
+# The number of partition replicas allowed per file descriptor. An idle partition keeps no file open. With many more
+# replicas than this, the active ones would constantly force each other's files to be closed.
 REPLICAS_A_FILE: Final = 4
 
 
@@ -210,7 +212,7 @@ class Broker:
         return self._clock.wall_ms()
 
     def alive_nodes(self) -> Sequence[int]:
-        """Return the registered nodes that are this node or were heard from recently.
+        """Return the registered nodes that are presumed up: this node, and the peers that recently sent a message.
 
         The result is cached briefly, because one request may need it for each of thousands of partitions.
         """
@@ -234,8 +236,8 @@ class Broker:
         if hosted is not None and (hosted.leader_id >= 0 or hosted.replica.last_applied):
             known = hosted.leader_id >= 0
             return backend.Leadership(hosted.leader_id, hosted.leader_epoch if known else -1, hosted.in_sync)
-        # There is no usable local replica. If no node has announced leadership, the first live replica is the leader,
-        # knows the leader or, in a new group, is about to be elected.
+        # This node has no usable replica to ask. Unless a node has announced that it leads, report the first live
+        # replica. That replica is the leader, knows the leader or, in a new group, is about to be elected.
         described = self.metadata.topics.get(topic)
         if described is None:
             return backend.Leadership(-1, -1, ())
@@ -280,7 +282,7 @@ class Broker:
             except NotLeader as error:
                 if left <= 0:
                     raise backend.NotLeader(error.leader or -1) from None
-                patience = left  # learning of a leader counts as a change and ends the wait
+                patience = left  # the wait ends early when a leader becomes known
             except ProposalDropped as error:
                 if left <= 0:
                     raise backend.ProposalDropped(error.reason) from None
@@ -371,7 +373,7 @@ class Broker:
     def may_compact(self, hosted: HostedPartition) -> bool:
         """Return whether all replicas support compaction.
 
-        Older releases do not, and a node that is down may run one.
+        Older releases lack it, and a node that is down may be running one of them.
         """
         if hosted.machine.compacted.end:
             return True
@@ -447,7 +449,7 @@ class Broker:
             hosted.replica.transfer_leadership(preferred)
 
     def _replica_gone(self, topic: Topic, partition: Partition) -> None:
-        """Report the deletion of a moved replica to the metadata group, retrying until the report is applied."""
+        """Report to the metadata group that a moved replica was deleted here, retrying until the report is applied."""
         task = self.multiraft.loop.create_task(self._report_gone(topic, partition))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)

@@ -1,8 +1,8 @@
 """A node's settings, read from the command line, the environment and a TOML file, in that order of precedence.
 
-Each option is one row of OPTIONS, so its flag (`--raft-addr`), variable (`SEATRIAL_RAFT_ADDR`) and TOML key
-(`raft-addr`) always agree. An invalid value is rejected before anything is opened, with an error that names its source
-and shows a valid one.
+Each option is one row of OPTIONS, so its flag (`--raft-addr`), environment variable (`SEATRIAL_RAFT_ADDR`) and TOML key
+(`raft-addr`) always agree. An invalid value is rejected before anything is opened, with an error that shows where the
+value came from and what a valid value looks like.
 
 This module imports as little as possible, because the listening sockets are opened only after it has run.
 """
@@ -57,9 +57,10 @@ class HelpShown(Exception):
 class ServerConfig:
     """A node's validated settings.
 
-    `peers` holds the Raft addresses of the other nodes, never this node's own. `join` is None if the peers are the
-    cluster's initial members. Otherwise it holds the URLs of members to send a join request to, and is empty if an
-    operator will add the node.
+    `peers` holds the Raft addresses of the other nodes, never this node's own.
+
+    `join` is None on an initial member of the cluster. On a node that joins later, it holds the URLs of the members to
+    send a join request to, or is empty if an operator will add the node.
     """
 
     node_id: NodeId
@@ -80,7 +81,7 @@ class ServerConfig:
     kafka_tls_cert: str = ""  # "": Kafka clients use plaintext
     kafka_tls_key: str = ""
     kafka_tls_ca: str = ""  # "": clients need no certificate
-    kafka_sasl: tuple[str, ...] = ()  # mechanisms; if empty, clients need not log in
+    kafka_sasl: tuple[str, ...] = ()  # the SASL mechanisms; if empty, clients need not log in
     kafka_sasl_session_ms: int = 0  # 0: a login lasts as long as its connection
     users_file: str = ""
     acls: bool = False
@@ -133,7 +134,10 @@ class ServerConfig:
 
     @property
     def advertised_http(self) -> Address:
-        """The HTTP address for other nodes. A wildcard host is replaced by the advertised Raft or Kafka host."""
+        """The HTTP address that other nodes connect to.
+
+        If the listening host is a wildcard such as 0.0.0.0, the advertised Raft or Kafka host is used instead.
+        """
         known = (self.http_addr, self.advertise_raft or self.raft_addr, self.advertise_kafka)
         host = next((one.host for one in known if one.host not in ("", "0.0.0.0", "::")), self.http_addr.host)
         return Address(host, self.http_addr.port)

@@ -1,7 +1,8 @@
 """The identity of a data directory: a random id by which peers recognize it, and its number of starts.
 
 Invariant: the id is generated once, on first use, and is durable before it is sent to any peer. A node that lost its
-disk returns with a different id, which shows its peers that its votes and acknowledgements are lost.
+disk comes back with a different id. Its peers can therefore tell that it has forgotten its votes and the entries that
+it acknowledged.
 
 `storage.directory` locks the directory and records which node owns it.
 """
@@ -21,7 +22,11 @@ _FILE: Final = "incarnation"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Directory:
-    """A directory's id (never 0), its start count from 1, and whether it was created to join an existing cluster."""
+    """The identity of a data directory.
+
+    `number` is its random id, which is never 0. `incarnation` counts the node's starts, from 1. `joined` is true if the
+    directory was created to join an existing cluster.
+    """
 
     number: int
     incarnation: int

@@ -14,7 +14,7 @@ class JournalFile:
     """Appends lines to a file that other nodes append to as well.
 
     A line that cannot be written is dropped, because the journal must not change how the node serves its clients. The
-    reader detects the gap: it finds a record or a committed offset that has no line.
+    journal's reader can detect such a gap, because it finds a record or a committed offset that has no line.
     """
 
     def __init__(self, path: str, logger: Logger) -> None:

@@ -42,7 +42,7 @@ class KeyValueService:
         self._replica = replica
         self._machine = machine
         self._new_request_id = new_request_id
-        self._refusal = refusal  # returns an error message if this many bytes do not fit on disk
+        self._refusal = refusal  # given a size in bytes, returns an error message if the disks are too full for it
         self._unsafe_stale_reads = unsafe_stale_reads
         self._loop = replica.host.loop
 
@@ -107,7 +107,8 @@ class KeyValueService:
                 future = self._replica.submit(command, request_id)
             except (NotLeader, ProposalDropped) as error:
                 last = error
-                # Learning of a leader triggers a change. Free capacity and the end of a transfer do not, so poll.
+                # The wait ends by itself when a leader becomes known. Nothing signals that the leader can accept
+                # proposals again, so that case is polled.
                 await self._wait_for_change(left if isinstance(error, NotLeader) else min(RETRY_S, left))
                 continue
             sent = True
@@ -144,7 +145,7 @@ class KeyValueService:
 
 
 def predict_result(machine: KeyValueMachine) -> Callable[[bytes, Term, Index], Any]:
-    """Return a predictor for the deliberate bug `ack-before-commit`, which applies a write to the current state."""
+    """Return a function that predicts a write's result from the current state, for the bug `ack-before-commit`."""
 
     def predict(command: bytes, term: Term, index: Index) -> KvResult:
         trial = KeyValueMachine()

@@ -15,7 +15,7 @@ BOUNDS_S: Final = (
 
 
 class Histogram:
-    """The count for each upper bound in seconds, with an unbounded last bucket, and the sum of all observations."""
+    """A latency histogram with one count per bucket of BOUNDS_S, an overflow bucket, and the sum of all values."""
 
     __slots__ = ("counts", "sum_s")
 
@@ -29,7 +29,7 @@ class Histogram:
 
 
 class LatencyTable:
-    """One histogram per key, created on first use. Keys beyond the first 256 are counted under -1."""
+    """One histogram per key, created on first use. After 256 distinct keys, further ones share the key -1."""
 
     __slots__ = ("_histograms",)
 

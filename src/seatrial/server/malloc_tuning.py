@@ -1,7 +1,7 @@
 """Configure the C allocator to keep freed memory.
 
 By default glibc soon returns freed memory to the kernel, which must zero each page again on reuse. For a broker that
-reads, sends and frees megabytes hundreds of times per second, that was three fifths of its work.
+reads, sends and frees megabytes hundreds of times per second, this took 60 % of its CPU time.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import Final
 M_TRIM_THRESHOLD: Final = -1
 M_MMAP_THRESHOLD: Final = -3
 KEPT_BYTES: Final = 64 << 20  # free memory kept at the top of the heap before trimming
-MAPPED_BYTES: Final = 32 << 20  # glibc's maximum; larger allocations are still returned immediately
+MAPPED_BYTES: Final = 32 << 20  # the largest mmap threshold in glibc; larger blocks are still freed immediately
 
 
 def keep_freed_memory() -> bool:

@@ -53,7 +53,8 @@ if TYPE_CHECKING:
 
 Listen = Callable[..., Awaitable[asyncio.Server]]  # the loop's `create_server`
 HAND_OVER_S: Final = 2.0  # the part of the shutdown time spent on transferring leadership
-FILES_A_SEGMENT: Final = 8  # descriptor limit per open segment; the rest are for clients, peers and active writes
+# One segment may be open per this many file descriptors; the rest serve clients, peers and writes.
+FILES_A_SEGMENT: Final = 8
 SAMPLE_S: Final = 0.5  # the interval of lag samples and peer greetings
 STORAGE_STATUS: Final[tuple[tuple[type[BaseException], int], ...]] = (
     (WrongDataDirectory, 11),
@@ -237,7 +238,7 @@ class Node:
             on_fatal=lambda error: self._on_fatal(start_error(error)),
             report=lambda text: self.logger.warning("storage", message=text),
             now_us=self._clock.now_us,
-            open_max=config.open_files // FILES_A_SEGMENT or 1_024,  # the default if the limit is unknown
+            open_max=config.open_files // FILES_A_SEGMENT or 1_024,  # 1,024 if the file limit is unknown
         )
         self.scrubber = Scrubber(self.files, storage.open_groups, self._found_damaged)
         self.damaged_entries: list[dict[str, Any]] = []  # found by the scrubber

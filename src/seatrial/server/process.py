@@ -65,7 +65,7 @@ def main(argv: Sequence[str]) -> int:
     files = _raise_file_limit()
     config = replace(config, open_files=files)
     if not config.max_connections:
-        # Reserve the other half for partition files and peers, without which the node cannot run.
+        # Clients get half of the file descriptors. The node needs the other half for partition files and peers.
         config = replace(config, max_connections=max(files // 2, 1))
     try:
         sockets = {place: _bind(name, place, listens=_listens(name, config)) for name, place in _addresses(config)}
@@ -142,7 +142,7 @@ def _addresses(config: ServerConfig) -> list[tuple[str, Address]]:
 
 
 def _listens(name: str, config: ServerConfig) -> bool:
-    """Return whether to listen on the socket. gRPC binds its port again itself, so that socket only reserves it."""
+    """Return whether to listen on the socket. With gRPC, the Raft socket only reserves the port for gRPC's own bind."""
     return name != "raft" or config.transport != "grpc"
 
 

@@ -10,7 +10,10 @@ AT_ONCE: Final = 512
 
 
 class Sweep(Generic[T]):
-    """A repeating iterator. `everything` is called once per round, so items removed mid-round are still returned."""
+    """An iterator that visits a collection repeatedly, a batch at a time.
+
+    `everything` lists the items at the start of each round, so an item that is removed mid-round is still returned.
+    """
 
     def __init__(self, everything: Callable[[], Iterable[T]], at_once: int = AT_ONCE) -> None:
         self._everything = everything

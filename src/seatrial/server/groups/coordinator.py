@@ -1,10 +1,10 @@
 """The coordinator of one consumer group shard, which exists while this node leads the shard's Raft group.
 
-Invariant: decisions are appended to the Raft log in the order made, and responses are sent only after the commit.
-Member liveness is the only state in a response that is not replicated.
+Invariant: decisions are appended to the Raft log in the order made, and responses are sent only after the commit. A
+response reveals only replicated state, except for which members are alive.
 
 When leadership is lost, all waiting requests get NOT_COORDINATOR, and the next coordinator starts from the applied
-state. Timeouts use the event loop's clock, and wall-clock times are only recorded.
+state. Timeouts use the event loop's clock, and wall-clock times are stored but never used for them.
 """
 
 from __future__ import annotations
@@ -66,7 +66,7 @@ LOST: Final = ErrorCode.NOT_COORDINATOR
 
 
 class GroupLog(Protocol):
-    """The part of its Raft group that a coordinator uses. `Replica` implements it."""
+    """The methods of a Raft group that a coordinator calls. `Replica` implements this protocol."""
 
     def propose(self, data: bytes) -> asyncio.Future[Any]: ...
 
@@ -74,7 +74,7 @@ class GroupLog(Protocol):
 
 
 class Coordinator:
-    """Implements `GroupCoordinator`."""
+    """The coordinator of the consumer groups in one shard. It implements `GroupCoordinator`."""
 
     def __init__(
         self,
@@ -103,9 +103,10 @@ class Coordinator:
         self._topics = topics
         self._consumer_limits = consumer_limits
         self._may_have_consumers = may_have_consumers
-        self._groups: dict[str, ClassicGroup | MixedGroup] = {}  # groups with in-memory state beyond their record
+        # Groups that have state which is not replicated, such as timers and waiting requests.
+        self._groups: dict[str, ClassicGroup | MixedGroup] = {}
         self._decisions = Decisions(log.propose, loop, self._committed)
-        self._waiting: dict[asyncio.Future[Any], Any] = {}  # maps to the result to use if leadership is lost
+        self._waiting: dict[asyncio.Future[Any], Any] = {}  # waiting request -> its result if leadership is lost
         self._deadlines: list[tuple[int, str]] = []
         self._armed: dict[str, int] = {}  # group -> its deadline in _deadlines
         self._timer: asyncio.TimerHandle | None = None
@@ -276,9 +277,9 @@ class Coordinator:
         return self._machine.groups
 
     def expire(self, group_id: str, offsets: Sequence[tuple[str, int, int]]) -> asyncio.Future[ErrorCode]:
-        """Remove the given (topic, partition, commit time) offsets, and the group if nothing else remains.
+        """Remove expired offsets, given as (topic, partition, commit time), and delete the group if it is then empty.
 
-        This is rejected while a member that is not yet in the group's record is joining.
+        The result is NON_EMPTY_GROUP if the group's first member is joining and has not been replicated yet.
         """
         stored = self._machine.groups.get(group_id)
         is_empty = stored is None or not stored.has_members
@@ -352,7 +353,7 @@ class Coordinator:
         error = group.die()
         if error:
             return self._told(error)
-        self._groups[group_id] = group  # kept as dead until the deletion is committed
+        self._groups[group_id] = group  # the group stays in memory, marked dead, until the deletion is committed
         written = self._decisions.write(group_id, encode_command(DeleteGroup(group_id)))
         answer = self._promise(LOST)
         written.add_done_callback(lambda done: _tell(Answer(answer, ErrorCode.NONE)))
@@ -385,7 +386,10 @@ class Coordinator:
         return group
 
     def _consumers(self, group_id: str, *, may_begin: bool) -> MixedGroup | ErrorCode:
-        """Return the group as a consumer protocol group, converting it when its first such member joins."""
+        """Return the group as a consumer protocol (KIP-848) group, or an error code.
+
+        With `may_begin`, a missing group is created and a classic group is converted.
+        """
         group = self._group(group_id)
         if isinstance(group, MixedGroup):
             return group
@@ -407,7 +411,7 @@ class Coordinator:
         return mixed
 
     def _follow(self, group: ClassicGroup | MixedGroup) -> None:
-        """Carry out the group's pending effects: responses and records to replicate."""
+        """Carry out the effects that the group has queued, by sending its responses and replicating its records."""
         for effect in group.take_effects():
             if isinstance(effect, Answer):
                 self._answer(group.group_id, effect)
@@ -428,7 +432,7 @@ class Coordinator:
         self._watch(group)
 
     def _watch(self, group: ClassicGroup | MixedGroup) -> None:
-        """Keep the group in memory while it has state beyond its record, and schedule its next deadline."""
+        """Schedule the group's next deadline, or drop the group from memory if all of its state is replicated."""
         is_over = group.is_forgettable or group.is_dead
         if is_over and self._decisions.under_way(group.group_id) is None:
             self._groups.pop(group.group_id, None)
@@ -467,13 +471,16 @@ class Coordinator:
     # ---- writing ---------------------------------------------------------------------------------------------------
 
     def _committed(self, group_id: str) -> None:
-        """Reconsider a group once all its records are committed."""
+        """Check whether a group can be dropped from memory, now that all of its records are committed."""
         group = self._groups.get(group_id)
         if group is not None:
             self._watch(group)
 
     def _append(self, command: Command) -> asyncio.Future[ErrorCode]:
-        """Replicate a command that need not be ordered with its group's decisions, or reject it immediately."""
+        """Replicate a command directly, bypassing the ordered queue of group decisions.
+
+        If Raft cannot accept the command now, the future resolves to an error code immediately.
+        """
         answer = self._promise(LOST)
         if answer.done():
             return answer
@@ -490,7 +497,7 @@ class Coordinator:
     # ---- responding ------------------------------------------------------------------------------------------------
 
     def _promise(self, lost: Any) -> asyncio.Future[Any]:
-        """Return a future that resolves to `lost` if leadership is or has been lost."""
+        """Create the future for a response. It resolves to `lost` if this node is no longer the leader."""
         future: asyncio.Future[Any] = self._loop.create_future()
         if self.is_closed:
             future.set_result(lost)

@@ -1,6 +1,7 @@
-"""The queue of a shard's decisions that are not yet committed to its Raft log.
+"""The queue of consumer group changes (decisions) that a coordinator has made but Raft has not yet committed.
 
-Invariant: records are appended in the order decided. If Raft has no room for one, the later ones wait behind it.
+Invariant: records are appended in the order in which they were decided. If Raft drops a proposal, it is retried, and
+the later records wait behind it.
 """
 
 from __future__ import annotations
@@ -64,7 +65,7 @@ class Decisions:
             self._refused.appendleft((command, written))
             self._loop.call_later(RETRY_S, self._offer_again)
         except NotLeader:
-            return  # the owner is about to close this coordinator
+            return  # leadership was lost, so this coordinator is about to be closed
         else:
             proposed.add_done_callback(partial(self._proposed, written))
 

@@ -1,8 +1,8 @@
 """Locate consumer group coordinators, and expire committed offsets.
 
 A group belongs to the shard that its id hashes to, and is coordinated by that shard's leader. For shards without a
-local replica, this node uses the leader's latest announcement, or guesses until there is one. A wrongly named node
-responds with NOT_COORDINATOR, and the client retries.
+local replica, this node uses the leader's latest announcement, or guesses until there is one. If the guess is wrong,
+that node responds with NOT_COORDINATOR and the client retries.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ class Shards(Protocol):
 
 
 class Groups:
-    """Implements `GroupBackend`."""
+    """This node's consumer group service, which implements `GroupBackend`."""
 
     def __init__(
         self,
@@ -80,7 +80,7 @@ class Groups:
             return shard.leader_id
         hosts = self._cluster.metadata.topics[GROUPS_TOPIC].partitions[number].hosts
         if self._cluster.node_id in hosts:
-            return -1  # about to be opened here
+            return -1  # the local replica is about to be opened
         alive = self._cluster.alive_nodes()
         _, leader = self._heard.get(number, (0, None))
         if leader in hosts and leader in alive:
@@ -88,7 +88,7 @@ class Groups:
         return next((node for node in hosts if node in alive), -1)
 
     def led_unknown_to_others(self) -> list[tuple[int, int]]:
-        """Return (shard, term) for each shard led by this node that some other node has no replica of."""
+        """Return (shard, term) for each shard that this node leads and must announce to nodes without a replica."""
         nodes = self._cluster.metadata.nodes
         return [
             (shard.partition, shard.leader_epoch)

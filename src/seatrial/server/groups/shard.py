@@ -1,7 +1,7 @@
-"""A local replica of a consumer group or transaction shard, with its coordinator while it is leader.
+"""A local replica of a consumer group or transaction shard, which runs a coordinator while it is the leader.
 
-Invariant: a coordinator starts only after this node has applied an entry of its own term, and so has every acknowledged
-write. It stops when that term ends.
+Invariant: a coordinator starts only after this node has applied an entry of its own term, which guarantees that it has
+applied every acknowledged write. The coordinator stops when that term ends.
 """
 
 from __future__ import annotations

@@ -1,6 +1,7 @@
 """The HTTP API: Raft group status, the key-value store, health and metrics.
 
-It runs uvicorn's protocol on the node's own event loop and socket, without signal handlers, a thread or a tick.
+It runs uvicorn's protocol on the node's own event loop and socket, without uvicorn's signal handlers or periodic timer,
+and without a thread.
 
 Invariant: every error is JSON {"error", "definite", "leader_id"}. `definite` is true only if the operation was not and
 will not be applied.
@@ -91,9 +92,10 @@ class AdminApi:
         """Build the routes.
 
         Args:
-            warnings: Standing warnings for the operator, returned by the health routes.
+            warnings: Permanent warnings for the operator, returned by the health routes.
             known_callers: Wraps the application to authenticate users, in addition to the token.
-            on_loopback: Whether the server listens on a loopback address. Without a token it then checks `Host`.
+            on_loopback: Whether the server listens on a loopback address. If it does and there is no token, the `Host`
+                header is checked.
         """
         self._status = status
         self._warnings = warnings
@@ -209,9 +211,9 @@ class AdminApi:
         return json_response(202, {"group": replica.name, "to": int(to)})
 
     async def snapshot(self, request: Request) -> Response:
-        """Take a snapshot. The response is 202, with `made` false if another snapshot was being saved.
+        """Take a snapshot and respond with 202. `made` is false in the response if another snapshot was being saved.
 
-        `?keep=N` keeps only N log entries before it. A follower that is further behind receives the snapshot.
+        `?keep=N` keeps only N log entries before the snapshot. A follower that is further behind receives the snapshot.
         """
         replica = self._replica(request)
         keep = request.query_params.get("keep")

@@ -1,7 +1,8 @@
-"""Authenticates HTTP API callers by the token, or as the users of Kafka clients (`--http-users`).
+"""Authenticate HTTP API callers by the bearer token or, with `--http-users`, by a Kafka user's name and password.
 
-The health routes are open, because probes have no password. With ACLs, a key of the key-value store is treated as a
-topic named `kv/KEY` that is read or written. Other reads need DESCRIBE on the cluster, and other changes need ALTER.
+The health routes need no authentication, because health probes have no password. With ACLs, a key of the key-value
+store is treated as a topic named `kv/KEY` that is read or written. Other reads need DESCRIBE on the cluster, and other
+changes need ALTER.
 """
 
 from __future__ import annotations

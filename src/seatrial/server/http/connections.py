@@ -1,8 +1,8 @@
-"""Wraps uvicorn's protocol to limit the number of HTTP connections and the time spent waiting for each.
+"""Wraps uvicorn's protocol to limit the number of HTTP connections and to time out slow clients.
 
-The timeouts are those of Kafka clients (see `net.connection_limits`). The size of a request head is also limited, which
-uvicorn does not do itself. Exceeding a limit closes only that connection. The size of a body is limited where it is
-read (`responses.bounded_bodies`).
+The timeouts are the same as for Kafka clients (see `net.connection_limits`). The size of a request head is also
+limited, which uvicorn does not do itself. Exceeding a limit closes only that connection. The size of a body is limited
+where it is read (`responses.bounded_bodies`).
 """
 
 from __future__ import annotations
@@ -67,8 +67,9 @@ class HttpConnection(asyncio.Protocol):
         self._transport: asyncio.Transport | None = None
         self._cycle: Cycle | None = None
         self._requests = 0
-        self._outside_bytes = 0  # since the last complete head: bytes of the next head or of an unread body
-        self._moved = False  # progress since the last check
+        # Bytes received for the next request head, or for a body that the application does not read.
+        self._outside_bytes = 0
+        self._moved = False  # whether data was transferred since the last timeout check
         self._is_refused = False
         self._peer = "unknown"
         self.waiting = ConnectionActivity(connections.now())
@@ -103,7 +104,7 @@ class HttpConnection(asyncio.Protocol):
             self._requests += 1
         elif not is_read:
             self._outside_bytes += len(data)
-            # The rest of a body whose response was already sent is discarded, but the same limit applies.
+            # If the response was sent before the whole body arrived, the rest is discarded but still limited in size.
             if self._outside_bytes > (BODY_BYTES_MAX if of_body else HEAD_BYTES_MAX):
                 reached("an HTTP client sent a head without end")
                 self._refuse(
@@ -165,7 +166,7 @@ class HttpConnection(asyncio.Protocol):
 
 
 class HttpConnections(Clients[HttpConnection]):
-    """All HTTP connections of one node. Call `look` about once a second."""
+    """All HTTP connections of one node. Call `check_timeouts` about once a second."""
 
     def __init__(self, limits: HttpLimits, logger: Logger, now: Callable[[], float]) -> None:
         super().__init__("http", limits.patience, logger, bound=limits.connections, option="--http-max-connections")

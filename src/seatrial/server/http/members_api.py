@@ -1,15 +1,16 @@
 """The HTTP API for cluster and partition membership.
 
-    GET    /api/v1/members                                   members, removed ids, and what changes wait for
-    POST   /api/v1/members {"node_id", "raft_addr", …}       add one, as a learner that is promoted when caught up
-    POST   /api/v1/members/{id}/promote                      a learner that was added with "learner": true
-    POST   /api/v1/members/{id}/replace {"node_id", …}       the new node takes every place of the old one
-    DELETE /api/v1/members/{id}                              its replicas move away, then it leaves
-    GET    /api/v1/raft/groups/{topic}/{partition}/members   as the Raft group and as the metadata have it
+    GET    /api/v1/members                                   list members, removed ids and pending changes
+    POST   /api/v1/members {"node_id", "raft_addr", …}       add a learner that is promoted once it has caught up
+    POST   /api/v1/members/{id}/promote                      promote a learner that was added with "learner": true
+    POST   /api/v1/members/{id}/replace {"node_id", …}       replace the node with a new one in every group
+    DELETE /api/v1/members/{id}                              move the node's replicas away, then remove it
+    GET    /api/v1/raft/groups/{topic}/{partition}/members   show the Raft configuration and the target placement
     POST   …/members {"add": […], "remove": […], "learners": […], "override": false}
 
 Any node accepts these requests. A change is a command to the metadata group and is forwarded to its leader. The
-response is sent when the change is committed, not when it is complete. GET reports what it is waiting for.
+response is sent when the change is committed, not when it is complete. GET reports what an incomplete change is waiting
+for.
 
 Invariant: repeating a request that has already taken effect gives the same response. A change, or a "not found" error,
 is based on everything committed before the request arrived, however far this node lags.
@@ -158,7 +159,7 @@ class MembersApi:
         )
 
     async def promote(self, request: Request) -> Response:
-        """Promote a learner. The request is forwarded to the metadata leader, which alone knows its progress."""
+        """Promote a learner. The request is forwarded to the metadata leader, which tracks the learner's progress."""
         broker, node_id = self._broker, _node_id(request)
         replica, loop = broker.metadata_replica, broker.multiraft.loop
         deadline = loop.time() + DECISION_TIMEOUT_S
@@ -186,7 +187,7 @@ class MembersApi:
     def _refuse_unless_caught_up(self, node_id: NodeId) -> None:
         node = self._broker.metadata.nodes.get(node_id)
         if node is None or node.state != NodeState.LEARNER:
-            return  # the metadata group returns the error
+            return  # the metadata group will reject the command
         replica = self._broker.metadata_replica
         progress = replica.status().peers.get(node_id)
         if progress is None or not progress.caught_up:
@@ -212,7 +213,7 @@ class MembersApi:
         return json_response(202, {**self._told(), "message": result.message})
 
     async def _removal(self, node_id: NodeId, by: int = 0) -> RemoveNode:
-        """Build the removal command. An initial member that never started is known only from the Raft voters."""
+        """Build the RemoveNode command, including for an initial member that never started and so never registered."""
         broker = self._broker
         if node_id not in broker.metadata.nodes and node_id not in broker.metadata.removed:
             await self._be_current()

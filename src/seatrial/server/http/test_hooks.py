@@ -36,7 +36,7 @@ class FilterRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True, ren
     Attributes:
         rule, value: A rule from `transport.filters.RULES` and its parameter.
         from_, to: Node IDs. Empty means any node.
-        messages: Message type names that narrow the rule.
+        messages: If given, the rule applies only to the message types with these names.
         group: A Raft group's name as in /api/v1/raft/info, or "" for all groups.
         seed: The seed of the filter's random stream.
     """
@@ -55,7 +55,7 @@ TYPES: Final[Mapping[str, type[Message]]] = {message.__name__: message for types
 
 
 class _Kind(msgspec.Struct):
-    action: str | None = None  # only a request fault has one
+    action: str | None = None  # present in a request fault, and absent in a message filter
 
 
 def _parse(body: bytes) -> FilterRequest | RequestRule:

@@ -65,7 +65,10 @@ class ProposalDropped(BackendError):
 
 
 class PredecessorAwaited(ProposalDropped):
-    """An idempotent producer that is new to the partition starts mid-sequence, so earlier batches may still arrive."""
+    """A batch was rejected because its producer's earlier batches may still be in flight.
+
+    This happens when an idempotent producer's first batch for a partition has a sequence number other than 0.
+    """
 
     def __init__(self, producer_id: int, sequence: int) -> None:
         super().__init__(f"producer {producer_id} is new here and begins at sequence {sequence}: what is before it?")
@@ -164,7 +167,7 @@ class PartitionBackend(Protocol):
 
     @property
     def is_established(self) -> bool:
-        """Whether this replica is the leader and has applied an entry of its own term.
+        """Whether this replica is an established leader, meaning that it has applied an entry of its own term.
 
         Its high watermark then covers every acknowledged record. A follower, or a leader before that point, may lag
         behind what a client has already seen.
@@ -174,8 +177,8 @@ class PartitionBackend(Protocol):
     def is_catching_up(self) -> bool:
         """Whether this replica knows of committed entries that it has not yet applied.
 
-        This also happens on a leader whose disk is slower than its followers'. They then expose records that it does
-        not.
+        This also happens on a leader whose disk is slower than its followers'. The followers then serve records that
+        the leader does not serve yet.
         """
 
     @property
@@ -226,13 +229,13 @@ class PartitionBackend(Protocol):
         """Append like `append`. Both the call and the future may also fail with TransactionRefused."""
 
     def known_as(self, producer_id: int, epoch: int, sequence: int) -> tuple[int, int]:
-        """Return the (producer ID, sequence) under which the log records the producer's next append.
+        """Return the (producer ID, sequence) to store for the producer's next batch (see `state.producer_aliases`).
 
         Raises PredecessorAwaited, or TransactionRefused while the producer has an open transaction here.
         """
 
     def waits_for(self) -> asyncio.Future[None] | None:
-        """Return a future that resolves when all currently queued appends are admitted or rejected, or None if none."""
+        """Return a future that resolves once the appends queued so far have left the queue, or None if it is empty."""
 
     def trim(self, offset: int) -> asyncio.Future[TrimOutcome]:
         """Delete the records before `offset` on every replica. The future returns the new log start offset.
@@ -270,11 +273,15 @@ class PartitionBackend(Protocol):
 
     @property
     def vouched_us(self) -> int:
-        """A time on the backend's clock such that everything committed by then is visible here, or -1 if unknown."""
+        """The time up to which this replica is confirmed to be up to date, or -1 if unknown.
+
+        Everything that was committed by this time, on the backend's clock, is visible here.
+        """
 
     def want_vouched(self, since_us: int, until_us: int) -> None:
-        """Try to advance `vouched_us` to `since_us` by `until_us`, and then resolve `changed`.
+        """Ask the leader to confirm that this replica has everything that was committed by `since_us`.
 
+        Attempts continue until `until_us`. On success, `vouched_us` advances and the future from `changed` resolves.
         `since_us` must not be in the future.
         """
 
@@ -376,7 +383,8 @@ class BrokerSettings:
     fetch_from_followers: bool = True  # KIP-392
     follower_staleness_max_ms: int = 10_000  # limit for reads from a follower; 0 means no limit
     spread_readers: bool = False  # spread consumers without a rack over all replicas too
-    leader_patience_ms: int = 1_000  # how long a fetch waits for a leader to exist and confirm freshness
+    # How long a fetch waits for a leader to be elected, or to confirm that a replica is up to date.
+    leader_patience_ms: int = 1_000
     syncs: bool = True  # records are synced to disk before they are acknowledged
     metadata_timeout_ms: int = 15_000  # for metadata commands when the client specifies no timeout
     retention_check_s: float = 1.0  # how often retention by age and size is checked

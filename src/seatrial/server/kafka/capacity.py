@@ -1,6 +1,6 @@
 """Rejects new partitions that would exceed a node's capacity.
 
-Each node reports its own limit. The node that handles a request uses the last limit it received from each.
+Each node reports its own limit. The node that handles a request uses the most recent report from each node.
 """
 
 from __future__ import annotations
@@ -17,7 +17,8 @@ from seatrial.server.state.metadata import FIRST_PARTITION_GROUP
 def refuse_excess(backend: Backend, assignments: Sequence[Sequence[int]]) -> None:
     """Raise Refused if a node would have more replicas than it can hold."""
     bounds, metadata = backend.replicas_max, backend.metadata
-    made = metadata.next_group - FIRST_PARTITION_GROUP  # an upper bound that usually avoids counting
+    # All partitions ever created; if even that many fit, counting per node is unnecessary.
+    made = metadata.next_group - FIRST_PARTITION_GROUP
     if not bounds or made + len(assignments) <= min(bounds.values()):
         return
     partitions = (partition for topic in metadata.topics.values() for partition in topic.partitions)

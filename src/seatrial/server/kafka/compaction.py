@@ -1,12 +1,12 @@
 """Log compaction, which keeps the last record of each key at its original offset.
 
-A pass reads a partition twice. It first records the offsets of the keys in the new records. It then keeps, from all
-batches, each record that is still the latest for its key. Records of aborted transactions are removed and supersede
-nothing. A record without a value (a tombstone) deletes its key. Tombstones and transaction markers are retained for a
-time so that readers see them.
+A pass reads a partition twice. It first indexes the latest offset of each key among the records that are not yet
+compacted. It then keeps, from all batches, each record that is still the latest for its key. Records of aborted
+transactions are removed and supersede nothing. A record without a value (a tombstone) deletes its key. Tombstones and
+transaction markers are retained for a time so that readers see them.
 
-Invariant: records keep their bytes, and batches keep their offsets. A tombstone is removed only when no record that it
-deletes can remain, so never after an unreadable batch.
+Invariant: records keep their bytes, and batches keep their offsets. A tombstone is removed only when no older record
+with its key can remain. An unreadable batch may hold such a record, so all tombstones after one are kept.
 
 This code can run on any thread.
 """
@@ -58,7 +58,10 @@ class Record(NamedTuple):
 
 
 class Kept(NamedTuple):
-    """The remainder of a batch, ready to read. `max_timestamp` is in ms. For `tombstones_until`, see `KeptBatch`."""
+    """The part of a batch that survives compaction, in wire format.
+
+    `max_timestamp` is in ms. For `tombstones_until`, see `state.compacted_log.KeptBatch`.
+    """
 
     tombstones_until: int
     buffers: tuple[Readable, ...]
@@ -144,9 +147,9 @@ class Compaction:
                     latest[_digest(record.key)] = base_offset + record.offset_delta
 
     def kept(self, base_offset: int, leader_epoch: int, batch: memoryview, until: int = NEVER) -> Kept | None:
-        """Return the remainder of a batch, or None if nothing remains.
+        """Return the part of a batch that survives compaction, or None if no record does.
 
-        `until` is the `tombstones_until` of a batch that an earlier pass kept.
+        If an earlier pass already compacted this batch, `until` is the `tombstones_until` that it assigned.
         """
         fields = HEADER.unpack_from(batch)
         attributes, base_time, latest_time, producer_id, count = (fields[i] for i in (5, 7, 8, 9, 12))
@@ -180,7 +183,7 @@ class Compaction:
         if len(stays) == count:
             return Kept(until, whole, latest_time)
         body = _packed(b"".join([contents[one.start : one.end] for one in stays]), attributes & COMPRESSION_MASK)
-        if HEADER.size + len(body) > BATCH_BYTES_MAX:  # the producer compressed it better
+        if HEADER.size + len(body) > BATCH_BYTES_MAX:  # the recompressed batch is too large
             self.records_kept -= len(stays)
             return self._kept_whole(count, whole, latest_time)
         if not attributes & LOG_APPEND_TIME and latest_time != NO_TIMESTAMP:
@@ -189,7 +192,7 @@ class Compaction:
         return Kept(until, (head, body), latest_time)
 
     def _kept_whole(self, count: int, buffers: tuple[Readable, ...], latest_time: int) -> Kept:
-        """Keep a batch that may contain superseded records. Later tombstones must then be kept too."""
+        """Keep a batch unchanged. It may contain superseded records, so all later tombstones must be kept too."""
         self._met_unreadable = True
         self.records_kept += count
         return Kept(NEVER, buffers, latest_time)

@@ -29,7 +29,7 @@ class CloseConnection(Exception):
 
 @dataclass(slots=True)
 class HeldBytes:
-    """The total size of the records that a listener's clients have waiting for space in partition logs."""
+    """The total size of the records, over all clients of a listener, that are waiting for space in partition logs."""
 
     bytes_max: int = 256 << 20
     bytes: int = 0
@@ -61,7 +61,7 @@ class ClientContext:
     takes_files: bool = False
 
     def may_hold(self, size: int) -> bool:
-        """Return whether `size` more bytes of records may wait."""
+        """Return whether `size` more bytes of records can be queued without exceeding the listener's limit."""
         return self.held.bytes + size <= self.held.bytes_max
 
     def hold(self, size: int, until: asyncio.Future[None]) -> None:

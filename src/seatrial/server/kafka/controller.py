@@ -51,7 +51,7 @@ async def propose(backend: Backend, command: Command, timeout_s: float) -> Metad
     try:
         result = await backend.propose_metadata(encoded, timeout_s)
     except BackendError as error:
-        # Both are retriable. Only after the second can the command still take effect.
+        # Both errors are retriable. After REQUEST_TIMED_OUT, the command may still take effect.
         code = ErrorCode.NOT_CONTROLLER if error.definite else ErrorCode.REQUEST_TIMED_OUT
         raise Refused(code, str(error)) from error
     if result.error:

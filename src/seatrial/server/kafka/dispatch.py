@@ -30,8 +30,8 @@ __all__ = ["ClientContext", "CloseConnection", "Dispatcher", "Response"]
 
 Response: TypeAlias = list[Sendable]  # a whole frame, with its 4-byte length
 
-# Requests that carry records or consumer group data may be as large as a frame. Other requests only list names, and a
-# frame full of names would block all other work.
+# The size limit for requests that only list names, because processing a huge list would block all other work. Requests
+# that carry records or consumer group data may be as large as a frame.
 NAMES_BYTES_MAX: Final = 4 << 20
 _LARGE: Final = frozenset(
     {ApiKey.PRODUCE, ApiKey.JOIN_GROUP, ApiKey.SYNC_GROUP, ApiKey.OFFSET_COMMIT, ApiKey.TXN_OFFSET_COMMIT}
@@ -49,7 +49,7 @@ HANDLERS: Final[Mapping[ApiKey, Handler]] = {
     ApiKey.INIT_PRODUCER_ID: init_producer_id,
     ApiKey.OFFSET_FOR_LEADER_EPOCH: offset_for_leader_epoch,
     ApiKey.DESCRIBE_CLUSTER: describe_cluster,
-}  # needed to produce and consume; Produce and Fetch have their own codecs
+}  # the APIs that producers and consumers need, apart from Produce and Fetch, which have their own codecs
 
 
 @cache
@@ -235,7 +235,8 @@ class Dispatcher:
             return reply((response_codec.encode(await coroutine, version),))
 
         task = asyncio.get_running_loop().create_task(later(answer))
-        task.add_done_callback(lambda _: answer.close())  # it never started if the task was cancelled at once
+        # Close the coroutine in case the task was cancelled before it started.
+        task.add_done_callback(lambda _: answer.close())
         return task
 
 

@@ -15,7 +15,10 @@ Builder = Callable[[str, Any, ErrorCode], dict[str, Any]]  # response name, requ
 
 
 def _topics(response: str, topics: Sequence[Any], names: tuple[str, str], **fields: Any) -> list[Any]:
-    """Return results with these fields for all partitions, for APIs whose requests and responses use usual names."""
+    """Build one result with `fields` for each requested partition.
+
+    This works for the APIs that use the usual field names `name`, `partitions` and `partition_index`.
+    """
     topic_result, result = map(message(response).structure, names)
     return [
         topic_result(

@@ -1,8 +1,8 @@
 """Caches the encoded partitions of Metadata responses, which dominate the cost for large topics.
 
-Clients repeat the request while any partition has no leader, and they must only use a fraction of the node's time. An
-entry is therefore valid for a short time that grows with the number of partitions. A change to the topic invalidates
-it.
+Clients repeat the request for as long as any partition has no leader, and those requests must not take most of the
+node's time. A cache entry is therefore valid for a short time that grows with the number of partitions. A change to the
+topic invalidates the entry.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ class PartitionAnswers:
 
 
 def _encoded(backend: Backend, version: int, topic: Topic) -> TopicPartitions:
-    """Encode a topic's partitions. Most differ only in their index, so each distinct kind is encoded once."""
+    """Encode a topic's partitions, reusing the encoded bytes for partitions that differ only in their index."""
     codec, leadership = message("MetadataResponse"), backend.leadership
     structure, alive = codec.structure("MetadataResponsePartition"), set(backend.alive_nodes())
     kinds: dict[object, tuple[bytes, bytes]] = {}
@@ -78,7 +78,8 @@ def partition_fields(backend: Backend, topic: str, partition: Partition, alive: 
     leadership = backend.leadership(topic, partition.index)
     replicas: Sequence[int] = partition.replicas
     in_sync = leadership.in_sync
-    if leadership.leader_id >= 0 and leadership.leader_id not in replicas:  # reassigned but still leading
+    # The leader is being moved away but still leads.
+    if leadership.leader_id >= 0 and leadership.leader_id not in replicas:
         replicas, in_sync = (*replicas, leadership.leader_id), [*dict.fromkeys((*in_sync, leadership.leader_id))]
     return {
         "error_code": ErrorCode.NONE if leadership.leader_id >= 0 else ErrorCode.LEADER_NOT_AVAILABLE,

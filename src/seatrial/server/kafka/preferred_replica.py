@@ -1,6 +1,6 @@
 """Chooses the replica that a consumer should read from: nearby, up to date and with few readers (KIP-392).
 
-The choice is a pure function of the queried node's view. On the wire, the queried node's own ID is sent as -1, because
+The choice is a pure function of the queried node's view. If that node chooses itself, the response carries -1, because
 clients treat any other value as an instruction to switch replicas.
 """
 
@@ -58,9 +58,12 @@ def preferred_replica(
 ) -> int:
     """Return the node to read from.
 
-    A follower returns itself, or the leader (-1 if unknown) if it lags too much. A leader returns itself by default.
-    For a consumer with a rack, it returns the replica in that rack with the fewest readers. With `spread`, a consumer
-    with no rack or no usable replica in its rack gets the replica with the fewest readers overall.
+    If `asked` is a follower, the result is that follower unless it lags too much, and otherwise the leader (-1 if
+    unknown).
+
+    If `asked` is the leader, the result is the leader by default. For a consumer with a rack, it is the replica in that
+    rack with the fewest readers. With `spread`, a consumer with no rack or no usable replica in its rack gets the
+    replica with the fewest readers overall.
     """
     if asked != leader:
         own = next(replica for replica in replicas if replica.node == asked)

@@ -1,8 +1,8 @@
 """Preserves the order of one connection's appends to a partition, even if some are rejected.
 
 A pipelining client learns late that a batch was rejected, and its retry would land after the batches accepted in the
-meantime. Every batch that follows a rejected one is therefore rejected too, until the client can have seen the error.
-The server cannot observe that directly, but clients pause before they retry (`retry.backoff.ms`).
+meantime. Every batch that follows a rejected one is therefore rejected too, until the client has seen the error. The
+server cannot observe that directly, so it waits for the pause that clients make before they retry (`retry.backoff.ms`).
 
 The state is per connection and partition. A non-retriable error blocks nothing.
 """
@@ -14,9 +14,9 @@ from typing import Final, NamedTuple
 from seatrial.marks import reached
 from seatrial.server.kafka.protocol.errors import ErrorCode
 
-PAUSE_S: Final = 0.02  # this much silence means that the client saw the error; shorter than any usual backoff
-REFUSED_S_MAX: Final = 0.5  # for clients that do not pause
-KEPT: Final = 64  # rejections kept before expired ones are removed
+PAUSE_S: Final = 0.02  # a pause this long shows that the client saw the error; usual backoffs are longer
+REFUSED_S_MAX: Final = 0.5  # stop rejecting after this long, even if the client never pauses
+KEPT: Final = 64  # expired rejections are purged once there are this many entries
 
 Key = tuple[str, int]  # topic, partition
 
@@ -46,7 +46,7 @@ class Refusal:
         self.error = ErrorCode.NOT_ENOUGH_REPLICAS if error in _OF_ONE_BATCH else error
         self.message = f"refused because a batch before it was: {message or error.name}"
         self.request = request  # the last rejected request
-        self.first_left_s: float | None = None  # when the first of these responses was sent
+        self.first_left_s: float | None = None  # when the first of these error responses was sent
         self.left_s: float | None = None  # when the response to `request` was sent, or None
 
     def is_over(self, now_s: float) -> bool:
@@ -91,7 +91,7 @@ class SendOrder:
                     refusal.first_left_s = now_s
 
     def refusal_behind(self, key: Key, epoch: int, now_s: float) -> Refusal | None:
-        """Return the rejection for a batch in this leader epoch if an earlier batch was, or may yet be, rejected."""
+        """Return the rejection for a new batch if an earlier batch for this partition failed or may still fail."""
         refusal = self._refusals.get(key)
         if refusal is not None:
             if refusal.is_over(now_s):
@@ -117,7 +117,7 @@ class SendOrder:
     def refused(self, key: Key, error: ErrorCode, message: str | None, request: int) -> Refusal | None:
         """Record that a batch of `request` was rejected, possibly long after it arrived.
 
-        Return None if not retriable.
+        Return the rejection that later batches will get, or None if the error is not retriable.
         """
         if error not in RETRIABLE:
             return None

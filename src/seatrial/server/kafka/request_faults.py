@@ -23,19 +23,19 @@ from seatrial.server.kafka.protocol.errors import ErrorCode
 Response: TypeAlias = list[Sendable]
 Outcome: TypeAlias = Response | asyncio.Future[Response] | None
 
-FENCE_TIMEOUT_MS: Final = 60_000  # the transaction timeout of the instance that fences
-# The error that makes a member rejoin, by the heartbeat of its group protocol.
+FENCE_TIMEOUT_MS: Final = 60_000  # the transaction timeout that the `fence` action registers for the producer
+# For each heartbeat API, the error that makes a member rejoin its group.
 REJOIN: Final = {"Heartbeat": ErrorCode.REBALANCE_IN_PROGRESS, "ConsumerGroupHeartbeat": ErrorCode.FENCED_MEMBER_EPOCH}
 
 
 class RequestRule(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Selects requests and says what happens to them. Raises ValueError.
+    """A rule that selects Kafka requests and the fault to apply to them. Raises ValueError if it is invalid.
 
     Attributes:
-        api: The request's name. `rebalance` and `fence` imply theirs.
+        api: The name of the Kafka API. The actions `rebalance` and `fence` need none.
         count: The number of requests to affect. `rebalance` affects each member once instead.
         name: The group to rebalance or the transactional id to fence. Empty means any.
-        client_id: Affect only this client. Empty means any but those in `spared`.
+        client_id: Affect only this client. Empty means all clients except those in `spared`.
     """
 
     action: Literal["error", "drop", "delay", "rebalance", "fence"]
@@ -144,7 +144,8 @@ class RequestFault:
         error = coordinator
         if not isinstance(coordinator, ErrorCode):
             error = (await coordinator.begin_producer(transactional_id, None, FENCE_TIMEOUT_MS)).error
-        if error in (ErrorCode.NONE, ErrorCode.CONCURRENT_TRANSACTIONS):  # the latter: the abort is in progress
+        # CONCURRENT_TRANSACTIONS means that the abort has started.
+        if error in (ErrorCode.NONE, ErrorCode.CONCURRENT_TRANSACTIONS):
             self.counters["producers_fenced"] += 1
         else:
             self._left += 1

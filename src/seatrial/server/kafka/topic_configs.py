@@ -43,7 +43,11 @@ class ConfigSource(IntEnum):
 
 
 class ConfigDef(NamedTuple):
-    """The definition of a config. `only` and `form` restrict its value, or each item if it is a list."""
+    """The definition of a config.
+
+    `only` lists the allowed values, and `form` is a pattern that the value must match. For a list, both apply to each
+    item.
+    """
 
     kind: ConfigType
     default: str
@@ -256,7 +260,7 @@ class CompactionRule(NamedTuple):
     """The settings that control when a topic is compacted and how long tombstones are retained.
 
     Attributes:
-        dirty_ratio: The fraction of a partition that must be new.
+        dirty_ratio: The fraction of a partition that must be uncompacted before compaction starts.
         min_lag_ms: Younger records are not compacted.
         max_lag_ms: Older records are compacted regardless of the ratio.
         segment_bytes, segment_ms: The newest records, up to this size or age, are not compacted.
@@ -273,7 +277,8 @@ class CompactionRule(NamedTuple):
 class TimeRule(NamedTuple):
     """A topic's timestamp policy.
 
-    If `is_appended`, records get the append time. Otherwise their timestamps may differ from it by the given limits.
+    If `is_appended`, records get the append time. Otherwise they keep the producer's timestamps, which may be at most
+    `before_ms` earlier or `after_ms` later than the append time.
     """
 
     is_appended: bool
@@ -321,7 +326,7 @@ def _refuse_number(name: str, setting: ConfigDef, value: str) -> str | None:
 
 
 def refuse_promise(configs: Mapping[str, str], factor: int, settings: BrokerSettings) -> str | None:
-    """Return the reason why a topic with this replication factor cannot get what its configs guarantee, or None."""
+    """Return why these topic configs cannot be honored with this replication factor, or None if they can."""
     least, most = (
         int(configs.get(name, TOPIC_CONFIGS[name].default)) for name in (MIN_COMPACTION_LAG_MS, MAX_COMPACTION_LAG_MS)
     )

@@ -15,14 +15,17 @@ TIMEOUT_MS_MAX: Final = 900_000  # like Kafka's transaction.max.timeout.ms
 
 
 class Joined(NamedTuple):
-    """The result of a join. `number` distinguishes the transaction's batches and its end from those of others."""
+    """The result of adding participants to a transaction.
+
+    `number` identifies the transaction among those of its transactional ID.
+    """
 
     error: ErrorCode
     number: int = 0
 
 
 class Renewed(NamedTuple):
-    """A result with the producer's ID and epoch from now on. `producer` is None on error."""
+    """The result of InitProducerId or EndTxn. `producer` is the ID and epoch to use from now on, or None on error."""
 
     error: ErrorCode
     producer: Pair | None = None
@@ -63,4 +66,4 @@ class TransactionBackend(Protocol):
         """Return, for every shard that this node leads, its coordinator or the reason why it is not ready."""
 
     async def join(self, transactional_id: str, producer: Pair, participant: Participant, *, may_add: bool) -> Joined:
-        """Call `join` on the coordinator on any node. A timeout gives COORDINATOR_NOT_AVAILABLE."""
+        """Add a participant by calling the coordinator on its node. A timeout gives COORDINATOR_NOT_AVAILABLE."""

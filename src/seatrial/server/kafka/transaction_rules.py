@@ -17,7 +17,7 @@ from seatrial.server.kafka.protocol.errors import ErrorCode
 from seatrial.server.state.transactions import Pair, Participant, Transaction, TransactionState
 
 S = TransactionState
-EPOCH_MAX: Final = 32_766  # the highest epoch given to a producer; the next one may end its last transaction
+EPOCH_MAX: Final = 32_766  # the highest epoch given to a producer; one more is reserved for its final markers
 UNDER_WAY: Final = (S.COMMITTING, S.ABORTING)
 ENDED: Final = {S.COMMITTING: S.COMMITTED, S.ABORTING: S.ABORTED}
 
@@ -41,7 +41,10 @@ def _next_pair(known: Transaction, new_id: int) -> Pair:
 
 
 def begin_producer(known: Transaction | None, own: Pair | None, timeout_ms: int, new_id: int) -> Decision:
-    """Decide InitProducerId. `own` is the producer's current pair, if any (KIP-360). `new_id` is used if needed."""
+    """Decide the result of InitProducerId.
+
+    `own` is the producer's current ID and epoch, if it has any (KIP-360). `new_id` is used if it needs a new ID.
+    """
     if known is None:
         return Decision(ErrorCode.NONE, Transaction(Pair(new_id, 0), timeout_ms))
     if known.state in UNDER_WAY:
@@ -58,9 +61,9 @@ def begin_producer(known: Transaction | None, own: Pair | None, timeout_ms: int,
 
 
 def aborted(known: Transaction, *, before: Pair | None) -> Transaction:
-    """Abort an open transaction on behalf of someone other than its producer, and fence that producer.
+    """Return the state after the coordinator aborts an open transaction and fences its producer.
 
-    `before` is the producer's pair if it may continue with the next one.
+    `before` is the producer's old ID and epoch if it is allowed to continue with the new epoch, and otherwise None.
     """
     fenced = Pair(known.producer.producer_id, known.producer.epoch + 1)
     return replace(known, state=S.ABORTING, producer=fenced, markers=fenced, before=before)
@@ -97,7 +100,7 @@ def end(known: Transaction | None, producer: Pair, *, commits: bool, renews: boo
         return Decision(ErrorCode.INVALID_PRODUCER_ID_MAPPING)
     if renews and producer == known.before and known.state in (S.COMMITTED, S.ABORTED):
         if commits == (known.state == S.COMMITTED):
-            return Decision(ErrorCode.NONE)  # the response was lost
+            return Decision(ErrorCode.NONE)  # a retry of an EndTxn whose response was lost
         return Decision(ErrorCode.PRODUCER_FENCED if commits else ErrorCode.INVALID_TXN_STATE)
     error = _refuse(known, producer)
     if error:
@@ -106,7 +109,8 @@ def end(known: Transaction | None, producer: Pair, *, commits: bool, renews: boo
         state = S.COMMITTING if commits else S.ABORTING
         if not renews:
             return Decision(ErrorCode.NONE, replace(known, state=state, markers=producer, before=None))
-        markers = Pair(producer.producer_id, producer.epoch + 1)  # fences late data, even in the last epoch
+        # The higher epoch fences late batches, even at EPOCH_MAX.
+        markers = Pair(producer.producer_id, producer.epoch + 1)
         after = _next_pair(known, new_id)
         return Decision(ErrorCode.NONE, replace(known, state=state, producer=after, markers=markers, before=producer))
     if renews and not commits:

@@ -57,7 +57,7 @@ class MembersOptions:
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """One HTTP request, and how to detect completion: poll `watch` until `done` accepts the response."""
+    """The HTTP request for an action. The action is complete once `done` accepts the response from the path `watch`."""
 
     method: str
     path: str

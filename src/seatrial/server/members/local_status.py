@@ -52,7 +52,7 @@ class Standing:
         self._remembered: set[object] = set()
 
     def is_member(self) -> bool:
-        """Return whether this node is in the metadata group's configuration as it knows it."""
+        """Return whether this node is in its own copy of the metadata group's configuration."""
         return takes_part(self._broker.metadata_replica.node.configuration, self._config.node_id)
 
     def why_outside(self) -> str | None:

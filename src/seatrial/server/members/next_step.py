@@ -61,13 +61,13 @@ def cluster_target(
     *,
     kept: Collection[NodeId] = (),
 ) -> Target:
-    """Return the target of a group that includes every node.
+    """Return the desired members of a cluster-wide group, such as the metadata group.
 
     Members that have not registered yet are kept, because nodes register one by one.
 
-    `kept` holds the leaving nodes that must still receive decisions. They lose their vote in the same change that
-    promotes their replacements. An intermediate configuration with an extra voter, where the leaving one may be dead,
-    could not tolerate any further failure.
+    `kept` holds the leaving nodes that stay as learners, because they must still receive the log. They lose their vote
+    in the same change that promotes their replacements. Otherwise there would be an intermediate configuration with an
+    extra voter. If the leaving node is dead, that configuration could not tolerate another failure.
     """
     voters, learners = {*configuration.voters} - {*removed}, {*configuration.learners} - {*removed}
     for node in nodes:

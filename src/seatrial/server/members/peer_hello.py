@@ -1,13 +1,13 @@
 """Peer messages outside Raft: periodic greetings, and the introduction of unknown nodes.
 
 Two followers exchange no Raft messages and would not know whether the other is up, so each node periodically greets all
-its peers. A greeting also lists the consumer group shards and partitions (`remote_leaders`) that the sender leads, for
-nodes without a replica, and reports a nearly full disk.
+its peers. A greeting also reports a nearly full disk. For the benefit of nodes without a replica, it lists the consumer
+group shards and partitions that the sender leads (see `partitions.remote_leaders`).
 
 A node that was down while others joined learns of them only from the metadata. If one of them now leads the metadata
-group, the node would reject the only peer that can update it. It therefore asks its other peers, which respond from
-their metadata, and then accepts the new node. This is best effort: the unknown node reconnects, which repeats the
-query.
+group, the returning node would reject the only peer that can update its metadata. It therefore asks its other peers
+about the unknown node, and accepts it if one of them introduces it. This is best effort: the unknown node reconnects,
+which repeats the query.
 
 Invariant: only an existing peer can introduce a node, and removed nodes are never introduced.
 
@@ -53,12 +53,14 @@ class PeerHello:
         """Connect the greetings to the rest of the node.
 
         Args:
-            led: Returns the (shard, term) pairs that this node leads and other nodes cannot know about.
+            led: Returns the (shard, term) pairs that this node leads and must announce.
             leads: Called when another node reports leading a shard.
             disk: Returns this node's disk state, or "" if there is nothing to report.
             greeted: Called with another node's disk state.
-            replicas_max: Each node's partition capacity. This node's is sent, and the others are filled in.
-            knowing: Maps each feature that older releases lack to the peers that support it, which are filled in.
+            replicas_max: Each node's partition capacity. This node's entry is sent, and greetings fill in the other
+                entries.
+            knowing: Maps each feature that older releases lack to the peers that support it. Greetings fill in these
+                sets.
         """
         self._node_id = node_id
         self._transport = transport

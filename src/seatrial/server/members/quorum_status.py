@@ -17,7 +17,7 @@ from seatrial.server.raft.ids import GroupId, NodeId
 from seatrial.server.replication.multiraft import MultiRaft
 from seatrial.server.replication.replica import Replica
 
-QUORUM_CALLS: Final = GroupId(5)  # not a Raft group; releases without DescribeQuorum do not respond to it
+QUORUM_CALLS: Final = GroupId(5)  # a reserved id, not a Raft group; releases without DescribeQuorum ignore it
 CALL_TIMEOUT_S: Final = 1.0
 NO_LEADER_DELAY_S: Final = 0.05  # slows down clients that retry without backoff
 

@@ -5,7 +5,8 @@
     a joining node is a voter everywhere       ──▶ the metadata leader reports NodePromoted
     a leaving node has left every group        ──▶ the metadata leader reports ForgetNode
 
-The only state is the difference between the actual and the desired configuration, so any lost step is repeated.
+Each step is derived from the difference between the actual and the desired configuration, so a lost step is simply
+repeated.
 
 Invariant: a step is proposed only by a leader that has applied an entry of its own term, and is reported only once it
 is committed and durable on every member. Otherwise a member with the old configuration could be elected by nodes that
@@ -120,7 +121,8 @@ class Membership:
             if not is_established(replica):
                 self.waiting_for.pop(replica.name, None)
                 continue
-            # A leaving node learns the fate of its replicas from the metadata, so it leaves that group last.
+            # A leaving node leaves the metadata group last, because the metadata instructs it to delete its other
+            # replicas.
             leaving = [n.node_id for n in metadata.nodes.values() if n.state == NodeState.LEAVING]
             kept = [n for n in leaving if replica is cluster.metadata_replica and self._holds(n)]
             target = cluster_target(

@@ -136,7 +136,7 @@ class Clients(Generic[C]):
         return True
 
     def check_timeouts(self, now_s: float) -> None:
-        """Close connections that have timed out, and then those that must go to meet the memory limit."""
+        """Close the connections that have timed out, and then as many more as needed to meet the memory limit."""
         overdue = [(one, reason) for one in self.open if (reason := one.check_timeouts(now_s)) is not None]
         for connection, reason in overdue:
             connection.give_up(reason)

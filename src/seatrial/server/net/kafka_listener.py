@@ -27,7 +27,7 @@ from seatrial.server.option_parsers import Address
 
 SIZE = Struct(">i")
 API_KEY_BYTES = 2  # at the beginning of a frame
-SMALL_FRAME = 16 << 10  # larger ones are received straight into a buffer of their own
+SMALL_FRAME = 16 << 10  # larger frames are received directly into their own buffer
 UNKNOWN_FRAME_BYTES = 512 << 10  # limit before authentication, like Kafka's sasl.server.max.receive.size
 RECEIVE_BYTES = 64 << 10
 LARGE_BEGINS = 4 << 10  # minimum initial size of a large frame's buffer
@@ -91,8 +91,8 @@ class KafkaConnection(asyncio.BufferedProtocol):
         self._slots: deque[Slot] = deque()
         self._in_flight_bytes = 0
         self._unfinished = 0  # requests that have started and have no response yet
-        self._is_pipelining = False  # whether they are of `pipelined_apis`
-        self._is_waiting = False  # whether the next request waits for them
+        self._is_pipelining = False  # whether the unfinished requests belong to `pipelined_apis`
+        self._is_waiting = False  # whether the next request must wait for the unfinished ones
         self._held_bytes = 0  # size of the responses that wait for earlier ones
         self._unsent_bytes = 0  # bytes that the client had not read after the last send
         self._tasks: set[asyncio.Future[Response]] = set()
@@ -139,7 +139,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
 
     def resume_writing(self) -> None:
         self._writable = True
-        self._unsent_bytes = 0  # any remainder is negligible
+        self._unsent_bytes = 0  # the write buffer is now below its low-water mark
         self._flush()
         self._take()
 
@@ -292,7 +292,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
             self._held_bytes += slot.answer_size
 
     def _follow(self, slot: Slot, answer: Awaitable[Response]) -> None:
-        """Store the response in its slot when it is ready. A future needs no task."""
+        """Store the response in its slot when it is ready. A coroutine is wrapped in a task."""
         if isinstance(answer, asyncio.Future):
             answer.add_done_callback(lambda future: self._answered(slot, future))
             return
@@ -420,7 +420,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
         self._flush()
         self._closing = True
         if self._transport is not None and not (self._writer is not None and self._writer.unsent):
-            self._transport.close()  # otherwise it closes when everything is sent
+            self._transport.close()  # if the writer has unsent data, `_all_sent` closes the transport instead
 
     # ---- client timeouts -------------------------------------------------------------------------------------------
 
@@ -464,8 +464,9 @@ class KafkaListener:
         self.latencies = LatencyTable()
         self.limits = limits
         self.logger = logger
-        self.greet: Callable[[ClientContext, asyncio.BaseTransport], None] | None = None  # identifies a new client
-        self.beside: list[Callable[[float], None]] = []  # other periodic checks of the node
+        # Called for each new connection, to set up its authentication.
+        self.greet: Callable[[ClientContext, asyncio.BaseTransport], None] | None = None
+        self.beside: list[Callable[[float], None]] = []  # other checks that run on this listener's timer
         self.clients: Clients[KafkaConnection] = Clients(
             "kafka", limits.patience, logger, bound=limits.connections, option="--max-connections"
         )

@@ -66,7 +66,8 @@ class AppendQueue:
             await asyncio.wait([self._replica.changed()], timeout=LOOK_AGAIN_S)
             while self._waiting and self._try(self._waiting[0]):
                 placed = self._waiting.pop(0).placed
-                placed.set_result(None)  # after the outcome, so that a rejection is seen before more requests are read
+                # After `_try` has set the outcome, so that a rejection is recorded before more requests are read.
+                placed.set_result(None)
         self._placing = None
 
     def _try(self, waiting: _Waiting) -> bool:

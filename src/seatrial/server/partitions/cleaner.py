@@ -39,10 +39,10 @@ PAUSE_S_MIN: Final = 0.05  # a lower bound on the configured backoff
 
 @dataclass(slots=True)
 class _Seen:
-    """The segments that a partition's leader has counted in one term, since the last compaction."""
+    """The leader's progress in scanning a partition for closed segments, valid for one term and compaction."""
 
     term: Term
-    since: int  # the first uncompacted offset at that time
+    since: int  # the first uncompacted offset when the scan started
     walk: LogWalk
     segments: ClosedSegments = field(default_factory=ClosedSegments)
 
@@ -134,7 +134,7 @@ class Compacting:
     async def _work(self, job: Callable[[], Any]) -> Any:
         """Run a job on the worker and return its result.
 
-        Pause for as long as it took, because it competes for the GIL.
+        Afterwards, pause for as long as the job took, because the worker competes with the event loop for the GIL.
         """
         if self._worker is None:
             self._worker = self._new_worker()

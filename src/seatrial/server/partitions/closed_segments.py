@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 
 from seatrial.server.kafka.topic_configs import CompactionRule
 
-KEPT: Final = 1_000  # further closed segments are merged into the last one
+KEPT: Final = 1_000  # the limit on tracked segments; further ones are merged into the last one
 
 
 class _Segment(NamedTuple):
@@ -22,7 +22,7 @@ class _Segment(NamedTuple):
 
 
 class ClosedSegments:
-    """The segments from some offset on. The newest records form the active segment, which is not closed."""
+    """The Kafka-style segments of a partition's uncompacted records. The newest records form the active segment."""
 
     def __init__(self) -> None:
         self._closed: list[_Segment] = []

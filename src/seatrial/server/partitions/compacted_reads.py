@@ -1,6 +1,7 @@
 """Read a partition's compacted records, whose offsets may have gaps between and within batches.
 
-Invariant: a replica restored from a snapshot returns none of them until it has applied the entries that hold them.
+Invariant: a replica restored from a snapshot returns no compacted records until it has applied the entries that hold
+them.
 """
 
 from __future__ import annotations
@@ -75,7 +76,10 @@ def latest_compacted(machine: PartitionLog, storage: GroupStorage) -> tuple[int,
 
 
 def _times(machine: PartitionLog, storage: GroupStorage, offset: int) -> Iterator[tuple[int, int]]:
-    """Yield (offset, timestamp) for each record from `offset`. An unparsable batch yields its last offset and time."""
+    """Yield (offset, timestamp) for each compacted record from `offset` on.
+
+    A batch that cannot be parsed yields one pair, with its last offset and its maximum timestamp.
+    """
     for batch in batches_from(machine, storage, offset):
         fields = HEADER.unpack_from(batch)
         try:

@@ -1,6 +1,7 @@
 """One compaction of one partition, which appends the surviving records again and then switches over to them.
 
-Each step waits for the previous one to commit, so client records wait behind at most one piece.
+The records are written in pieces (see `state.compacted_log`). Each piece is written only after the previous one is
+committed, so client records wait behind at most one piece.
 
 Invariant: a run belongs to a single term, so the pieces of two leaders are never mixed. Nothing changes until the final
 entry is committed, so a run may be interrupted at any point.

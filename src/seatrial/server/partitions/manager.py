@@ -1,8 +1,8 @@
 """Open, move and remove this node's partition replicas as the metadata changes.
 
 Changes are carried out after their metadata entry is applied. A replica with no local data is opened only once the
-node's metadata is known to be current. Under stale metadata it could be a replica that has since been removed, and an
-empty replica that takes itself for the old one could vote for an obsolete leader.
+node's metadata is known to be current. Stale metadata could list a replica that has since been removed and deleted.
+Recreated empty, that replica could vote for an obsolete leader.
 
 Invariant: files are deleted only when the metadata no longer places them here, and the deletion is reported only once
 it is durable.
@@ -302,7 +302,7 @@ class Hosting:
     def _open_shard(self, name: str, topic: Topic, partition: Partition) -> Replica:
         machine, make_coordinator = self._new_shards[topic.name]()
         first = partition.first_configuration(self._node_id)
-        # Unlike in a record log, old entries are not retained, because only the latest state matters.
+        # Unlike a partition, a shard compacts its Raft log after a snapshot, because only the latest state matters.
         replica = self._multiraft.open(partition.group, name, machine, first, ReplicaOptions())
         make = partial(make_coordinator, replica)
         self.shards[topic.name, partition.index] = HostedShard(topic, partition, replica, make, alive=self._alive)

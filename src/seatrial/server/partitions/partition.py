@@ -53,7 +53,7 @@ if TYPE_CHECKING:
 
 WALK_BYTES = 1 << 20  # the read size when scanning for an offset
 STEP_BYTES = 64 << 10  # the read size between entries that are sent zero-copy
-# The most that is read of an entry that is sent zero-copy.
+# When an entry is sent zero-copy, only this many bytes of it are read into memory.
 LOOKED_AT_BYTES = COMMAND_HEAD.size + NUMBER.size + HEAD.size
 
 
@@ -75,14 +75,14 @@ class HostedPartition(HostedReplica):
         transactional: Callable[[HostedPartition], TransactionalAppends],
     ) -> None:
         super().__init__(topic, placement, replica, alive=alive)
-        self._may_lag = may_lag  # called on an append that followers may lag behind on
-        self._refusal = refusal  # returns an error message if this many bytes do not fit on disk
+        self._may_lag = may_lag  # called when an append may leave followers behind, to start lag sampling
+        self._refusal = refusal  # given a size in bytes, returns an error message if the disks are too full for it
         self.machine = machine
         self._transactional = transactional
         self._queue = AppendQueue(replica)
         self._starts = ProducerStarts(machine)
         self.appended_bytes = 0
-        self.freed_bytes, self.freed_s = 0, 0.0  # the deleted bytes and the time when disk space was last freed
+        self.freed_bytes, self.freed_s = 0, 0.0  # `deleted_bytes` and the time when disk space was last freed
         self.looked_through_s: float | None = None  # the time of the last retention check
         self._trimming: asyncio.Future[TrimOutcome] | None = None
         self.read_bytes = 0
@@ -167,7 +167,7 @@ class HostedPartition(HostedReplica):
         return self.begins_at(producer_id, epoch, sequence)
 
     def begins_at(self, producer_id: int, epoch: int, sequence: int) -> tuple[int, int]:
-        """Return the producer id and sequence under which a batch is recorded, also inside a transaction."""
+        """Return the (producer id, sequence) to store for a batch, like `known_as` but also inside a transaction."""
         node = self.replica.node
         if not node.is_leader:
             return producer_id, sequence
@@ -308,7 +308,7 @@ class HostedPartition(HostedReplica):
 
     def offset_of_max_timestamp(self) -> tuple[int, int]:
         best = (-1, -1)
-        for first in (0, 1):  # the first point's maximum may belong to a deleted record
+        for first in (0, 1):  # the first index point's maximum may belong to a deleted record, so also try without it
             found = self.machine.locate_max_timestamp(first=first)
             if found is None or found[1] <= best[1]:
                 break
@@ -319,7 +319,10 @@ class HostedPartition(HostedReplica):
         return earlier if earlier is not None and earlier[1] >= best[1] else best
 
     def _latest(self, point: LogPoint, latest: int) -> tuple[int, int]:
-        """Return (offset, timestamp) of the latest record of an index point. `latest` is an upper bound."""
+        """Return (offset, timestamp) of the record with the greatest timestamp among an index point's entries.
+
+        `latest` is an upper bound on that timestamp, which lets the scan stop early.
+        """
         best = (-1, -1)
         for entry, base_offset, count in islice(self._batches(point[0], point.base_offset), POINT_ENTRIES):
             if base_offset + count > self.machine.uncompacted_from and max_timestamp(entry) > best[1]:
@@ -348,7 +351,7 @@ def _times(entry: Entry, count: int) -> list[int] | None:
     """Return the timestamps of an entry's records, or None if they cannot be parsed."""
     try:
         times = record_times(batch_view(entry))
-    except MalformedMessage:  # it was stored without being parsed
+    except MalformedMessage:  # the batch was stored without being validated
         return None
     return times if times is not None and len(times) == count else None
 

@@ -1,7 +1,7 @@
 """Track which replica each consumer was directed to, so that a leader can balance reads.
 
-Only this node's own decisions are tracked, and only for as long as consumers follow them without asking again (5
-minutes in librdkafka, `metadata.max.age.ms` in the Java client). Readers beyond READERS_MAX are not counted.
+Only this node's own redirects are tracked. Each is forgotten when the consumer would ask again (after 5 minutes in
+librdkafka, `metadata.max.age.ms` in the Java client). Readers beyond READERS_MAX are not counted.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ class Readers:
             self._counts[node] += 1
 
     def count(self, node: int, *, besides: Reader) -> int:
-        """Return the number of readers of `node`, excluding `besides`."""
+        """Return the number of consumers that were directed to `node`, not counting the consumer `besides`."""
         own = self._told.get(besides)
         return self._counts[node] - (own is not None and own[0] == node)
 

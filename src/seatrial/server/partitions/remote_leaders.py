@@ -1,9 +1,10 @@
 """Track the leaders of partitions that have no local replica, for use in metadata responses.
 
-The preferred leader is assumed by default, so only other leaders announce themselves, and a healthy cluster has few of
-those. Each peer greeting carries the sender's complete list, so nothing has to be retracted.
+A partition is assumed to be led by its preferred leader. Only other leaders have to announce themselves, and a healthy
+cluster has few of them. Each peer greeting carries the sender's complete list, so nothing has to be retracted.
 
-This is best effort. A node that is not the leader rejects the request, and the client refreshes its metadata.
+This is best effort. If a client is sent to the wrong node, that node rejects the request, and the client refreshes its
+metadata.
 """
 
 from __future__ import annotations
@@ -28,7 +29,10 @@ class LeadersElsewhere:
         self._heard: dict[NodeId, dict[int, int]] = {}  # node -> term by group
 
     def advertised_leaders(self) -> Sequence[tuple[int, int]]:
-        """Return (group, term) for the partitions that this node leads although other nodes would not assume so."""
+        """Return (group, term) for each partition that this node leads without being its preferred leader.
+
+        Partitions that have a replica on every node are omitted.
+        """
         nodes = len(self._metadata.nodes)
         led = [
             (hosted.placement.group, hosted.leader_epoch)

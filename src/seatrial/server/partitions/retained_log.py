@@ -1,8 +1,9 @@
 """A partition's log as seen by its Raft node: the retained entries, and a snapshot for the deleted ones.
 
-Invariant: a snapshot holds no records, so one that is sent may cover only entries whose records are no longer needed. A
-replica that is behind the first retained entry is therefore sent the state just before it (`PartitionLog.base`). The
-locally stored snapshot is used only for this node's restart, and covers entries that are still in the log.
+Invariant: a snapshot holds no records, so a snapshot for another replica may cover only entries whose records are no
+longer needed. A replica that is behind the first retained entry is therefore sent the state just before that entry
+(`PartitionLog.base`). The locally stored snapshot is used only for this node's restart, and covers entries that are
+still in the log.
 """
 
 from __future__ import annotations
@@ -20,7 +21,8 @@ from seatrial.server.storage.base import GroupStorage
 class KeptLog:
     """A `raft.log.StableLog` over a partition's storage.
 
-    `founders` returns the group's initial voters. It is used if no deleted entry changed the membership.
+    `founders` returns the group's initial voters. They are the snapshot's configuration unless a deleted entry changed
+    the membership.
     """
 
     def __init__(self, storage: GroupStorage, machine: PartitionLog, founders: Callable[[], Sequence[NodeId]]) -> None:
@@ -55,7 +57,7 @@ class KeptLog:
 
     @property
     def _base_counts(self) -> bool:
-        """Whether the machine's base is valid. It is not at startup or during an install, until the restore is done."""
+        """Whether `PartitionLog.base` is valid. It is invalid until a pending restore from a snapshot has finished."""
         meta = self._storage.snapshot_meta
         applied = self._machine.applied_index
         return applied > 0 and (meta is None or meta.last_included_index <= applied)

@@ -1,4 +1,8 @@
-"""The Raft algorithm as a pure state machine, with no clock, I/O, threads or randomness of its own."""
+"""The Raft algorithm as a pure state machine, with no clock, I/O, threads or randomness of its own.
+
+The *driver* is the code that calls a node and performs its I/O (see `node`). Section numbers such as §5.3 refer to the
+extended Raft paper, and "dissertation" refers to Ongaro's "Consensus: Bridging Theory and Practice".
+"""
 
 from seatrial.server.raft.config import RaftConfig
 from seatrial.server.raft.describe import describe_message, describe_ready, describe_status

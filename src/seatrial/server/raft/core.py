@@ -68,21 +68,21 @@ class Core:
         self.log = RaftLog(stable, configuration)
         self.configuration = self.log.configurations.latest  # the latest in the log, committed or not (§6)
         self.configuration_changed = False  # since the last Ready
-        # The node starts without a configuration. It may be a former member whose disk was replaced.
+        # A node that starts without a configuration is joining. It may be a former member whose disk was replaced.
         self.is_joining = not self.configuration.voters
         self.term: int = stable.hard_state.term
         self.voted_for = stable.hard_state.voted_for
         self.role: int = FOLLOWER
         self.leader: NodeId | None = None
         self.now_us = now_us  # the time of the most recent call
-        self.lateness_us = 0  # the host's current delay, as estimated by the driver
+        self.lateness_us = 0  # how long responses may currently be delayed on this host, as estimated by the driver
         self.state_changed = False  # whether the term, vote, role or leader changed since the last Ready
         self._random = random
         self.election_timeout_us = config.election_timeout_us
         self.election_wait_us = 0
         self.election_deadline_us = 0
-        # Until this time the node grants no votes, because it may have heard from a leader. A restarted node may have
-        # made that promise just before it stopped, and leases rely on it.
+        # Until this time the node grants no votes, because a leader may still be active. Leases rely on this. The wait
+        # also applies after a restart, because the node may have acknowledged a heartbeat just before it stopped.
         self.sticky_until_us = now_us
         if config.lease_reads and self.term > 0:
             self.sticky_until_us += config.election_timeout_us
@@ -123,8 +123,8 @@ class Core:
     def may_campaign(self) -> bool:
         """Return whether this node may start an election.
 
-        Voters may. So may a node whose removal or demotion is not yet committed, because it may be that no other node
-        can win without its vote or its log (dissertation §4.2.2).
+        A voter may. So may a node whose removal or demotion is not yet committed, because it may be the only node that
+        can win (dissertation §4.2.2).
         """
         configurations = self.log.configurations
         if self.is_joining:

@@ -50,9 +50,9 @@ def admit(core: Core, message: Message) -> bool:
 def _admit_earlier(core: Core, message: Message) -> bool:
     """Handle a message from an earlier term.
 
-    Most requests get a response with the current term, and the rest are ignored.
-    Responding to a stale leader matters with PreVote or CheckQuorum. A node whose term is ahead of the cluster's could
-    neither win nor follow unless the leader learns that term from this response and steps down.
+    Most requests get a response with the current term, and the rest are ignored. Responding to a stale leader matters
+    with PreVote or CheckQuorum. A node whose term is ahead of the cluster's can neither win an election nor follow the
+    leader. This response makes the leader learn that term and step down.
     """
     if isinstance(message, PreVote):
         return True

@@ -42,7 +42,7 @@ def _accept_leader(core: Core, leader: NodeId) -> bool:
 
 def on_append_entries(core: Core, message: AppendEntries) -> None:
     if core.leader == message.sender and core.role == FOLLOWER:
-        now_us = core.now_us  # Core.heard_from_leader, inlined
+        now_us = core.now_us  # an inlined copy of Core.heard_from_leader
         core.election_deadline_us = now_us + core.election_wait_us
         core.sticky_until_us = now_us + core.election_timeout_us
     elif not _accept_leader(core, message.sender):
@@ -90,7 +90,7 @@ def _refuse(core: Core, message: AppendEntries) -> None:
 
 def on_heartbeat(core: Core, message: Heartbeat) -> None:
     if core.leader == message.sender and core.role == FOLLOWER:
-        now_us = core.now_us  # Core.heard_from_leader, inlined
+        now_us = core.now_us  # an inlined copy of Core.heard_from_leader
         core.election_deadline_us = now_us + core.election_wait_us
         core.sticky_until_us = now_us + core.election_timeout_us
     elif not _accept_leader(core, message.sender):

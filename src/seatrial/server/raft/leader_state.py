@@ -69,7 +69,7 @@ class Leadership:
         """Initialize without members. The caller must call `reconfigure` next."""
         self.config = config
         self.first_index = next_index  # the index of this leader's no-op entry
-        # Its match_index is the local durable index.
+        # The leader's own progress, whose match_index is the local durable index.
         self.own = Progress(config.node_id, next_index, now_us, Window(1, 1))
         self.progress: dict[NodeId, Progress] = {}  # members and, temporarily, removed nodes
         self.former: set[NodeId] = set()  # nodes removed during this leadership
@@ -144,7 +144,7 @@ class Leadership:
         return joint_reached([p.acked_round for p in self.voters], [p.acked_round for p in self.outgoing])
 
     def quorum_contact_us(self, now_us: int) -> int:
-        """Return the latest time at or after which a quorum was in contact."""
+        """Return the latest time T such that a quorum of voters has been in contact at or after T."""
         self.own.last_response_us = now_us
         return joint_reached([p.contact_us for p in self.voters], [p.contact_us for p in self.outgoing])
 

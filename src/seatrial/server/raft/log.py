@@ -100,8 +100,8 @@ class RaftLog:
         self.commit_index = min(max(stable.hard_state.commit_index, snapshot_index), last)
         self.last_applied = snapshot_index  # the last committed entry handed to the driver
         self.configurations = ConfigurationHistory(initial)
-        self.replaced_term = 0  # the term of the first overwritten entry, or 0; reset by the reader
-        self.configuration_changed = False  # whether `configurations.latest` changed; reset by the reader
+        self.replaced_term = 0  # the term of the first overwritten entry, or 0; reset by the code that reads it
+        self.configuration_changed = False  # whether `configurations.latest` changed; reset by the code that reads it
         if meta is not None:
             self.configurations.restart_at(snapshot_index, meta.configuration)
         for index in stable.configuration_indexes():
@@ -182,7 +182,9 @@ class RaftLog:
         return last_log_term > own or (last_log_term == own and last_log_index >= self.last_index)
 
     def last_not_after(self, index: int, term: int, *, floor: int) -> int:
-        """Return the last index in [floor, index] whose term is at most `term`. The logs are known to match at `floor`.
+        """Return the last index in [floor, index] whose term is at most `term`.
+
+        This finds where another node's log may agree with this one. The two logs are known to match at `floor`.
 
         If the other log has `term` at `index`, the logs cannot match between the result and `index` (§5.3, end). The
         search stops at a compacted entry.

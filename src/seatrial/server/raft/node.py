@@ -100,7 +100,7 @@ class RaftNode:
     def tick(self, now_us: int, *, lateness_us: int = 0) -> None:
         """Fire any timers that are due. Call this at or after `next_deadline()`, or at a fixed interval.
 
-        `lateness_us` is how much responses may currently be delayed. A leader extends its CheckQuorum timeout by it.
+        `lateness_us` is the current delay of responses on this host. A leader adds it to its CheckQuorum timeout.
         """
         core = self._core
         core.now_us, core.lateness_us = now_us, lateness_us

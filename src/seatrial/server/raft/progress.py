@@ -78,15 +78,15 @@ class Progress:
         self.paused = False  # in PROBE: a message is in flight
         self.probes = -1  # in PROBE: the remaining messages allowed by `hold`, or -1 for no limit
         self.responded = True  # whether the peer has acknowledged entries or chunks since the last heartbeat check
-        self.sent_us = 0  # when it was last sent a message other than a routine heartbeat
-        self.commit_sent = 0  # the highest commit index it was sent
-        self.acked_round = 0  # the highest heartbeat round that it acknowledged
+        self.sent_us = 0  # when the peer was last sent a message other than a routine heartbeat
+        self.commit_sent = 0  # the highest commit index sent to the peer
+        self.acked_round = 0  # the highest heartbeat round that the peer acknowledged
         self.last_response_us = now_us
         self.vouched_us = now_us  # when the driver last reported the peer's host alive
         self.snapshot: Snapshot | None = None  # the snapshot being sent
         self.snapshot_offset = 0  # the offset of the in-flight chunk
-        self.caught_up = False  # whether it has acknowledged the then-current commit index in this state
-        self.left_index = 0  # the index of the configuration that removed it, or 0 for a member
+        self.caught_up = False  # whether the peer has acknowledged the commit index since it entered its current state
+        self.left_index = 0  # the index of the configuration that removed the peer, or 0 for a member
         self.leave_deadline_us = 0
         # For a re-added node, acknowledgements below this index may come from its previous incarnation, whose disk may
         # have been lost.
@@ -100,7 +100,7 @@ class Progress:
     # -- removal and re-adding ---------------------------------------------------------------------------------------
 
     def left_at(self, index: int, deadline_us: int) -> None:
-        """Mark the peer as removed by the configuration at `index`. It is still notified but no longer counted."""
+        """Mark the peer as removed by the configuration at `index`. It still gets messages but counts in no quorum."""
         self.left_index = index
         self.leave_deadline_us = deadline_us
 
@@ -114,8 +114,8 @@ class Progress:
     def unproven(self, match_index: int) -> bool:
         """Handle an acknowledgement below `proven_from`. Return False if it carries no new information.
 
-        It does not count towards a commit, but probing continues from it. If it was stale, the peer rejects the next
-        append.
+        Such an acknowledgement may come from the peer's previous incarnation, so it does not count towards a commit.
+        Probing continues from it, and if it was stale, the peer rejects the next append.
         """
         if self.state != PROBE or match_index < self.next_index:
             return False

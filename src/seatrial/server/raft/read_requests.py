@@ -28,7 +28,7 @@ def _knows_its_commit_index(core: Core, leadership: Leadership) -> bool:
 
 
 def begin_round_if_due(core: Core, leadership: Leadership) -> bool:
-    """Start a heartbeat round if a waiting read can use one. If this returns True, the caller broadcasts it."""
+    """Start a heartbeat round if a waiting read needs one. Return True if the caller must now send heartbeats."""
     if not leadership.reads.has_waiting() or not _knows_its_commit_index(core, leadership):
         return False
     begin_round(core, leadership)

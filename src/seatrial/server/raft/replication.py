@@ -142,7 +142,7 @@ def on_append_entries_response(core: Core, message: AppendEntriesResponse) -> No
 def _refused(core: Core, leadership: Leadership, progress: Progress, message: AppendEntriesResponse) -> None:
     agreed = message.hint_index
     if message.hint_term > 0:
-        # The follower skipped its entries of later terms. Do the same in this log (§5.3, end).
+        # The follower's hint skips its entries of later terms. Skip them in the leader's log too (§5.3, end).
         agreed = Index(core.log.last_not_after(agreed, message.hint_term, floor=progress.match_index))
         if agreed < message.hint_index:
             reached("a conflict was backed off by term")
@@ -200,13 +200,14 @@ def beat(core: Core, leadership: Leadership) -> None:
 
 
 def _beat_where_needed(core: Core, leadership: Leadership) -> None:
-    """Send only the heartbeats that are needed, given that nothing is waiting for this round.
+    """Send the periodic heartbeats when no read is waiting for this round.
 
     Only idle peers need a heartbeat (§5.2), and a response is requested only from peers that have not responded
     recently.
     """
     config, now_us = core.config, core.now_us
-    enough_us = config.election_timeout_us // 2 - config.heartbeat_us  # the next heartbeat may be late or lost
+    # Request a response early, in case the next heartbeat is late or lost.
+    enough_us = config.election_timeout_us // 2 - config.heartbeat_us
     just_now_us = now_us - config.heartbeat_us // 2
     gone_us, knock_us = _GONE_TIMEOUTS * config.election_timeout_us, config.election_timeout_us - config.heartbeat_us
     for progress in leadership.peers:
@@ -225,7 +226,7 @@ def _beat_where_needed(core: Core, leadership: Leadership) -> None:
             _send_heartbeat(core, progress, leadership.round)
             continue
         if waits:
-            progress.responded = False  # it should acknowledge something before the next heartbeat
+            progress.responded = False  # the peer should acknowledge entries before the next heartbeat
         if progress.sent_us <= just_now_us:
             _send_heartbeat(core, progress, 0)
 

@@ -83,8 +83,8 @@ class DiskPressure:
     def on_peer_state(self, peer: NodeId, state: str) -> int | None:
         """Record a peer's disk state, which is "" if it has enough space.
 
-        Return the number of probes that each group may send it until its next report (see `RaftNode.hold`), or None for
-        no change.
+        Return the number of probes that each group may send to the peer until the peer's next report (see
+        `RaftNode.hold`), or None for no change.
         """
         now_us = self._greeted_us[peer] = self._now_us()
         if state in (DiskState.LOW, DiskState.FULL):
@@ -136,7 +136,7 @@ class DiskPressure:
         if not self.is_short or replica.options.needs_room is None or not node.is_leader:
             return None
         if self._short_since_us is None or now_us - self._short_since_us < BELIEVED_US:
-            return None  # peers that share this disk may not have reported it yet
+            return None  # wait, because peers that share this disk may not have reported the shortage yet
         if now_us - self._handed_us.get(replica.group, -HAND_OVER_US) < HAND_OVER_US:
             return None
         able = [

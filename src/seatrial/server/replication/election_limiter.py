@@ -3,8 +3,8 @@
 Each vote costs a sync of the group's log, so a thousand concurrent elections would exceed their own timeouts and never
 finish. The right limit depends on the disks of all voters and on their other load, and the only signal is a candidate
 whose votes arrive too late. The limit therefore adapts like TCP's congestion window. It grows by one for each election
-won, and is halved when a candidate times out that started after the previous halving (earlier ones share the same
-cause).
+won, and is halved when a candidate times out. Timeouts of elections that started before the previous halving are
+ignored, because they have the same cause.
 
 Invariant: a group that times out gives up its slot and queues again, so groups that cannot win never block those that
 can. It remains a candidate meanwhile and may still win.

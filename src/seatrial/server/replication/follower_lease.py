@@ -32,7 +32,11 @@ class ReadIndexSource(Protocol):
 
 
 class Freshness:
-    """The freshness of one replica. It reflects everything committed by `vouched_us` on the host's clock (or NEVER)."""
+    """A bound on the staleness of one replica.
+
+    The replica has applied everything that was committed by `vouched_us` on the host's clock. That time is NEVER until
+    the leader's first confirmation.
+    """
 
     __slots__ = ("_pending_us", "_replica", "_retry", "_until_us", "_wanted_us", "vouched_us")
 

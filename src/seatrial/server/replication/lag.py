@@ -13,8 +13,9 @@ SAMPLES_MAX: Final = 240
 
 
 class Sample(NamedTuple):
-    """A period, at least from `since_us` to `until_us`, in which the commit index was `at` and the next offset
-    `offset`.
+    """One sample of the leader's position.
+
+    From `since_us` to `until_us`, and possibly longer, the commit index was `at` and the next offset was `offset`.
     """
 
     at: int  # Raft index
@@ -42,7 +43,7 @@ class LagMemory:
         return len(self._samples)
 
     def remember(self, index: int, offset: int, now_us: int) -> None:
-        """Take a sample. Call this periodically, and before the first append that a follower may lag behind on."""
+        """Take a sample. Call this periodically, and before the first append that may leave a follower behind."""
         samples = self._samples
         if samples and samples[-1].at == index:
             samples[-1] = samples[-1]._replace(until_us=now_us)

@@ -40,7 +40,7 @@ TIMER_STEP_US = 5_000
 REST_US = 1 << 50  # effectively never; waking the group rearms the timer
 LATE_SHARE = 4  # if the timer is late by 1/LATE_SHARE of an election timeout, pending input is read first
 READ_FIRST_S = 0.001
-LATE_TIMEOUTS_MAX = 8  # the maximum extra election timeouts that a delayed node grants its peers
+LATE_TIMEOUTS_MAX = 8  # an overloaded node extends its timeouts by at most this many election timeouts
 WATCHES_A_TIMEOUT = 4  # checks per election timeout that the leaders of quiesced followers are alive
 GIVE_WAY_TIMEOUTS = 10  # election timeouts for which other nodes defer to a new group's preferred leader
 PROCESSED_A_TURN = 256  # groups per loop iteration, so that connections and timers also run
@@ -70,7 +70,8 @@ class MultiRaft:
         self.storage = storage
         self.transport = transport
         self.replicas: dict[GroupId, Replica] = {}
-        self.listeners: dict[GroupId, Callable[[Message], None]] = {}  # for ids that are not Raft groups
+        # Message handlers for reserved group ids that are not Raft groups.
+        self.listeners: dict[GroupId, Callable[[Message], None]] = {}
         self._early: dict[GroupId, list[Message]] = {}
         self.now_us = clock.now_us
         self.send: Callable[[GroupId, Sequence[Message]], None] = transport.send
@@ -139,7 +140,7 @@ class MultiRaft:
 
     def _chance_for(self, group: GroupId) -> Callable[[], float]:
         if "forget-vote" in self._raft.unsafe:
-            # A forgotten vote is harmful only if two nodes campaign in the same term, so make the timers coincide.
+            # This bug only shows if two nodes campaign in the same term, so give all nodes the same timeout.
             return lambda: 0.3
         return self._rng.child(f"raft/{group}").random
 
@@ -274,7 +275,7 @@ class MultiRaft:
             self.mark_dirty(replica)
 
     def _keep_early(self, group: GroupId, message: Message) -> None:
-        """Buffer a message for a topic that is not yet known here, or deleted. Raft would retransmit, but slowly."""
+        """Buffer a message for a group that is not open here, in case it opens soon. Raft's own retry would be slow."""
         if group not in self._early and len(self._early) >= EARLY_GROUPS_MAX:
             del self._early[next(iter(self._early))]
         reached("a message came for a group that was not open yet, and was kept")
@@ -326,7 +327,7 @@ class MultiRaft:
         now_us = self.now_us()
         late_us = now_us - self._timer_us
         if late_us > self._raft.election_timeout_us // LATE_SHARE and not self._has_read_first:
-            # Unread heartbeats and responses must not be mistaken for silence.
+            # The timer is late, so read pending input first. Otherwise unread heartbeats would look like a silent peer.
             self._has_read_first = True
             self._timer = self.loop.call_later(READ_FIRST_S, self._tick)
             return
@@ -401,7 +402,7 @@ class MultiRaft:
             self._postponed.append(replica.group)
 
     def _let_stand(self) -> None:
-        """Rearm as many postponed groups as there are election slots. Most will have found a leader by now."""
+        """Fire the election timers of as many postponed groups as may campaign now. Most will have a leader already."""
         postponed = self._postponed
         if not postponed:
             return
@@ -416,7 +417,10 @@ class MultiRaft:
                 self._arm(replica, now_us)
 
     def _watch(self) -> None:
-        """Check on all quiesced followers with one timer. Per-group timers would dominate the cost of idle groups."""
+        """Wake the quiesced followers whose leader has gone silent.
+
+        One timer serves all groups, because per-group timers would dominate the cost of idle groups.
+        """
         for replica, due_us in self._quiet.roused(self.now_us()):
             if not replica.closed:
                 self._arm(replica, due_us)

@@ -37,8 +37,8 @@ class Waiter:
 class OpenProposals:
     """The pending proposals: local ones in index order, and forwarded ones by request id.
 
-    `request_id` extracts the id that identifies a forwarded command. `once_id` does the same for a command that its
-    sender never retries and returns None for others. It may be None if there are no such commands.
+    `request_id` extracts the id that identifies a forwarded command. `once_id` extracts the id only if the sender never
+    retries the command, and otherwise returns None. Omit `once_id` if all commands may be retried.
     """
 
     __slots__ = ("_name", "_once_id", "_request_id", "_requests", "_taken", "waiters")
@@ -108,7 +108,10 @@ class OpenProposals:
                 future.set_result(result)
 
     def term_begun(self, entry: Entry) -> None:
-        """Fail the proposals from terms before `entry`'s. Terms never decrease along a log, so they are lost."""
+        """Fail the pending proposals whose term is older than that of the applied `entry`.
+
+        Terms never decrease along a log, so those proposals can no longer be committed.
+        """
         kept: deque[Waiter] = deque()
         for waiter in self.waiters:
             if waiter.term < entry.term:
@@ -120,21 +123,21 @@ class OpenProposals:
         self.waiters.extend(kept)
 
     def skipped_to(self, index: Index) -> None:
-        """Mark the proposals up to `index` as unknown, because a snapshot replaced entries never seen here."""
+        """Fail the proposals up to `index` with OutcomeUnknown, because a snapshot has replaced their entries."""
         while self.waiters and self.waiters[0].index <= index:
             reached("a snapshot was installed over an open proposal")
             hidden = OutcomeUnknown(f"{self._name} caught up by a snapshot that hides the entry's fate")
             fail(self.waiters.popleft().future, hidden)
 
     def give_up(self, term: Term) -> None:
-        """Mark the proposals up to `term` as unknown, some time after leadership in that term was lost."""
+        """Fail the proposals up to `term` with OutcomeUnknown. This is called a while after leadership was lost."""
         while self.waiters and self.waiters[0].term <= term:
             waiter = self.waiters.popleft()
             reached("a proposal's fate stayed unknown after the lead was lost")
             fail(waiter.future, OutcomeUnknown(f"lost the lead of {self._name} with entry {waiter.index} open"))
 
     def close(self) -> None:
-        """Mark all proposals as unknown, because nothing more will be applied."""
+        """Fail all proposals with OutcomeUnknown, because nothing more will be applied."""
         gone = OutcomeUnknown(f"{self._name} was closed on this node")
         for waiter in self.waiters:
             reached("a group was closed with a proposal open")

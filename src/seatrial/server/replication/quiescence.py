@@ -10,12 +10,12 @@ On a follower's host:
 - A group's election timer is suspended while host heartbeats list its (group, term), and resumes when it is unlisted.
 - One timer per host checks that those heartbeats are still arriving.
 
-Per-group heartbeats for 1,000 idle groups cost 40 % of a core per node, whereas this costs one small message per
-interval. It is used only if there are at least `GROUPS_MIN` groups.
+Per-group heartbeats for 1,000 idle groups cost 40 % of a core per node, whereas the host heartbeat is one small message
+per interval. Quiescence is used only if there are at least `GROUPS_MIN` groups.
 
-Safety does not depend on it. Raft is safe whatever the timers do, and a group is given only facts that its host knows
-directly: on a leader, that the followers' hosts have just responded, and on a follower, that the leader's host still
-lists this group and term.
+Safety does not depend on quiescence, because Raft is safe whatever its timers do. A group is also given only facts that
+its host has observed directly. A leader learns that its followers' hosts have just responded. A follower learns that
+the leader's host still lists this group and term.
 """
 
 from __future__ import annotations
@@ -41,8 +41,8 @@ IDLE_BEATS: Final = 1  # a group quiesces after this many idle heartbeat interva
 # rises, up to the maximum, for a host that is consistently late.
 SILENCE_TIMEOUTS: Final = 3
 SILENCE_TIMEOUTS_MAX: Final = 10
-# The full list is resent for hosts that missed it, every LIST_EVERY_BEATS heartbeats or, if that is longer, after one
-# heartbeat per GROUPS_A_BEAT listed groups.
+# The full list is resent periodically for hosts that missed it. The period, in heartbeats, is the greater of
+# LIST_EVERY_BEATS and the number of listed groups divided by GROUPS_A_BEAT.
 LIST_EVERY_BEATS: Final = 10
 GROUPS_A_BEAT: Final = 32
 _HEAD: Final = Struct(">BQ")  # kind, epoch of the list
@@ -54,7 +54,7 @@ _UNLISTED: Final = 0  # as the term in a change: the group was removed from the 
 
 
 class PeerBeat:
-    """The last heartbeat from another host: the groups that it leads, its time, and the usual interval."""
+    """The state of another host's heartbeats: the listed groups, the last arrival and the usual interval."""
 
     __slots__ = ("at_us", "came_us", "epoch", "pauses", "terms")
 
@@ -111,7 +111,7 @@ class QuietGroups:
 
     def _came(self, peer: NodeId, now_us: int) -> PeerBeat:
         heard = self._heard[peer]
-        # A longer gap means that it was down, not slow.
+        # Ignore longer gaps, which mean that the peer was down rather than slow.
         if heard.came_us and now_us - heard.came_us < self._silence_max_us:
             heard.pauses.note(now_us - heard.came_us)
         heard.came_us = now_us
@@ -125,7 +125,7 @@ class QuietGroups:
         return bool(self._led)
 
     def name(self, replica: Replica) -> bool:
-        """List a group when its heartbeat is due. Return False if the node has too few groups for listing."""
+        """Add a group to the host heartbeat's list. Return False if the node has too few groups to use quiescence."""
         if len(self._replicas) < self.groups_min:
             return False
         if replica.group not in self._led:
@@ -134,12 +134,12 @@ class QuietGroups:
         return True
 
     def role_changed(self, replica: Replica) -> None:
-        """Remove a group from the list of quiesced groups, because its term or leader has changed."""
+        """Remove a group from the host heartbeat's list, because its term or leader has changed."""
         if replica.group in self._led:
             self.closed(replica.group)
 
     def may_rest(self, replica: Replica) -> bool:
-        """List a group when its heartbeat is due, and quiesce it if possible. Return whether it quiesced."""
+        """Add a group to the host heartbeat's list, and quiesce it if it is idle. Return whether it quiesced."""
         if not self.name(replica) or replica.idle_beats < self.idle_beats:
             return False
         node = replica.node
@@ -165,7 +165,7 @@ class QuietGroups:
             replica.node.step(HeartbeatResponse(peer, self._node_id, replica.node.term, 0), now_us)
 
     def bear_with(self, replica: Replica, now_us: int) -> None:
-        """Count late followers as alive if their hosts are. A busy leader calls this before it checks its quorum."""
+        """Mark slow followers as alive if their hosts are responding. A busy leader calls this before CheckQuorum."""
         late_us = now_us - self._timeout_us * 3 // 4
         if any(last_response_us < late_us for _, _, last_response_us, _ in replica.node.followers()):
             for peer in self._answering(replica, now_us):
@@ -182,7 +182,7 @@ class QuietGroups:
         return self._answered_us.get(peer, 0) if replica.group in self._quiet else 0
 
     def closed(self, group: GroupId) -> None:
-        """Remove a group from the list of quiesced groups, because this node no longer leads it in that term."""
+        """Remove a group from the host heartbeat's list, because this node no longer leads it in that term."""
         self._quiet.pop(group, None)
         if self._led.pop(group, None) is not None:
             self._list_changed(group)
@@ -282,10 +282,11 @@ class QuietGroups:
         return self._behind(leader, flat)
 
     def _behind(self, leader: NodeId, flat: array[int]) -> list[tuple[Replica, Message]]:
-        """Return heartbeats for the groups that missed their last commit index before the leader quiesced.
+        """Return a synthetic heartbeat for each local follower that is behind the commit index in the leader's list.
 
-        Beyond what it acknowledged, a follower may hold entries that conflict with committed ones. An entry of the
-        leader's own term proves that there is no conflict up to it (§5.3, log matching).
+        A follower may hold unacknowledged entries that conflict with committed ones. It therefore gets the heartbeat
+        only if its entry at the commit index has the leader's term, which proves that the logs match up to there
+        (§5.3).
         """
         behind: list[tuple[Replica, Message]] = []
         for group, term, commit in zip(flat[0::3], flat[1::3], flat[2::3], strict=True):
@@ -309,7 +310,7 @@ class QuietGroups:
                 self._unnamed.append(resting.pop(group))
 
     def rest(self, replica: Replica) -> None:
-        """Suspend the timer of a follower with a listed leader, until `roused` returns it."""
+        """Suspend the election timer of a follower whose leader lists its group, until `roused` returns it."""
         assert replica.node.leader is not None
         self._resting.setdefault(replica.node.leader, {})[replica.group] = replica
 
@@ -340,7 +341,7 @@ class QuietGroups:
         return heard.terms.get(replica.group) == node.term and not self._is_silent(leader, heard.at_us, now_us)
 
     def remind(self, replica: Replica, now_us: int) -> None:
-        """Give a quiesced follower a heartbeat from its live leader, before it handles a vote request."""
+        """Give a quiesced follower a synthetic heartbeat before a vote request, if its leader is still alive."""
         node = replica.node
         if self.is_led_quietly(replica, now_us):
             assert node.leader is not None

@@ -28,7 +28,7 @@ from seatrial.server.replication.write_pipeline import SaveQueue
 from seatrial.server.storage.base import GroupStorage
 
 ENTRY_BYTES = 256  # the cost of replaying one entry, in equivalent snapshot bytes
-READYS_A_TURN = 16  # then other groups are processed
+READYS_A_TURN = 16  # Readys processed per loop iteration before other groups get their turn
 
 
 class Machine(Protocol):
@@ -62,7 +62,7 @@ class Host(Protocol):
         """Handle a new configuration taking effect, whether or not it is committed."""
 
     def heard_us(self, replica: Replica, peer: NodeId) -> int:
-        """Return when the peer's host last responded on behalf of this quiesced leader, or 0 if not quiesced."""
+        """Return when the peer's host last responded to a host heartbeat, or 0 if the replica is not quiesced."""
 
     def failed(self, error: Exception) -> None:
         """Handle a fatal error. The node must not send or save anything more."""
@@ -73,8 +73,9 @@ class ReplicaOptions:
     """The options of one group.
 
     Attributes:
-        snapshot_entries, snapshot_bytes: A snapshot is taken once either amount has been applied since the last one,
-            and at least as much as that snapshot's size, so that a large state is not rewritten for few changes.
+        snapshot_entries, snapshot_bytes: A snapshot is taken once this many entries or bytes have been applied since
+            the last one. The applied data must also be at least as large as the last snapshot, so that a large state is
+            not rewritten for few changes.
         keep_entries: How many entries are retained before a snapshot for slow followers, or None for all. With large
             entries, only those since the previous snapshot are kept, and slower followers get the snapshot.
         request_id: Extracts the id of a forwarded command, or returns None if it has none.
@@ -343,7 +344,7 @@ class Replica:
     def _give_up(self, term: Term, more: int = 9) -> None:
         if self.closed or (self.node.is_leader and self.node.term == term):
             return
-        # The new leader's log will reveal their outcome.
+        # Keep waiting if there is a new leader, because its log will reveal the outcome of the proposals.
         if more and self.node.leader is not None and self.proposals.waiters:
             self.host.loop.call_later(self.options.grace_us / 1e6, self._give_up, term, more - 1)
         else:
@@ -387,7 +388,7 @@ class Replica:
         elif kept is not None and previous is not None and self._bytes_since_snapshot >= self.options.snapshot_bytes:
             kept = min(kept, self.last_applied - previous.last_included_index)
         self._applied_since_snapshot = self._bytes_since_snapshot = 0
-        # Use the configuration at that entry, which is not the latest while a change is unapplied.
+        # Use the configuration at the last applied entry. The log may already contain a newer one.
         configuration = self.node.configuration_at(self.last_applied)
         meta = SnapshotMeta(self.last_applied, self.applied_term, configuration)
         parts = self.machine.snapshot_parts()
@@ -395,10 +396,10 @@ class Replica:
         return True
 
     def forget_before(self, first_needed: Index, *, decided_at: Index) -> bool:
-        """Drop the entries before `first_needed`, once a snapshot covers the decision to drop them.
+        """Drop the entries before `first_needed`, taking a snapshot first if the current one is too old.
 
-        `decided_at` is the entry that made them obsolete. The state in an older snapshot would still need them. Return
-        False if another snapshot is being saved, in which case the caller should retry.
+        `decided_at` is the entry that made them obsolete. The snapshot must include that entry, because an older state
+        would still need them. Return False if another snapshot is being saved, in which case the caller should retry.
         """
         meta = self.storage.snapshot_meta
         if meta is None or meta.last_included_index < max(first_needed - 1, decided_at):

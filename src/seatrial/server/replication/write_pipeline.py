@@ -1,7 +1,7 @@
 """The queue of a replica's in-flight saves. Readys are saved and finished in order.
 
-A large snapshot blocks nothing else. It is written ahead of its save, so that the saves of other groups do not wait for
-it, and the state machine is restored over several loop iterations.
+A large snapshot blocks nothing else. Its file is written before its save is queued, so that the saves of other groups
+do not wait for it. The state machine is then restored from it over several loop iterations.
 
 Invariant: a Ready is finished only when its save and all earlier ones are durable and, if it carries a leader's
 snapshot, the state machine has been restored from it.
@@ -45,7 +45,7 @@ class SaveQueue:
         self._finish = finish
         self._failed = failed
         self._readys: deque[tuple[Ready, bool]] = deque()  # unfinished Readys, and whether each has its own save
-        self._durable = 0  # how many of their saves are durable
+        self._durable = 0  # how many saves of the unfinished Readys are durable
         self._held: list[Ready] | None = None  # Readys waiting for `write_aside`, starting with the snapshot's own
         self._steps: Iterator[None] | None = None  # the restore in progress for the oldest Ready
 

@@ -58,7 +58,10 @@ def checked_context(files: TlsFiles, read_file: Callable[[str], bytes]) -> ssl.S
 
 
 def _refusal_by_clients(files: TlsFiles) -> str | None:
-    """Return the error of a client that trusts this exact certificate, such as expiry or wrong usage, or None."""
+    """Run an in-memory handshake with a client that trusts this certificate, and return its error or None.
+
+    This detects certificates that every client would reject, such as expired ones or those with the wrong key usage.
+    """
     listening = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     listening.load_cert_chain(files.certificate, files.key)
     dialling = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)

@@ -1,6 +1,7 @@
 """Files that are loaded at startup and reloaded when they change.
 
-Unusable contents fail the startup. Later they are logged once, and the previous contents stay in use.
+If a file is unusable at startup, the node does not start. If it becomes unusable later, the problem is logged once and
+the previous contents stay in use.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""State machines that the server replicates."""
+"""The state machines that the server replicates."""
 
 from seatrial.server.state.base import StateMachine
 

@@ -1,7 +1,8 @@
 """The immutable values that make up the cluster metadata: nodes, topics and partitions.
 
-A partition records its *target*, the nodes that should host it. Until the partition is settled, its Raft group is still
-moving to that target and the previous hosts keep their replicas. `metadata` and `membership` change these values.
+A partition records its *target*, the nodes that should host it. The partition is *settled* once its Raft group has
+reached that target. Until then, the previous hosts keep their replicas. `metadata` and `membership` change these
+values.
 
 Invariant: the id of a removed node is never reused.
 """
@@ -58,12 +59,13 @@ class Partition(msgspec.Struct, frozen=True):
     """One partition: its Raft group and its target replicas, with the preferred leader first.
 
     Attributes:
-        target_index: The metadata entry that set the target. Reports include it, so that stale ones are detected.
+        target_index: The index of the metadata entry that set the target. Progress reports include it, so that reports
+            about an older target are detected.
         leaving: Nodes that are no longer in the target but keep their replica until the group is settled.
         lingering: Nodes that have left but have not yet reported that their replica's files are deleted.
-        former: Nodes that have left since `lingering` was last empty. They may not return until it is empty again. An
-            old replica that is unaware of its removal would mistake a node's new, empty replica for the one that voted
-            and acknowledged entries, and with that vote could be elected by an obsolete majority.
+        former: Nodes that have left since `lingering` was last empty. They may not return until it is empty again.
+            Otherwise an old replica that is unaware of its removal could get the vote of a returned node's new, empty
+            replica, and be elected by an obsolete majority.
         founding: The voters when the topic was created.
         departed: The founding voters that have left at any time.
         previous: While the partition is unsettled, its replicas when it was last settled.
@@ -88,7 +90,11 @@ class Partition(msgspec.Struct, frozen=True):
         return tuple(sorted({*self.replicas, *self.learners, *self.leaving}))
 
     def first_configuration(self, node_id: NodeId) -> tuple[NodeId, ...]:
-        """Return the initial voters for a node's empty replica, or none unless it has always been a voter."""
+        """Return the voters with which the node's empty replica starts.
+
+        These are the partition's initial voters if the node has been one of them all along. Otherwise the result is
+        empty, and the replica learns its configuration from the leader.
+        """
         founding = self.founding or self.replicas
         return founding if node_id in founding and node_id not in self.departed else ()
 

@@ -5,7 +5,7 @@ all records before an offset. Every replica therefore shows either all the old r
 entries that held the old ones can be deleted. Records keep their offsets, which leaves gaps.
 
 Invariant: this state depends only on the log prefix. Pieces without a switch, such as those from a failed leader, have
-no effect. Every piece follows the first entry that it does not replace, so the log may start at that entry.
+no effect. All pieces come after the first entry that they do not replace, so the log can be truncated up to that entry.
 """
 
 from __future__ import annotations
@@ -177,9 +177,9 @@ class Compacted:
             del column[:gone]
 
     def due(self, *, before_ms: int | None, bytes_max: int | None) -> int:
-        """Return the offset before which pieces exceed the retention limits, or `end` if all do.
+        """Return the offset before which retention should delete the pieces, or `end` if it should delete them all.
 
-        None means no limit.
+        A limit of None is not applied.
         """
         pieces, drop = self._pieces, 0
         if before_ms is not None:

@@ -135,7 +135,10 @@ Command: TypeAlias = SaveGroup | CommitOffsets | ForgetOffsets | DeleteGroup | P
 
 
 class PendingOffset(msgspec.Struct, frozen=True, array_like=True):
-    """An offset staged by an open transaction. `index` is its entry's index, so that later commits can supersede it."""
+    """An offset staged by an open transaction.
+
+    `index` is the log index at which it was staged, which shows whether a later offset commit supersedes it.
+    """
 
     producer_id: int
     number: int

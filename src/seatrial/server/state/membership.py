@@ -49,7 +49,8 @@ class NodePromoted(msgspec.Struct, frozen=True, tag=True):
 class RemoveNode(msgspec.Struct, frozen=True, tag=True):
     """Remove a node from every group. Its replicas move to `replacement`, or follow the placement rules if that is 0.
 
-    `founder` is set only for an initial voter that never registered. It is that node's Raft address, or "" if unknown.
+    `founder` is None unless the node is an initial voter that never registered. In that case it holds the node's Raft
+    address, or "" if that is unknown.
     """
 
     node_id: int
@@ -134,7 +135,7 @@ def decide(members: Members, command: MemberCommand, index: int) -> Outcome:
 
 
 def refuse_identity(members: Members, node_id: NodeId, directory: int) -> Outcome | None:
-    """Return a rejection if this node id and data directory cannot be the member they claim to be, otherwise None."""
+    """Return a rejection if the node was removed or is known by a different data directory, and otherwise None."""
     if node_id in members.removed:
         text = f"node {node_id} was removed; node ids are never used again: start it with a new --node-id and --join"
         return Outcome(MetadataError.NODE_REMOVED, text)
@@ -279,7 +280,7 @@ def _forget(members: Members, node_id: NodeId) -> Outcome:
                 text = f"node {node_id} still holds {name}/{partition.index}"
                 return Outcome(MetadataError.CHANGE_PENDING, text)
         if any(node_id in p.lingering for p in topic.partitions):
-            # Its messages are ignored from now on, so its remaining replicas are harmless.
+            # The node's messages are ignored from now on, so any replicas that it has not deleted are harmless.
             topics.append(replace(topic, partitions=tuple(_cleaned(p, node_id) for p in topic.partitions)))
     removed = RemovedNode(node_id, node.directory, node.raft_address)
     return Outcome(topics=tuple(topics), forgotten=removed)

@@ -348,7 +348,7 @@ class MetadataMachine(Fingerprinted):
             return MetadataResult(*refusal)
         partitions = new_partitions(command.assignments, first=0, first_group=self._next_group, index=index)
         self._next_group += len(partitions)
-        # The id is derived rather than random, so that all replicas agree. It is unique because the index is.
+        # The id is derived rather than random, so that all replicas agree. The log index in the seed makes it unique.
         seed = f"{self._cluster_id}/{index}/{command.name}".encode()
         topic_id = blake2b(seed, digest_size=16, person=b"seatrial topic").digest()
         topic = Topic(command.name, topic_id, partitions, dict(command.configs))

@@ -64,7 +64,7 @@ class OffsetIndex:
 
     @property
     def dropped_bytes(self) -> int:
-        """The total size of the record entries that precede the oldest indexed position."""
+        """The total size of the entries with records that precede the first index point."""
         return self.total_bytes - self.kept_bytes
 
     def note(self, index: int, base_offset: int, timestamp: int, size: int, chain: bytes) -> None:
@@ -102,7 +102,10 @@ class OffsetIndex:
         return max(bisect_right(self._offsets, offset) - 1, 0)
 
     def position_of_time(self, timestamp: int, first: int) -> int | None:
-        """Return the first position at or after `first` whose entries reach `timestamp` (ms), or None."""
+        """Return the position of the first point, from `first` on, whose maximum timestamp is at least `timestamp`.
+
+        Return None if there is none. Timestamps are in ms.
+        """
         for position in range(first, len(self._times)):
             if self._times[position] >= timestamp:
                 return position
@@ -117,7 +120,7 @@ class OffsetIndex:
         return first + times.index(latest), latest
 
     def expired(self, before_ms: int) -> int:
-        """Count the leading points whose records are all older than `before_ms`. A point without a timestamp stays."""
+        """Count the leading points whose records are all older than `before_ms`, up to one without a timestamp."""
         for position, latest in enumerate(self._times):
             if latest == NO_TIMESTAMP or latest >= before_ms:
                 return position
@@ -135,7 +138,7 @@ class OffsetIndex:
             del column[:count]
 
     def pack(self, *, with_points: bool = True) -> bytes:
-        """Serialize the index. If `with_points` is false, serialize it as it was before any position was indexed."""
+        """Serialize the index. If `with_points` is false, serialize it as it was just before its first point."""
         if not with_points and self._sizes:
             return self._HEAD.pack(self._sizes[0], 0, 0, 0)
         columns = (self._indexes, self._offsets, self._times, self._sizes, self._chains)

@@ -9,10 +9,12 @@ compacted records, which replace their original entries (`compacted_log`).
 Invariant: an offset depends only on the log prefix.
 
 **A snapshot holds no records.** If it covered entries that are still needed, the replica that installs it would lose
-them. A replica is therefore sent the state just before the first retained entry (`base`), plus the known outcome of the
-later entries up to `known_to`: which were rejected, what each producer has written, and which transactions are open or
-aborted. The replica applies those entries from that knowledge, because no node retains the producer state as of the
-base.
+them. A lagging replica is therefore sent the state just before the first retained entry (`base`), and then receives the
+retained entries themselves.
+
+No node keeps the producer state as of the base, so the replica could not validate those entries again. The snapshot
+therefore also carries their outcomes up to `known_to`: which batches were rejected, what each producer has written, and
+which transactions are open or aborted.
 """
 
 from __future__ import annotations
@@ -187,7 +189,8 @@ class PartitionLog(Fingerprinted):
         "_trimmed_at",
     )
 
-    # version, index, chain, next offset, start, known to; counts of rejected entries, terms and configurations
+    # version, index, digest chain, next offset, log start offset, `known_to`, and the counts of rejected entries, terms
+    # and configurations
     _SNAPSHOT = struct.Struct(">Bq8sqqqIII")
     _CONFIGURATION = struct.Struct(">qI")  # index, bytes
     _SNAPSHOT_VERSION = 2
@@ -200,7 +203,8 @@ class PartitionLog(Fingerprinted):
         self._trimmed_at = Index(0)
         self._points = OffsetIndex()
         self._refused: set[int] = set()  # indexes of rejected batches, including unapplied ones up to `_known_to`
-        self._known_to = 0  # outcomes up to this index came from a snapshot; 0 if none is ahead
+        # A snapshot supplied the outcomes of the entries up to this index; 0 if there are none to apply.
+        self._known_to = 0
         self._epochs = array("q")
         self._epoch_starts = array("q")  # offsets
         self._epoch_indexes = array("q")

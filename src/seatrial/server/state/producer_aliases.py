@@ -1,9 +1,9 @@
 """Alias ids for idempotent producers whose first sequence number in a partition is not 0.
 
 The log accepts an unknown producer only from sequence 0 (see `producers`), and all replicas and stored logs rely on
-that. However, a producer may be older than the partition, if the topic was recreated, or may have lost its first batch
-in a leader failure. The leader logs such a producer under an alias id, whose upper bits hold the first sequence number,
-and counts sequences from there. The record bytes are not changed.
+that. However, a producer can start at a higher sequence if the topic was recreated, or if it lost its first batch in a
+leader failure. The leader logs such a producer under an alias id, whose upper bits hold the first sequence number, and
+counts sequences from there. The record bytes are not changed.
 
 The log's rules are the same with and without aliases, and all state can be rebuilt from the ids. A first sequence other
 than 0 is accepted only after a delay, which lets a reordered earlier batch arrive.
@@ -43,8 +43,10 @@ class ProducerStarts:
     def __init__(self, log: PartitionLog) -> None:
         self._log = log
         self._term = 0
-        self._taken: dict[int, _Start] = {}  # accepted in this term, whether or not applied yet
-        self._starts: dict[int, int] | None = None  # first sequences other than 0, from the ids in the log
+        # The producers admitted in this term, even if their batch is not applied yet.
+        self._taken: dict[int, _Start] = {}
+        # Producer -> first sequence if not 0, recovered from the alias ids in the log.
+        self._starts: dict[int, int] | None = None
         self._early: dict[int, _Early] = {}
 
     def known_as(
@@ -76,7 +78,7 @@ class ProducerStarts:
                 return None
             reached("an idempotent producer began in the middle")
         if len(self._taken) >= KEPT:
-            del self._taken[next(iter(self._taken))]  # the oldest has long been applied
+            del self._taken[next(iter(self._taken))]  # the oldest producer's batch was applied long ago
         self._taken[producer_id] = _Start(epoch, sequence)
         if sequence and self._starts is not None:
             self._starts[producer_id] = sequence

@@ -82,9 +82,9 @@ class ProducerTable:
         """Return (NONE, -1) to append, (NONE, offset) for a duplicate of the batch at `offset`, or (error, -1)."""
         producer = self._producers.get(producer_id)
         if producer is None:
-            # Kafka accepts any first sequence, but then a batch that overtakes the first one causes that one to be
-            # rejected forever. Sequences start at 0, so any other value is a gap unless the producer was evicted.
-            # Leaders handle producers that start mid-sequence (`producer_aliases`).
+            # Kafka accepts any first sequence. If a producer's second batch overtakes its first, Kafka then rejects the
+            # first one forever. Here a first sequence other than 0 counts as a gap, unless the producer may have been
+            # evicted. The leader handles producers that really start mid-sequence (see `producer_aliases`).
             if sequence == 0:
                 return AppendError.NONE, -1
             if self._forgotten:

@@ -63,7 +63,7 @@ class SessionTable:
         """Return whether the command may have been applied even though its result has been evicted."""
         answers = self._sessions.get(session.client_id)
         if answers is None:
-            # A new client starts with the first sequence number, but an evicted one does not.
+            # An unknown session that does not start at the first sequence number may have been evicted.
             return self._forgotten and session.sequence != FIRST_SEQUENCE
         return session.sequence <= answers.floor
 

@@ -50,9 +50,9 @@ class PartReader:
 
 
 def with_last_list(packed: bytes, items: Mapping[str, T], pack: Callable[[str, T], bytes]) -> Iterator[bytes]:
-    """Stream a MessagePack value that ends in a list, given its encoding with that list empty.
+    """Serialize a MessagePack value in parts. Its last element is a list, which may be large.
 
-    The list is filled with `items` in key order.
+    `packed` is the value's encoding with that list empty. The list is filled with `items` in key order.
     """
     assert packed.endswith(b"\x90"), f"the value ends in {packed[-1:].hex()}, not in an empty list"
     count = len(items)

@@ -35,7 +35,7 @@ class TransactionState(IntEnum):
 
 
 class Participant(msgspec.Struct, frozen=True, array_like=True, order=True):
-    """A target of a transaction: a partition or, if `topic_id` is empty, a group's offsets."""
+    """A participant in a transaction: a topic partition or, if `topic_id` is empty, a consumer group's offsets."""
 
     topic_id: bytes
     partition: int = -1
@@ -53,7 +53,8 @@ class Transaction(msgspec.Struct, frozen=True, array_like=True):
     """The last transaction of a transactional id.
 
     Attributes:
-        before: The previous id and epoch, if the producer itself requested the change, so that it can retry.
+        before: The producer's previous id and epoch, kept so that a retry of its InitProducerId or EndTxn is
+            recognized. It is None if the producer did not request the change itself.
         markers: The id and epoch for the transaction's markers, once it is decided.
         began_ms, changed_ms: Wall-clock times.
     """
@@ -61,7 +62,7 @@ class Transaction(msgspec.Struct, frozen=True, array_like=True):
     producer: Pair
     timeout_ms: int
     state: TransactionState = TransactionState.EMPTY
-    number: int = 0  # counts the transactions of the id
+    number: int = 0  # increases with each transaction of this transactional id
     participants: tuple[Participant, ...] = ()
     before: Pair | None = None
     markers: Pair | None = None

@@ -1,7 +1,7 @@
 """The blocking I/O for one batch of one group.
 
-The event loop decides all values. The I/O runs on the worker, or on the loop if the write is quick (see
-`inline_writes`).
+The event loop prepares the data and its file positions. The I/O runs on the worker thread, or on the loop if the write
+is quick (see `inline_writes`).
 
 Invariant: a batch accesses nothing that the loop may still modify.
 """
@@ -27,16 +27,16 @@ class Settings:
     """The settings and services shared by all groups of one storage."""
 
     files: Files
-    synced: bool  # durability "fsync"
+    synced: bool  # whether the durability mode is "fsync"
     segment_bytes: int
     cache: TailCache
     watermarks: Watermarks
     opened: OpenSegments
     enqueue: Callable[[GroupId, bool, Callable[[], None]], None]  # (group, must write, callback)
-    background: Callable[[Callable[[], None], Callable[[], None]], None]  # (job for the slow worker, callback)
+    background: Callable[[Callable[[], None], Callable[[], None]], None]  # (job for the background worker, callback)
 
 
-@dataclass(slots=True, kw_only=True)  # one for each save: frozen, it takes half as long again to make
+@dataclass(slots=True, kw_only=True)  # not frozen, which would make creating one for each save 50 % slower
 class GroupWrite:
     """One batch to write. Call `write` and then, in "fsync" mode, `settle_all`. Both may raise OSError."""
 

@@ -6,7 +6,7 @@ check. Kind 0 marks the end of the log, because preallocated space reads as zero
 
 Every write starts with one *batch frame*, which holds:
 - the group's HardState, so that one sync covers both votes and entries (as in etcd's WAL);
-- the position up to which the log was known to be durable, so that a later batch proves an earlier one (`recovery`);
+- the position up to which the log was known to be durable, which lets `recovery` tell corruption from a torn write;
 - its own position and the next expected index, so that a stale or misplaced batch is detected.
 
 Invariant: decoding never raises, whatever the input. It yields the intact frames and reports where and why it stopped.
@@ -48,7 +48,7 @@ class Place(NamedTuple):
 NOWHERE: Final = Place(0, 0)  # before every place
 
 
-@dataclass(slots=True, kw_only=True)  # one for each save: frozen, it takes half as long again to make
+@dataclass(slots=True, kw_only=True)  # not frozen, which would make creating one for each save 50 % slower
 class Batch:
     """The contents of a batch frame."""
 

@@ -39,7 +39,7 @@ _LENT_MIN: Final = 16 << 10  # entries smaller than this are cheaper to read tha
 
 
 class SegmentGroup:
-    """Implements GroupStorage on segment files."""
+    """One group's log in segment files. It implements GroupStorage."""
 
     def __init__(self, group: GroupId, directory: str, settings: Settings, recovered: RecoveredLog | None) -> None:
         self.id = group
@@ -122,7 +122,7 @@ class SegmentGroup:
         return None if term is None else Term(term)
 
     def entries(self, first: Index, last: Index, max_bytes: int) -> list[Entry]:
-        """See GroupStorage. Raises DamagedLog if an entry cannot be read back."""
+        """Return the entries [first, last] that fit in `max_bytes`. Raises DamagedLog if one cannot be read back."""
         assert self._index.first <= first <= last <= self._index.last, (
             f"entries {first} to {last} of [{self._index.first}, {self._index.last}]"
         )
@@ -168,7 +168,7 @@ class SegmentGroup:
 
     def stored(self, index: Index, head_bytes: int) -> StoredEntry | None:
         if index >= self._unwritten_from or index in self._damaged:
-            return None  # only in memory, or damaged and the reader must get the error
+            return None  # the entry is only in memory, or it is damaged and a normal read must report that
         length = self._index.length(index)
         if length < max(_LENT_MIN, FRAME.size + head_bytes):
             return None
@@ -187,7 +187,7 @@ class SegmentGroup:
 
     @property
     def _unwritten_from(self) -> int:
-        """The first index whose position on disk does not hold the entry yet."""
+        """The index of the first entry that is not on disk yet."""
         return min(self._pending_first, self._in_flight_first, self._index.last + 1)
 
     def stored_run(self, first: Index, *, max_bytes: int, max_entries: int) -> StoredRun | None:
@@ -237,7 +237,7 @@ class SegmentGroup:
         snapshot: Snapshot | None,
         done: Callable[[], None],
     ) -> None:
-        """See GroupStorage. A new commit index alone causes no write and is included in the next one."""
+        """Queue a save (see GroupStorage). A change of only the commit index is deferred to the next write."""
         assert not self.removed, f"group {self.id} was removed"
         must_write = bool(entries) or snapshot is not None
         if hard_state is not None:
@@ -285,7 +285,11 @@ class SegmentGroup:
         self._resets = True
 
     def write_aside(self, snapshot: Snapshot, *, done: Callable[[], None]) -> None:
-        """See GroupStorage. After a crash before the save, the log restarts at this snapshot, as for a partial save."""
+        """Write a leader's snapshot ahead of its save (see GroupStorage).
+
+        If the node crashes before the save, recovery restarts the log at this snapshot, as it does after a partial
+        save.
+        """
 
         def written(stored: StoredData) -> None:
             self._aside = (snapshot.meta, stored)
@@ -294,13 +298,15 @@ class SegmentGroup:
         self._write_snapshot(snapshot.meta, parts_of(snapshot.data), [], written)
 
     def save_snapshot(self, meta: SnapshotMeta, parts: Iterable[bytes], *, done: Callable[[], None]) -> None:
-        """See GroupStorage. This uses the slow worker, so it neither delays saves nor is ordered with them.
+        """Store a local snapshot on the background worker, so that it neither delays saves nor is ordered with them.
 
-        With durability "os" the log is synced first, so that after a power loss it cannot end before its own snapshot.
+        With durability "os" the log is synced first, so that a power loss cannot leave a log that ends before its
+        snapshot.
         """
         assert not self.removed, f"group {self.id} was removed"
         if self._stored is not None and self._meta == meta:
-            self._settings.background(lambda: None, done)  # already stored, and the file may be in use
+            # The snapshot is already stored, and a reader may be using its file.
+            self._settings.background(lambda: None, done)
             return
         unsynced = [] if self._settings.synced else self._written_since(self._synced)
         self._synced = self._written.sequence
@@ -319,7 +325,7 @@ class SegmentGroup:
     def _write_snapshot(
         self, meta: SnapshotMeta, parts: Iterable[bytes], unsynced: list[str], then: Callable[[StoredData], None]
     ) -> None:
-        """Sync the `unsynced` segments and then write the snapshot, on the slow worker."""
+        """Sync the `unsynced` segments and then write the snapshot, on the background worker."""
         files, directory, stored = self._settings.files, self._directory, list[StoredData]()
 
         def job() -> None:

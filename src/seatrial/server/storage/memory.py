@@ -19,7 +19,7 @@ def _on_running_loop(callback: Callable[[], None]) -> None:
 
 
 class MemoryGroup:
-    """Implements GroupStorage on a list."""
+    """One group's log in a Python list. It implements GroupStorage."""
 
     __slots__ = ("_defer", "_entries", "_first", "_hard_state", "_snapshot")
 
@@ -122,7 +122,7 @@ class MemoryGroup:
 
 
 class MemoryStorage:
-    """Implements LogStorage. `defer` runs a callback a little later; by default, on the running event loop."""
+    """An in-memory LogStorage. `defer` schedules the `done` callbacks, by default on the running event loop."""
 
     def __init__(self, defer: Defer = _on_running_loop) -> None:
         self._defer = defer

@@ -26,7 +26,7 @@ class Closable(Protocol):
 
 
 class OpenSegments:
-    """The set of open segments, limited to `limit` apart from those being written."""
+    """The open segments. At most `limit` stay open, not counting those with a write in flight."""
 
     def __init__(self, limit: int) -> None:
         self.limit = max(limit, 1)

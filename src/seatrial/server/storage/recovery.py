@@ -4,7 +4,8 @@
 was never acknowledged and can be truncated, or a synced and acknowledged write that was corrupted later, whose
 truncation would lose a vote or a committed entry. A checksum cannot distinguish the two, so the durable position must
 be recorded elsewhere (Protocol-Aware Recovery, FAST '18, §3.3.3). Three sources are used, and none costs a sync:
-1. Every batch frame records the durable position at the time of writing, so each write proves the previous one.
+1. Every batch frame records the durable position at the time of writing, so each write proves that the previous one was
+   synced.
 2. Batch frames *after* the damage are found by searching for their magic, and count too.
 3. The watermark file covers the last batch (see `watermarks`).
 If the log ends before the furthest of these positions, DamagedLog is raised. Otherwise the damage is a torn tail. One
@@ -133,7 +134,7 @@ class Recovery:
         )
 
     def _run_to_read(self, segments: dict[int, str]) -> dict[int, str]:
-        """Return the newest consecutive segments, starting at the last one that restarts the log."""
+        """Return the segments to replay: those after the last gap, starting at the last one that restarts the log."""
         gaps = [after for before, after in pairwise(segments) if after != before + 1]
         first = gaps[-1] if gaps else 0
         for sequence in sorted(segments, reverse=True):
@@ -162,7 +163,10 @@ class Recovery:
         return replay
 
     def _goes_on(self, replay: _Replay, sequence: int, content: bytes) -> bool:
-        """Return whether this segment continues from the last intact frame, which makes damage after it harmless."""
+        """Return whether this segment continues directly after the previous segment's last intact frame.
+
+        If it does, any damage after that frame is harmless.
+        """
         batch = first_batch(content, self._group, sequence)
         return batch is not None and replay.end == Place(sequence - 1, batch.previous_end)
 
@@ -207,7 +211,7 @@ class Recovery:
                 sequence, frame.offset, f"entry {frame.log_index} is out of order after entry {index.last}"
             )
         if frame.log_index < index.first:
-            # The entry supersedes entries whose segments were compacted, so the log starts here.
+            # This entry overwrites entries whose segments were already deleted, so the log starts here.
             index.reset(frame.log_index)
         before = index.term(frame.log_index - 1)
         if before is not None and frame.term < before:

@@ -112,7 +112,7 @@ class Segment:
         lent = self._lent
         if lent is None:
             if (self._file is None and self.in_flight) or self._opened.is_full:
-                return None  # another thread may be opening it, or descriptors are too scarce to pin one
+                return None  # another thread may be opening the file, or there are too few descriptors to keep it open
             file = self._open()
             if file.fileno() < 0:
                 return None

@@ -46,13 +46,13 @@ _REMOVED: Final = ".removed"
 
 
 class SegmentStorage:
-    """Implements LogStorage on `files`. It must be created on a running event loop.
+    """The on-disk LogStorage of one node. It must be created on a running event loop.
 
     Args:
         on_fatal: Called on the loop with the error that must stop the process.
         report: Called with messages for the operator, such as the truncation of a torn tail.
         now_us: If given, small writes to the page cache run on the loop as long as they are fast.
-        open_max: The limit on open segments. As many again may be open for writing.
+        open_max: The limit on open segments. The same number of additional segments may be open for writing.
 
     Raises DataDirectoryInUse, WrongDataDirectory or DiskFull.
     """
@@ -128,7 +128,10 @@ class SegmentStorage:
         return sorted((found | self._open.keys()) - self._removing.keys())
 
     def open_group(self, group: GroupId) -> SegmentGroup:
-        """See LogStorage. This also raises GroupBeingRemoved, OutOfFiles, or StorageFailed if truncation fails."""
+        """Open or create a group (see LogStorage).
+
+        This also raises GroupBeingRemoved, OutOfFiles, or StorageFailed if a torn tail cannot be truncated.
+        """
         opened = self._open.get(group)
         if opened is not None:
             return opened
@@ -139,7 +142,8 @@ class SegmentStorage:
         try:
             recovered = self._opened.for_want_of_files(lambda: recovery.recover(settle=self._settings.synced))
             if recovered is not None and self._settings.synced:
-                # A power loss may have lost the watermark, and corruption of the last batch would then look torn.
+                # Rewrite the watermark, which a power loss may have lost. Without it, later corruption of the last
+                # batch would look like a torn write.
                 slot = self._watermarks.slot(group)
                 self._watermarks.write(slot, group, recovered.durable, recovered.index.last)
         except (OSError, DamagedLog) as error:

@@ -1,4 +1,6 @@
-"""A cache of the newest entries of all groups with one shared budget, so that up-to-date followers cause no reads.
+"""A cache of the newest entries of all groups with one shared memory budget.
+
+It lets a leader serve up-to-date followers without reading from disk.
 
 An entry is admitted once it is written, and the oldest is evicted first. Each group holds its own unwritten entries.
 """

@@ -4,8 +4,8 @@ This is the separate copy of entry identifiers from Protocol-Aware Recovery (FAS
 write from corruption in a log's last batch: data before a watermark was synced, so a read failure there is corruption.
 
 A watermark is written after the sync that it describes, and is itself synced only when the storage is closed. A stale
-watermark is harmless and only proves less. It survives a process crash in the page cache, and a host crash once the
-kernel has written it back.
+watermark is harmless, because it only shows a shorter part of the log to be durable. A watermark survives a process
+crash in the page cache, and a host crash once the kernel has written it back.
 
 All groups share one file of 64-byte slots. Each slot has its own checksum and lies within one sector. A slot with a bad
 checksum is ignored.

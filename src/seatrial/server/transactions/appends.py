@@ -82,7 +82,7 @@ class TransactionalAppends:
             self._tasks.add(task)
             task.add_done_callback(self._tasks.discard)
         outcome: Append = hosted.replica.host.loop.create_future()
-        # copy: the buffer may be reused.
+        # Copy the records, because the request's buffer may be reused while the batch waits.
         waiting.append(_Waiting(replace(batch, records=bytes(batch.records)), outcome))
         return outcome
 
@@ -122,7 +122,7 @@ class TransactionalAppends:
             waiting = self._waiting.pop(producer_id)
         for one in waiting:
             if one.outcome.done():
-                continue  # withdrawn
+                continue  # the append was cancelled
             # The coordinator's response does not apply to this epoch.
             if one.batch.producer_epoch != batch.producer_epoch:
                 error = backend.ProposalDropped("a batch of another epoch came before this one")

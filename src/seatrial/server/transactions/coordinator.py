@@ -32,7 +32,8 @@ from seatrial.server.state.transactions import (
     encode_command,
 )
 
-# Wait for a commit or abort in progress before asking the client to retry, which kafkajs does not do.
+# How long a request waits for a commit or abort in progress. Asking the client to retry is the last resort, because
+# kafkajs does not retry.
 SETTLED_WAIT_S: Final = 0.5
 CONFIRM_S: Final = 2.0  # timeout for a majority to confirm that this node still leads
 RETRY_S: Final = 0.02  # initial backoff for resending a marker
@@ -51,7 +52,7 @@ class Ending(NamedTuple):
 
 
 class TransactionLog(Protocol):
-    """The part of its Raft group that a coordinator uses. `Replica` implements it."""
+    """The methods of a Raft group that a coordinator calls. `Replica` implements this protocol."""
 
     def propose(self, data: bytes) -> asyncio.Future[Any]: ...
 
@@ -59,7 +60,7 @@ class TransactionLog(Protocol):
 
 
 class Coordinator:
-    """Implements `TransactionCoordinator`.
+    """The coordinator of the transactions in one shard. It implements `TransactionCoordinator`.
 
     `new_producer_id` allocates an id, or returns None on failure. `tell` sends the outcome to a participant and returns
     whether it was acknowledged.
@@ -191,7 +192,7 @@ class Coordinator:
         return decision.error
 
     async def _still_leads(self) -> bool:
-        """Return whether a linearizable read confirms that no successor had made a decision at the time of the call."""
+        """Return whether this node was still the leader at the time of the call, using a linearizable read."""
         reading = self._log.read_barrier()
         await asyncio.wait((reading, self._closing), timeout=CONFIRM_S, return_when=asyncio.FIRST_COMPLETED)
         if not reading.done():

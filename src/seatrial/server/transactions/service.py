@@ -80,7 +80,7 @@ class BrokerView(Protocol):
 
 
 class Transactions:
-    """Implements `TransactionBackend`."""
+    """This node's transaction service, which implements `TransactionBackend`."""
 
     def __init__(self, cluster: BrokerView, calls: PeerCalls, loop: asyncio.AbstractEventLoop) -> None:
         self._cluster = cluster

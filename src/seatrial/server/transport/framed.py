@@ -36,7 +36,7 @@ class FramedOutgoing(OutgoingConnection, asyncio.BufferedProtocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)  # uvloop's transport is compatible but not a subclass
-        if self.is_abandoned:  # the TLS handshake outlived its attempt, and the link may have reconnected
+        if self.is_abandoned:  # the attempt was abandoned during the TLS handshake, and the link may have reconnected
             self._transport.abort()
             return
         self.is_made = True
@@ -51,7 +51,7 @@ class FramedOutgoing(OutgoingConnection, asyncio.BufferedProtocol):
         self.closed.set_result(None)
 
     def broke_off(self, error: BaseException) -> None:
-        """Abandon the connection attempt. It may have just succeeded, and uvloop would not report its end."""
+        """Abandon the connection attempt. If it has just succeeded, report the loss here, because uvloop would not."""
         if self.is_made:
             self.connection_lost(error if isinstance(error, Exception) else None)
             self._transport.abort()
@@ -131,7 +131,7 @@ class FramedListener:
 
 
 class FramedWire:
-    """Implements Wire; with `tls`, every connection begins with a TLS handshake."""
+    """The wire over TCP. With `tls`, every connection begins with a TLS handshake."""
 
     def __init__(self, tls: Tls | None = None) -> None:
         self._tls = tls
@@ -162,8 +162,9 @@ class FramedWire:
         loop = asyncio.get_running_loop()
         secured: dict[str, Any] = {}
         if self._tls is not None:
-            # A failed handshake is reported by the connecting side, because asyncio does not notify this side.
-            # start_tls would, but uvloop may have read the first bytes by then and would lose them.
+            # Only the connecting side reports a failed TLS handshake, because asyncio does not notify the accepting
+            # side. Using start_tls would report it, but uvloop may have read the first bytes by then and would lose
+            # them.
             secured = {
                 "ssl": self._tls.listening,
                 "ssl_handshake_timeout": acceptor.limits.dead_after_s,

@@ -216,7 +216,7 @@ class GrpcListener:
 
 
 class GrpcWire:
-    """Implements Wire; with `tls`, on HTTP/2 over TLS."""
+    """The wire over gRPC. With `tls`, it uses HTTP/2 over TLS."""
 
     def __init__(self, tls: Tls | None = None) -> None:
         self._tls = tls

@@ -34,12 +34,12 @@ class Purpose(IntEnum):
 
 
 class Refusal(IntEnum):
-    """The reason for rejecting a HELLO, for the cases that the caller may have to act on."""
+    """The reason for rejecting a HELLO, for the cases that the connecting node may have to act on."""
 
     OTHER = 0
-    REMOVED = 1  # the caller's node id was removed from the cluster
-    DIRECTORY = 2  # the caller was known by another data directory
-    STRANGER = 3  # the caller is not known here, at least not yet
+    REMOVED = 1  # the connecting node was removed from the cluster
+    DIRECTORY = 2  # the connecting node's data directory is not the one that it had before
+    STRANGER = 3  # the connecting node is not known here, at least not yet
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -42,7 +42,7 @@ from seatrial.server.transport.wire import WRITE_BUFFER_HIGH, OutgoingConnection
 
 _IDLE_LAZY_US: Final = 30_000_000
 _PING: Final = pack_frame(PING, b"")
-_UNANSWERED_REPORTED: Final = 3  # consecutive attempts; a single one may hit a peer that is starting or stopping
+_UNANSWERED_REPORTED: Final = 3  # report after this many failed handshakes in a row; one may just hit a restarting peer
 _NOBODY_THERE: Final = frozenset({errno.ECONNREFUSED, errno.EHOSTUNREACH, errno.ENETUNREACH, errno.ETIMEDOUT})
 
 

@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 
 
 class NodeTransport:
-    """Implements Transport.
+    """One node's Transport, which sends and receives the messages of all its groups.
 
     Args:
         listen: A bound socket or "host:port". Port 0 picks a free port (see `address`).

@@ -217,7 +217,7 @@ class RaftService:
         """Close the oldest connection that has not completed its handshake, so that real peers are unaffected."""
         reached("there were too many connections from peers")
         known_to_nobody = (one for one in self._connections if one.hello is None)
-        chosen = next(known_to_nobody)  # exists, because the newest connection qualifies
+        chosen = next(known_to_nobody)  # there is always one, because the newest connection has sent no HELLO
         self.refusals["too many"] += 1
         if self.refusals["too many"] % TOLD_ONE_IN == 1:
             self._report(

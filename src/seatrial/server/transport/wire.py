@@ -1,4 +1,4 @@
-"""The wire interface below links and the service, with implementations for TCP and gRPC.
+"""The interface of a wire, the lowest layer of the transport. `framed` (TCP) and `grpc` implement it.
 
 A wire only moves bytes and reports when connections open and close. The layers above decide, in the same way for all
 wires, what the bytes mean, when to connect, what to drop and when to give up.
@@ -167,7 +167,7 @@ class IncomingConnection(FrameReceiver):
 
     def buffer_updated(self, nbytes: int) -> None:
         now = self.received_us = self._now_us()
-        # A large frame on a slow link takes a while, so show the sender that it is making progress.
+        # Receiving a large frame on a slow link takes a while, so send PONGs to show the sender that data is arriving.
         if self.hello is not None and now - self._pong_us >= self._progress_us:
             self._pong(now)
         super().buffer_updated(nbytes)
@@ -200,8 +200,8 @@ class IncomingConnection(FrameReceiver):
         try:
             hello = self._acceptor.check(body)
         except Rejected as reason:
-            # Closing with unread data would reset the connection and could discard the response. The peer closes after
-            # reading it, or the service does a little later.
+            # Do not close yet, because closing with unread data resets the connection and could discard the REJECT. The
+            # peer closes after reading it, and otherwise the service closes the connection a little later.
             self.end()
             self.answer(packed_reject(reason))
             self._acceptor.refused(self.address, reason)

@@ -35,7 +35,7 @@ _IDENTITY: Final = frozenset({"name", "topic", "group_id", "transactional_id", "
 _INDEX: Final = frozenset({"partition_index", "partition_id", "partition"})
 _PARTITIONS: Final = frozenset({"partitions", "results_by_partition", "partition_result"})
 _ERRORS: Final = frozenset({"error_code", "partition_error_code"})
-# By DescribeConfigs resource type; others refer to brokers.
+# Maps a DescribeConfigs resource type to its ACL resource type. All other types refer to brokers.
 _CONFIGURED: Final = {2: Resource.TOPIC, 32: Resource.GROUP}
 _NOWHERE: Final = {"node_id": -1, "host": "", "port": -1}
 
@@ -58,7 +58,10 @@ class Need:
 
 @dataclass(frozen=True, slots=True)
 class PerItemPermission:
-    """A permission required for each element of a request array. `answers` names the array of results."""
+    """A permission that is checked separately for each element of a request array, such as each topic.
+
+    `elements` names that array, and `answers` names the response array that holds the results.
+    """
 
     operation: Operation
     resource: Resource
@@ -69,7 +72,11 @@ class PerItemPermission:
 def _guarded(
     *needs: Need, each: PerItemPermission | None = None, elements: str = "topics", answers: str = "topics"
 ) -> Guard:
-    """Build a guard. If the whole request is rejected, each of `elements` gets an error result in `answers`."""
+    """Build a guard, the function that authorizes one kind of request.
+
+    If one of `needs` is not met, the whole request is rejected. Each element of the request array `elements` then gets
+    an error result in the response array `answers`.
+    """
 
     async def guard(access: Access, call: Call, key: ApiKey, serve: Serve) -> Any:
         request, stem = call.request, APIS[key].message
@@ -112,7 +119,7 @@ def _split(elements: Sequence[T], allowed: Callable[[T], bool]) -> tuple[list[T]
 
 
 def _name_of(call: Call, element: Any) -> str | None:
-    """Return an element's resource name, or None for an unknown topic id, which reveals nothing."""
+    """Return the resource name of a request element, or None for an unknown topic id, which needs no permission."""
     if isinstance(element, str):
         return element
     name: str | None = getattr(element, "topic", None) or getattr(element, "name", None)
@@ -290,7 +297,7 @@ async def _init_producer_id(access: Access, call: Call, key: ApiKey, serve: Serv
 
 
 async def _add_partitions(access: Access, call: Call, key: ApiKey, serve: Serve) -> Any:
-    """Authorize atomically. If one topic is rejected, the others are not attempted."""
+    """Authorize AddPartitionsToTxn. If one topic is rejected, the others are not attempted."""
     request, array = call.request, "results_by_topic_v3_and_below"
     topics = request.v3_and_below_topics
 
@@ -325,7 +332,7 @@ async def _offset_fetch(access: Access, call: Call, key: ApiKey, serve: Serve) -
 
     def visible(topic: Any) -> bool:
         name = _name_of(call, topic)
-        return name is None or _sees(access, name)  # an unknown id reveals nothing
+        return name is None or _sees(access, name)  # an unknown topic id needs no permission
 
     for group in groups:
         if group.topics is not None:

@@ -60,7 +60,7 @@ class SaslSession:
         self._mechanism = ""  # the negotiated mechanism, during a login
         self._scram: ScramExchange | None = None
         self._wants_raw = False  # tokens are sent without a request wrapper (SaslHandshake version 0)
-        self._known: tuple[str, str] | None = None  # user and mechanism
+        self._known: tuple[str, str] | None = None  # the authenticated user and the mechanism that was used
         self._until_s = float("inf")
 
     @property
@@ -74,7 +74,7 @@ class SaslSession:
         return self._known is not None
 
     def why_early(self, key: ApiKey) -> str | None:
-        """Return the reason why this request requires a login or a new login, or None."""
+        """Return why the client must authenticate (again) before sending this request, or None if it need not."""
         if key in _BEFORE:
             return None
         if self._known is None:

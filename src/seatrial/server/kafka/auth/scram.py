@@ -1,6 +1,6 @@
 """The server side of SCRAM-SHA-256 and SCRAM-SHA-512 (RFC 5802, RFC 7677).
 
-The exchange never reveals the password to the server, which stores only the output of `derived`.
+The exchange never reveals the password to the server, which stores only keys derived from it.
 """
 
 from __future__ import annotations

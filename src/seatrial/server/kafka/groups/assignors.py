@@ -16,11 +16,15 @@ import msgspec
 
 from seatrial.server.state.consumer_groups import OwnedPartition
 
-PASSES_MAX: Final = 10  # balancing passes over differing subscriptions; two are usually enough
+PASSES_MAX: Final = 10  # the limit on balancing passes when subscriptions differ; two are usually enough
 
 
 class Subscriber(msgspec.Struct, frozen=True):
-    """One member, with its sorted topic ids, its previous target (`had`), and its sort key for `range` (`rank`)."""
+    """A member as an assignor sees it.
+
+    `topics` holds its sorted topic ids, `had` its previous target assignment, and `rank` its sort key for the range
+    assignor.
+    """
 
     member_id: str
     topics: tuple[bytes, ...]

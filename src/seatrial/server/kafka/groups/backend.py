@@ -102,7 +102,7 @@ class GroupCoordinator(Protocol):
         """Handle a consumer protocol heartbeat."""
 
     def leave_consumers(self, group_id: str, identity: Identity, epoch: int) -> asyncio.Future[BeatResult]:
-        """Handle a member's final heartbeat. `epoch` is LEAVING or AWAY."""
+        """Handle a member's final heartbeat. `epoch` is LEAVING (-1), or AWAY (-2) for a static member."""
 
     def commit(
         self,
@@ -116,8 +116,8 @@ class GroupCoordinator(Protocol):
     ) -> asyncio.Future[ErrorCode]:
         """Commit offsets atomically. NONE means durably committed, and any other code means failed or unknown.
 
-        If the request `knows_epochs`, `generation` may be the epoch of a consumer protocol member. `retention_ms` is
-        the retention that the client requested, if any.
+        If `knows_epochs` is true, the request's version supports member epochs, and `generation` may be the epoch of a
+        consumer protocol member. `retention_ms` is the retention that the client requested, if any.
         """
 
     def commit_in_transaction(

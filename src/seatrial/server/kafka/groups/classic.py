@@ -4,12 +4,12 @@
       ▲                       │  ▲                                        │                            │
       └──── nobody left ──────┘  └── a join, a leave, a session that ended, an assignment that never came
 
-Methods take a request and the current time, and append responses and records to replicate to `effects`. The semantics
-follow Kafka 4's `GroupMetadataManager` for classic groups (KIP-62, 229, 345, 394, 814).
+Methods take a request and the current time, and queue their output in `effects`: the responses to send and the records
+to replicate. The semantics follow Kafka 4's `GroupMetadataManager` for classic groups (KIP-62, 229, 345, 394, 814).
 
-Invariant: a response that follows a record waits for that record's commit, so no member acts on a generation or
-assignment that a new coordinator would not know. Unlike in Kafka, a generation is replicated before members learn of
-it, so its number is never reused and a new coordinator can finish a half-done rebalance.
+Invariant: a response is sent only after all records queued before it are committed. No member therefore acts on a
+generation or assignment that a new coordinator would not know. Unlike in Kafka, a generation is replicated before
+members learn of it, so its number is never reused and a new coordinator can finish a half-done rebalance.
 """
 
 from __future__ import annotations
@@ -96,7 +96,8 @@ class ClassicGroup(Rebalance):
         member.joining, member.is_new = ticket, True
         self.members.add(member)
         self.leader = self.leader or member_id
-        # It cannot heartbeat until it knows its id, and it may wait for others for longer than a session timeout.
+        # A new member gets a longer timeout. It cannot heartbeat until it knows its id, and it may have to wait for
+        # other members for longer than a session timeout.
         self.members.keep_alive(member, now_ms, for_ms=self._limits.new_member_join_timeout_ms)
         self._has_newcomers = True
         self._rebalance(now_ms)
@@ -108,7 +109,7 @@ class ClassicGroup(Rebalance):
             self._refuse(ticket, error or ErrorCode.UNKNOWN_MEMBER_ID, request.identity.member_id)
             return
         offered = tuple(dict(request.protocols).items())
-        # In a stable group, the leader's rejoin triggers a rebalance. Another member's does only if it has changed.
+        # In a stable group, a rejoin triggers a rebalance only if it comes from the leader or the member has changed.
         may_go_on = self.state == GroupState.COMPLETING_REBALANCE or (
             self.state == GroupState.STABLE and member.member_id != self.leader
         )
@@ -143,7 +144,11 @@ class ClassicGroup(Rebalance):
         self._rebalance(now_ms)
 
     def _joined_again(self, member: Member, old_id: str, can_skip_assignment: bool) -> JoinResult:
-        """Build a returning member's result. A leader must not reassign, so it gets the skip flag or its old id."""
+        """Build the JoinResult for a restarted static member.
+
+        A restarted leader must not compute a new assignment. It is sent `skip_assignment` or, if it does not support
+        that, its old member id as the leader, so that it behaves like a follower.
+        """
         if member.member_id != self.leader:
             return self._joined(member)
         if not can_skip_assignment:
@@ -266,7 +271,7 @@ class ClassicGroup(Rebalance):
             self._end_sync(member, ErrorCode.REBALANCE_IN_PROGRESS)
 
     def take_back(self, now_ms: int) -> None:
-        """Start a rebalance after converting from the consumer protocol, because a member must now assign."""
+        """Start a rebalance after the group has reverted to the classic protocol, in which a member assigns."""
         self._rebalance(now_ms)
 
     def die(self) -> ErrorCode:

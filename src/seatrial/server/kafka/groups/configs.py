@@ -1,7 +1,7 @@
 """Per-group settings for consumer protocol sessions and heartbeats, under Kafka's names.
 
-They are stored with the broker settings, under a key that no broker uses, so they can be changed whichever releases the
-nodes run.
+They are stored among the dynamic broker settings, under a key that no broker uses. Older releases can store them too,
+so they can be changed in a cluster with mixed releases.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ INTERVALS_MS: Final = (5_000, 15_000)
 
 
 def kept_as(group_id: str) -> str:
-    """Return the group's key in the broker settings, where brokers are keyed by number."""
+    """Return the key under which a group's settings are stored among the broker settings."""
     return f"group {group_id}"
 
 

@@ -7,7 +7,8 @@ it independently:
     revoke what is not in its target ──▶ the member confirms ──▶ advance its epoch and assign the free partitions
 
 Invariant: a partition is not assigned to another member until its owner has confirmed giving it up, whatever the target
-is. A response that follows a record waits for that record's commit. A heartbeat that changes nothing writes nothing.
+is. A response is sent only after all records queued before it are committed. A heartbeat that changes nothing writes
+nothing.
 """
 
 from __future__ import annotations
@@ -38,7 +39,7 @@ from seatrial.server.state.consumer_groups import (
 
 SESSION: Final = "session"  # timer names
 REVOKING: Final = "revoking"
-CALLED: Final = "called"  # a classic member must rejoin or fetch its assignment
+CALLED: Final = "called"  # the time by which a classic member must rejoin or fetch its assignment
 TARGET: Final = ("target", "")
 _NOTHING: Final[frozenset[OwnedPartition]] = frozenset()
 _INTERNAL: Final = frozenset({GROUPS_TOPIC, TRANSACTIONS_TOPIC})
@@ -62,7 +63,7 @@ class ConsumerGroup:
         epoch: int = 0,
     ) -> None:
         self.group_id = group_id
-        self.head = ConsumersHead(max(epoch, 1))  # the first subscription makes it 2, as in Kafka
+        self.head = ConsumersHead(max(epoch, 1))  # as in Kafka, the first subscription raises the epoch to 2
         self.members: dict[str, ConsumerRecord] = {}
         self.targets: dict[str, frozenset[OwnedPartition]] = {}
         self.effects: list[Effect] = []
@@ -81,7 +82,8 @@ class ConsumerGroup:
         self._bytes = 0  # the approximate size of all subscriptions
         self._target_after_ms = 0
         self._saved = self.head
-        self._changed: dict[str, None] = {}  # changes since the last record: members, targets, departures
+        # The ids of the members that changed, got a new target or left since the last record.
+        self._changed: dict[str, None] = {}
         self._retargeted: dict[str, None] = {}
         self._gone: dict[str, None] = {}
 
@@ -222,7 +224,11 @@ class ConsumerGroup:
         return known if is_joining or self._knows_its_epoch(known, beat) else self._fenced(known, beat.epoch)
 
     def _knows_its_epoch(self, member: ConsumerRecord, beat: Beat) -> bool:
-        """Validate the epoch. The previous one is accepted if the owned partitions show that a response was lost."""
+        """Return whether the heartbeat's epoch is valid.
+
+        The member's previous epoch is accepted if it owns only assigned partitions, because then it may simply have
+        missed the last response.
+        """
         if beat.epoch == member.epoch:
             return True
         assigned = {(topic_id, partition) for topic_id, partition, _ in member.assigned}
@@ -386,7 +392,10 @@ class ConsumerGroup:
         self._gone[member_id] = None
 
     def depart(self, ticket: object, identity: Identity, epoch: int) -> None:
-        """Handle a leave with a BeatResult. A static member that is AWAY keeps its place until its session expires."""
+        """Handle a heartbeat that leaves the group, and respond with a BeatResult.
+
+        A static member that leaves temporarily (epoch AWAY) keeps its assignment until its session expires.
+        """
         member_id, instance_id = identity
         member = self.members.get(member_id)
         if instance_id is not None:

@@ -17,7 +17,7 @@ AWAY: Final = -2  # a static member that will return
 
 
 class Beat(msgspec.Struct, frozen=True, kw_only=True):
-    """A heartbeat. Fields that have not changed since the previous one are None, or -1 for the timeout.
+    """A ConsumerGroupHeartbeat request. An unchanged field is None (-1 for the timeout).
 
     `owned` lists all partitions that the member currently has, so any others have been given up.
     """
@@ -35,7 +35,7 @@ class Beat(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def is_full(self) -> bool:
-        """Whether every field is set, which a member does if it cannot tell whether its last heartbeat arrived."""
+        """Whether every field is set. A member sends all fields if its last heartbeat may have been lost."""
         subscribes = self.topics is not None or self.pattern is not None
         return self.rebalance_timeout_ms >= 0 and subscribes and self.owned is not None
 

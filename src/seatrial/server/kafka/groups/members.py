@@ -15,10 +15,11 @@ from seatrial.server.state.groups import MemberRecord
 
 
 class Member:
-    """One member.
+    """A member of a classic group.
 
-    `joining` and `syncing` hold the ticket of its pending request, or None. `is_new` is true until its first join gets
-    a response. `deadline_ms` is when its session expires, unless it has a pending request.
+    `joining` and `syncing` hold the tickets (opaque handles) of its pending JoinGroup and SyncGroup requests, or None.
+    `is_new` is true until its first join gets a response. `deadline_ms` is when its session expires, unless it has a
+    pending request.
     """
 
     __slots__ = (
@@ -52,7 +53,7 @@ class Member:
 
     @property
     def size(self) -> int:
-        """The approximate number of bytes that it adds to the group's record."""
+        """The approximate number of bytes that this member adds to the group's record."""
         offered = sum(len(name) + len(metadata) for name, metadata in self.protocols)
         return 64 + 2 * len(self.member_id) + len(self.client_id) + offered + len(self.assignment)
 

@@ -110,7 +110,7 @@ Result: TypeAlias = JoinResult | SyncResult | LeaveResult | BeatResult | ErrorCo
 
 
 class Answer(NamedTuple):
-    """An effect that sends `result` to the request identified by `ticket`."""
+    """An effect that sends `result` as the response to a request. `ticket` is the caller's handle for that request."""
 
     ticket: object
     result: Result

@@ -1,10 +1,10 @@
 """Classic members in a consumer protocol group, as during a rolling upgrade of consumers (KIP-848).
 
-To a classic member, the group appears to be led by another member. JoinGroup returns its epoch as the generation,
-SyncGroup returns the coordinator's assignment, and Heartbeat asks it to rejoin whenever its assignment must change. It
-acknowledges revocations through the owned partitions in its subscription.
+To a classic member, the group appears to be led by another member. JoinGroup returns the member's epoch as the
+generation, SyncGroup returns the coordinator's assignment, and Heartbeat asks it to rejoin whenever its assignment must
+change. The member acknowledges revocations by listing the owned partitions in its subscription.
 
-A group is of this kind for as long as at least one member uses the consumer protocol.
+The group reverts to a classic group unless at least one member uses the consumer protocol.
 """
 
 from __future__ import annotations
@@ -81,7 +81,7 @@ class MixedGroup(ConsumerGroup):
     def classic_record(self) -> GroupRecord:
         """Return the record of a classic group with the same members.
 
-        The generation is the target epoch. No member has seen a later one, and a member at that epoch can continue
+        The generation is the target epoch. No member has seen a later epoch, and a member at that epoch can continue
         until it rejoins.
         """
         members = tuple(

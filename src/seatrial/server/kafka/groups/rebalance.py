@@ -48,7 +48,7 @@ class Rebalance:
         self._new_id = new_id
         self._phase_deadline_ms: int | None = None
         self._initial_left_ms: int | None = None  # the remaining initial rebalance delay, or None outside of it
-        self._has_newcomers = False  # since the initial delay started or was last extended
+        self._has_newcomers = False  # whether a member has joined since the initial delay started or was last extended
         self._to_sync: dict[str, None] = {}  # members of this generation that have not sent SyncGroup
 
     @classmethod
@@ -146,12 +146,13 @@ class Rebalance:
             self._complete_join(now_ms)
 
     def _complete_join(self, now_ms: int) -> None:
-        """Start the next generation with the members that have joined and the static members, which may return."""
+        """Start the next generation. Members that have not rejoined are removed, unless they are static."""
         for member in [m for m in self.members if m.joining is None and m.instance_id is None]:
             reached("a rebalance went on without a member that did not join in time")
             self._remove(member)
         if len(self.members) and not self._elect():
-            self._phase_deadline_ms = now_ms + self.members.rebalance_timeout_ms  # wait until their sessions expire
+            # Only absent static members remain, so wait until their sessions expire.
+            self._phase_deadline_ms = now_ms + self.members.rebalance_timeout_ms
             return
         self._phase_deadline_ms = self._initial_left_ms = None
         self.generation = self.generation % 0x7FFFFFFF + 1
@@ -252,7 +253,7 @@ class Rebalance:
     def _wait_for_join(
         self, member: Member, ticket: object | None, then: ErrorCode = ErrorCode.REBALANCE_IN_PROGRESS
     ) -> None:
-        """Set the member's pending join ticket, and fail the previous one with `then`."""
+        """Set the member's pending join request. A previous one is rejected with the error `then`."""
         before = self.members.wait_for_join(member, ticket)
         if before is not None:
             self._refuse(before, then, member.member_id)

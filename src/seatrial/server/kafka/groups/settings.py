@@ -39,9 +39,9 @@ class GroupSettings(msgspec.Struct, frozen=True, kw_only=True):
     """The cluster's consumer group settings.
 
     Attributes:
-        coordinators: The number of shards, each with its own Raft group and coordinator. It is fixed at the first
-            request for a group. One per node spreads the load in a small cluster, and an idle Raft group costs 0.04 %
-            of a core.
+        coordinators: The number of shards, each with its own Raft group and coordinator. The number is fixed when the
+            cluster gets its first group request. One shard per node spreads the load in a small cluster, and an idle
+            Raft group costs 0.04 % of a core.
         consumers: The defaults for groups without their own settings.
         offsets_retention_ms: How long a group's offsets are kept after its last member leaves.
     """
@@ -54,7 +54,7 @@ class GroupSettings(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def java_hash(text: str) -> int:
-    """Return the absolute value of Java's `String.hashCode` (0 for the minimum), as Kafka uses to place groups."""
+    """Hash a group id as Kafka does: the absolute value of Java's `String.hashCode`, or 0 if that is -2**31."""
     value = 0
     for unit in memoryview(text.encode("utf-16-le", "surrogatepass")).cast("H"):
         value = (31 * value + unit) & 0xFFFFFFFF

@@ -6,7 +6,7 @@ from heapq import heappop, heappush
 
 
 class Timers:
-    """A set of deadlines. Postponing one is free, because the heap is updated only when the old one is due."""
+    """A set of named deadlines. Postponing a deadline is cheap, because the heap is updated lazily."""
 
     def __init__(self) -> None:
         self._due_ms: dict[tuple[str, str], int] = {}

@@ -4,7 +4,8 @@ The response also advertises features. Transaction version 2 gives each transact
 cannot be mistaken for the next transaction's (KIP-890). Group version 1 is the consumer protocol (KIP-848). Older
 clients ignore the features and rely on their API versions.
 
-Invariant: a client that is too new still gets a readable response: version 0, error 35 and all ranges (KIP-511).
+Invariant: a client that is too new still gets a response that it can read. That response has version 0, the error
+UNSUPPORTED_VERSION and the supported version ranges (KIP-511).
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from seatrial.server.kafka.protocol.errors import ErrorCode
 
 TRANSACTION_VERSION: Final = 2
 GROUP_VERSION: Final = 1
-LEVEL_ZERO_SINCE: Final = 4  # older clients reject a feature whose minimum level is 0, so Kafka omits it for them
+LEVEL_ZERO_SINCE: Final = 4  # before this version, clients reject a feature with minimum level 0, so it is omitted
 _SOFTWARE: Final = re.compile(r"[a-zA-Z0-9](?:[a-zA-Z0-9.-]*[a-zA-Z0-9])?")
 
 

@@ -23,13 +23,13 @@ from seatrial.server.kafka.protocol.codec import message
 from seatrial.server.kafka.protocol.errors import ErrorCode
 
 T = TypeVar("T")
-KNOWN_MEMBER_ID_SINCE: Final = 4  # JoinGroup versions (KIP-394, KIP-814)
+KNOWN_MEMBER_ID_SINCE: Final = 4  # the first JoinGroup versions with each feature (KIP-394, KIP-814)
 SKIP_ASSIGNMENT_SINCE: Final = 9
 NULL_PROTOCOL_SINCE: Final = 7
-PROTOCOL_NAMED_SINCE: Final = 5  # SyncGroup version (KIP-559)
+PROTOCOL_NAMED_SINCE: Final = 5  # the first SyncGroup version that names the protocol (KIP-559)
 LOADING_WAIT_S: Final = 0.3  # time for a new leader to commit its first entry, which takes milliseconds
 LOADING_LOOK_S: Final = 0.01
-MANY_LEAVE_SINCE: Final = 3  # LeaveGroup version (KIP-345)
+MANY_LEAVE_SINCE: Final = 3  # the first LeaveGroup version that can list several members (KIP-345)
 
 
 def coordinator_of(call: Call, group_id: str) -> GroupCoordinator | ErrorCode:
@@ -110,7 +110,8 @@ def sync_group(call: Call) -> Any:
     request = call.request
     found = coordinator_of(call, request.group_id)
     if found == ErrorCode.COORDINATOR_LOAD_IN_PROGRESS:
-        found = ErrorCode.REBALANCE_IN_PROGRESS  # as in Kafka: older clients do not expect the other error here
+        # As in Kafka, because older clients do not expect COORDINATOR_LOAD_IN_PROGRESS here.
+        found = ErrorCode.REBALANCE_IN_PROGRESS
     names = request.protocol_type, request.protocol_name
     if not isinstance(found, ErrorCode) and call.version >= PROTOCOL_NAMED_SINCE and None in names:
         found = ErrorCode.INCONSISTENT_GROUP_PROTOCOL
@@ -150,7 +151,9 @@ def heartbeat(call: Call) -> Any:
         identity = Identity(request.member_id, request.group_instance_id)
         found = found.heartbeat(request.group_id, identity, request.generation_id)
     if found == ErrorCode.COORDINATOR_LOAD_IN_PROGRESS:
-        found = ErrorCode.NONE  # sessions restart shortly; that error stops aiokafka's heartbeats forever
+        # COORDINATOR_LOAD_IN_PROGRESS would stop aiokafka's heartbeats forever. Reporting success is safe, because the
+        # new coordinator restarts all sessions.
+        found = ErrorCode.NONE
     return message("HeartbeatResponse").new(error_code=found)
 
 

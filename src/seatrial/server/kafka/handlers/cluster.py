@@ -145,8 +145,9 @@ def _metadata_response(call: Call, topics: Sequence[Any]) -> Any:
 def _controller(call: Call, shown: Collection[int]) -> int:
     """Return the node to report as controller: the metadata leader if its address is listed, otherwise this node.
 
-    As in Kafka since KRaft, any broker accepts commands. A client that gets no controller, or one without a known
-    address, waits (librdkafka for minutes). A starting cluster has a leader before that leader has registered.
+    This is safe because any broker accepts admin requests, as in Kafka since KRaft. It is necessary because a client
+    waits (librdkafka for minutes) if it gets no controller or one without an address. The address is missing in a
+    starting cluster, whose leader is elected before it has registered.
     """
     backend = call.backend
     told = [node_id for node_id in sorted(backend.metadata.nodes) if node_id in shown]
@@ -197,12 +198,13 @@ async def init_producer_id(call: Call) -> Any:
     codec = message("InitProducerIdResponse")
     nothing = {"producer_id": -1, "producer_epoch": -1}
     if call.request.transactional_id is not None:
-        from seatrial.server.kafka.handlers.transactions import init_transactional_producer  # for a fast startup
+        # Imported late to keep startup fast.
+        from seatrial.server.kafka.handlers.transactions import init_transactional_producer
 
         return await init_transactional_producer(call)
     if (call.request.producer_id < 0) != (call.request.producer_epoch < 0):
         return codec.new(error_code=ErrorCode.INVALID_REQUEST, **nothing)
-    try:  # an unused ID is harmless
+    try:  # retrying is safe, because an ID that is allocated but never used is harmless
         result = await propose_again(call.backend, AllocateProducerIds(1), call.settings.metadata_timeout_ms / 1000)
     except Refused:
         # This is the only error after which every client retries without first looking up a coordinator.

@@ -232,7 +232,7 @@ def _values(
             value = _edited_list(change, before, known)
         reason = refuse_config(name, value, known)
         if reason is not None:
-            of_broker = known is DYNAMIC_BROKER_CONFIGS  # Kafka uses another error code for brokers
+            of_broker = known is DYNAMIC_BROKER_CONFIGS  # Kafka uses a different error code for broker configs
             raise Refused(ErrorCode.INVALID_REQUEST if of_broker else ErrorCode.INVALID_CONFIG, reason)
         values[name] = value
     return values

@@ -23,7 +23,7 @@ from seatrial.server.kafka.protocol.codec import message
 from seatrial.server.kafka.protocol.errors import ErrorCode
 from seatrial.server.state.consumer_groups import ConsumerRecord, OwnedPartition
 
-OWN_MEMBER_ID_SINCE: Final = 1  # ConsumerGroupHeartbeat version (KIP-1082)
+OWN_MEMBER_ID_SINCE: Final = 1  # the first version in which a member generates its own ID (KIP-1082)
 CLASSIC_MEMBER: Final = 0  # member types (KIP-1099)
 CONSUMER_MEMBER: Final = 1
 

@@ -4,8 +4,8 @@ Invariants:
 - A request has one deadline, however many partitions it lists.
 - Neither a leader nor a follower (KIP-392) returns data beyond its high watermark, or beyond its last stable offset
   for `read_committed`. The list of aborted transactions is current as of the response.
-- The data is as fresh as the client requires, and on a follower as the broker requires. A replica that cannot confirm
-  this in time redirects the client or returns an error.
+- The data meets the client's staleness limit (`read_consistency`) and, on a follower, the broker's limit too. A replica
+  that cannot confirm this in time redirects the client or returns an error.
 - The first partition with data returns at least one whole batch, even above the client's limits (KIP-74).
 """
 
@@ -245,7 +245,8 @@ class _Attempt:
             self.needs_patience = True
             return ErrorCode.NOT_LEADER_OR_FOLLOWER if final or not self.is_patient else ErrorCode.NONE
         if wanted.offset > replica.high_watermark and final and replica.is_established and not replica.is_catching_up:
-            # In other states the offset may exist, because a follower or a new leader can lag behind earlier reads.
+            # Only an up-to-date leader can be sure of this. A follower or a new leader may lag behind an offset that
+            # the client has already read.
             return ErrorCode.OFFSET_OUT_OF_RANGE
         return ErrorCode.NONE
 
@@ -264,7 +265,7 @@ class _Attempt:
             replica.want_vouched(since_us, until_us)
             return False
         if vouched_us < since_us + bound_us // 2:
-            replica.want_vouched(self._arrived_us, until_us)  # so that the next requests need not wait
+            replica.want_vouched(self._arrived_us, until_us)  # refresh early, so that later requests need not wait
         return True
 
     def _not_vouched(self, replica: PartitionBackend, wanted: PartitionFetch, final: bool) -> PartitionData:
@@ -343,10 +344,10 @@ class _Attempt:
 
 
 class _PendingFetch:
-    """A waiting request. It is retried when one of its partitions changes and completed by its deadline.
+    """A Fetch request that is long-polling. It is retried whenever one of its partitions changes, until its deadline.
 
-    Only a partition that needs a leader or a freshness confirmation extends the deadline, by the remainder of
-    `leader_patience_ms`.
+    The deadline is extended, until `leader_patience_ms` has passed, only if a partition is waiting for a leader to be
+    elected or to confirm that the replica is up to date.
     """
 
     __slots__ = ("_attempt", "_is_late", "_patience", "_reply", "_timer", "_watched", "future")

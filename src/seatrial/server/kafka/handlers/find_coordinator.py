@@ -22,8 +22,8 @@ from seatrial.server.kafka.transaction_backend import TransactionBackend
 GROUP: Final = 0  # key types
 TRANSACTION: Final = 1
 _NOWHERE: Final = {"node_id": -1, "host": "", "port": -1}
-WAIT_S: Final = 0.2  # wait for a leader, about one election
-FIRST_WAIT_S: Final = 2.0  # wait for a new topic's first leader
+WAIT_S: Final = 0.2  # how long to wait for a shard's leader, which is about one election
+FIRST_WAIT_S: Final = 2.0  # how long to wait if the internal topic was just created
 LOOK_S: Final = 0.01
 
 

@@ -16,7 +16,7 @@ from seatrial.server.kafka.handlers.classic_groups import ready_coordinator_of
 from seatrial.server.kafka.protocol.codec import message
 from seatrial.server.kafka.protocol.errors import ErrorCode
 
-NOT_FOUND_SINCE: Final = 6  # DescribeGroups version (KIP-1043); earlier ones report an unknown group as dead
+NOT_FOUND_SINCE: Final = 6  # DescribeGroups versions before this one report an unknown group as dead (KIP-1043)
 
 
 async def describe_groups(call: Call) -> Any:
@@ -36,7 +36,7 @@ def _described(call: Call, group_id: str, view: GroupView | ErrorCode) -> Any:
     codec = message("DescribeGroupsResponse")
     group = codec.structure("DescribedGroup")
     if isinstance(view, GroupView) and view.consumers is not None:
-        view = ErrorCode.GROUP_ID_NOT_FOUND  # tools use ConsumerGroupDescribe for it
+        view = ErrorCode.GROUP_ID_NOT_FOUND  # tools then describe the group with ConsumerGroupDescribe
     if view == ErrorCode.GROUP_ID_NOT_FOUND:
         if call.version < NOT_FOUND_SINCE:
             return group(group_id=group_id, group_state=GroupState.DEAD.value)
@@ -45,7 +45,7 @@ def _described(call: Call, group_id: str, view: GroupView | ErrorCode) -> Any:
     if isinstance(view, ErrorCode):
         return group(group_id=group_id, error_code=view)
     member = codec.structure("DescribedGroupMember")
-    # Until every member has an assignment, the data is a mix of two generations.
+    # During a rebalance, the members' metadata and assignments would be a mix of two generations.
     is_settled = view.state == GroupState.STABLE
     return group(
         group_id=group_id,

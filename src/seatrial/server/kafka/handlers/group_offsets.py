@@ -20,12 +20,12 @@ from seatrial.server.kafka.protocol.errors import ErrorCode
 from seatrial.server.state.groups import OffsetRecord, TopicPartition
 from seatrial.server.state.transactions import Pair, Participant
 
-MEMBER_EPOCH_SINCE: Final = 9  # OffsetCommit version (KIP-848)
-MANY_GROUPS_SINCE: Final = 8  # OffsetFetch version
-TOPIC_IDS_SINCE: Final = 10  # version of both APIs that identifies topics by ID only (KIP-848)
+MEMBER_EPOCH_SINCE: Final = 9  # the first OffsetCommit version that accepts a member epoch (KIP-848)
+MANY_GROUPS_SINCE: Final = 8  # the first OffsetFetch version that can list several groups
+TOPIC_IDS_SINCE: Final = 10  # from this version, OffsetCommit and OffsetFetch identify topics by ID only (KIP-848)
 TXN_RESPONSE: Final = "TxnOffsetCommitResponse"
-ABORTABLE_SINCE: Final = 4  # TxnOffsetCommit version (KIP-890)
-JOINS_SINCE: Final = 5  # the group is added to the transaction implicitly
+ABORTABLE_SINCE: Final = 4  # the first TxnOffsetCommit version that supports TRANSACTION_ABORTABLE (KIP-890)
+JOINS_SINCE: Final = 5  # from this version, TxnOffsetCommit adds the group to the transaction implicitly
 TOP_LEVEL_ERROR_SINCE: Final = 2
 Offsets: TypeAlias = Mapping[TopicPartition, OffsetRecord | None]
 CONSUMER: Final = "consumer"  # the protocol type of groups whose members declare their subscriptions
@@ -105,7 +105,7 @@ def _told(call: Call, error: ErrorCode) -> ErrorCode:
 
 
 def _name_topics(call: Call, topics: Sequence[Any]) -> None:
-    """Fill in the names of topics requested by ID. The name is None if the ID does not exist or is too new."""
+    """Fill in the names of topics requested by ID. The name is None if this node does not know the ID (yet)."""
     for topic in topics:
         known = call.backend.metadata.topic_by_id(topic.topic_id)
         topic.name = None if known is None else known.name
@@ -131,7 +131,7 @@ def _sorted_out(call: Call) -> tuple[list[NewOffset], dict[TopicPartition, Error
 
 
 async def _look_again(call: Call, refused: dict[TopicPartition, ErrorCode]) -> None:
-    """Make the errors for unknown topics retriable if the topic may only be too new for this node."""
+    """Replace "unknown topic" by a retriable error if this node's metadata was or may still be out of date."""
     is_current = await call.backend.groups.metadata_is_current()
     topics = call.backend.metadata.topics
     for name, index in refused:

@@ -22,7 +22,7 @@ EARLIEST: Final = -2
 MAX_TIMESTAMP: Final = -3  # since version 7
 EARLIEST_LOCAL: Final = -4  # since version 8; same as EARLIEST, because there is no tiered storage
 LATEST_TIERED: Final = -5  # since version 9; never found, because there is no tiered storage
-EARLIEST_TO_TIER: Final = -6  # since version 11; likewise
+EARLIEST_TO_TIER: Final = -6  # since version 11; never found, because there is no tiered storage
 _SINCE: Final = {MAX_TIMESTAMP: 7, EARLIEST_LOCAL: 8, LATEST_TIERED: 9, EARLIEST_TO_TIER: 11}
 
 
@@ -62,7 +62,10 @@ def _list_one(call: Call, topic: str, wanted: Any) -> Any:
 
 
 def _offset_at(replica: PartitionBackend, timestamp: int, end: int) -> tuple[int, int]:
-    """Return (offset, timestamp), or (-1, -1) if there is no match before `end`. The log's ends have timestamp -1."""
+    """Return the (offset, timestamp) that ListOffsets asks for, or (-1, -1) if there is no match before `end`.
+
+    The earliest and the latest offset are returned with timestamp -1.
+    """
     if timestamp == LATEST:
         return end, -1
     if timestamp in (EARLIEST, EARLIEST_LOCAL):
@@ -116,6 +119,6 @@ def _asked_leader(call: Call, topic: str, wanted: Any) -> PartitionBackend | Err
     if error:
         return error
     if not found.is_established or found.is_catching_up:
-        # An end that is too low would look like lost records to the client.
+        # An end offset that is too low would make the client conclude that records were lost.
         return ErrorCode.LEADER_NOT_AVAILABLE
     return found

@@ -1,8 +1,8 @@
 """Handlers for CreatePartitions, DeleteRecords and ElectLeaders.
 
-Partitions are only ever added, with the replication factor of the first one. Records are deleted by an entry in the
-partition's own log, so every replica deletes at the same position. An election is complete when this node sees the
-preferred replica as the leader.
+A topic's partition count can only grow, and new partitions get the replication factor of partition 0. Records are
+deleted by an entry in the partition's own log, so every replica deletes at the same position. An election is complete
+when this node sees the preferred replica as the leader.
 """
 
 from __future__ import annotations

@@ -55,9 +55,9 @@ from seatrial.server.state.partition_log import AppendOutcome, encode_append
 
 _MAX_TIMEOUT_MS: Final = 300_000
 ZSTD: Final = 4
-ABORTABLE_SINCE: Final = 11  # Produce version (KIP-890)
-JOINS_SINCE: Final = 12  # Produce version that adds a partition to the transaction implicitly (KIP-890)
-ZSTD_SINCE: Final = 7  # Produce version; a client that uses an older one could not read zstd back (KIP-110)
+ABORTABLE_SINCE: Final = 11  # the first Produce version that supports TRANSACTION_ABORTABLE (KIP-890)
+JOINS_SINCE: Final = 12  # from this version, Produce adds the partition to the transaction implicitly (KIP-890)
+ZSTD_SINCE: Final = 7  # the first Produce version that may use zstd, which older clients cannot read (KIP-110)
 
 Append = asyncio.Future[AppendOutcome]
 Reply = Callable[[Sequence[Sendable]], list[Sendable]]
@@ -140,7 +140,7 @@ class _Started(NamedTuple):
 
 
 class Batch(NamedTuple):
-    """One partition's part of a request. `key` identifies the partition as the connection names it."""
+    """The records that a request holds for one partition. `key` identifies the partition in `produce_ordering`."""
 
     key: tuple[str, int]
     topic: str
@@ -190,7 +190,7 @@ def _start(
     except BackendError as error:
         return _refused(order, key, _failed(index, partition, error))
     order.appended(key, epoch)
-    if settings.journal is not None:  # before the callback that sends the response
+    if settings.journal is not None:  # registered first, so that the journal is written before the response is sent
         future.add_done_callback(partial(_record_append, settings.journal, partition, info.record_count))
     if (room := partition.waits_for()) is not None:
         client.hold(info.size, room)
@@ -277,7 +277,7 @@ class _PendingProduce:
         self.topics: list[TopicResult] = []
 
     def wait_for(self, started: _Started, key: tuple[str, int], results: list[PartitionResult], slot: int) -> None:
-        """Fill `results[slot]` when the append finishes. Until then it holds the timeout result."""
+        """Store the append's result in `results[slot]` when it finishes. Until then, the slot holds a timeout error."""
         partition, future = started.partition, started.future
         self._open[future] = key
 
@@ -318,7 +318,10 @@ class _PendingProduce:
                     raise CloseConnection(f"a produce with acks=0 to {where} failed: {result.error.name}")
 
     def silence(self) -> asyncio.Future[list[Sendable]]:
-        """Return a future for queued acks=0 appends. It gives an empty response once none can be rejected any more."""
+        """Return a future for an acks=0 request whose appends are still queued.
+
+        The future resolves to an empty response once none of the appends can be rejected any more.
+        """
         self._reply = self._say_nothing
         self._future = asyncio.get_running_loop().create_future()
         return self._future

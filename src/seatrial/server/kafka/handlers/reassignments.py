@@ -1,7 +1,8 @@
 """Handlers for AlterPartitionReassignments and ListPartitionReassignments.
 
 A reassignment sets a new target in the metadata, and the partition's Raft group moves toward it step by step.
-Cancelling is a reassignment back. It is in progress until every member of the group knows the target.
+Cancelling one reassigns the partition to its previous replicas. A reassignment is in progress until every member of the
+group knows the target.
 """
 
 from __future__ import annotations
@@ -46,7 +47,10 @@ async def _move(call: Call, name: str, wanted: Any) -> Any:
 
 
 def _plan(call: Call, name: str, index: int, replicas: list[int] | None) -> AssignReplicas:
-    """Return the command that reassigns a partition, or cancels that if `replicas` is None. Raises Refused."""
+    """Return the command that reassigns a partition or, if `replicas` is None, cancels its reassignment.
+
+    Raises Refused.
+    """
     topic = known_topic(call.backend, name)
     if not 0 <= index < len(topic.partitions):
         raise Refused(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"there is no partition {name}/{index}")

@@ -261,5 +261,5 @@ def describe_user_scram_credentials(call: Call) -> Any:
 
 
 def describe_client_quotas(call: Call) -> Any:
-    """Handle DescribeClientQuotas 0 and 1. There are none, but `kafka-configs` queries them to show a user."""
+    """Handle DescribeClientQuotas 0 and 1 with an empty list. `kafka-configs` sends it when it describes a user."""
     return message("DescribeClientQuotasResponse").new(error_message=None, entries=())

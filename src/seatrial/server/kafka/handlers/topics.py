@@ -26,7 +26,7 @@ from seatrial.server.state.placement import assign_replicas
 MAX_NAME_LENGTH: Final = 249
 CREATED_AT_ONCE: Final = 64  # topics of one request that are created concurrently
 LOOK_S: Final = 0.005  # polling interval for leaders
-NO_LEADER_S: Final = 3.0  # if no new leader appears for this long, the remaining partitions have no quorum
+NO_LEADER_S: Final = 3.0  # stop waiting if no further partition gets a leader for this long
 DEFAULT: Final = -1  # use the broker's default
 # These topics use a private format. Clients cannot list, read or delete them.
 INTERNAL_TOPICS: Final = frozenset({GROUPS_TOPIC, TRANSACTIONS_TOPIC})
@@ -173,7 +173,8 @@ async def _make_sure(backend: Backend, command: CreateTopic, seconds: float) -> 
 async def until_led(backend: Backend, name: str, deadline: float) -> None:
     """Wait until a topic's partitions have leaders, because some clients do not recover if one is missing at first.
 
-    `deadline` is on the loop's clock. The wait also ends when no more leaders appear. The topic exists in either case.
+    The wait ends at `deadline`, on the loop's clock, or if no further partition gets a leader for NO_LEADER_S. The
+    topic exists even then.
     """
     now = asyncio.get_running_loop().time
     topic, moved = backend.metadata.topics.get(name), now()
@@ -192,7 +193,8 @@ async def create_topics(call: Call) -> Any:
     request, limit = call.request, call.settings.max_partitions
     named = Counter(topic.name for topic in request.topics)
     sizes = [max(topic.num_partitions, len(topic.assignments), 1) for topic in request.topics]
-    wanted = sum(size for size in sizes if size <= limit)  # a topic that exceeds the limit alone gets its own error
+    # A topic that exceeds the limit by itself is rejected separately.
+    wanted = sum(size for size in sizes if size <= limit)
     turn = asyncio.Semaphore(CREATED_AT_ONCE)
     now = asyncio.get_running_loop().time
     deadline = now() + timeout_s(request.timeout_ms)  # for the whole request

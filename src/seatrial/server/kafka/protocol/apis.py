@@ -70,8 +70,9 @@ class ApiKey(IntEnum):
 class Api:
     """One supported API.
 
-    `message` is the prefix of its names in Kafka's definitions. From version `flexible_from` on, its headers have
-    tagged fields (KIP-482). `min_served` exceeds `min_advertised` if clients must see a version that they may not use.
+    `message` is its name in Kafka's definitions, without "Request" or "Response". From version `flexible_from` on, its
+    headers have tagged fields (KIP-482). Versions from `min_advertised` up to, but excluding, `min_served` are
+    advertised for compatibility but are rejected.
     """
 
     key: ApiKey

@@ -80,7 +80,8 @@ def taken(data: Readable, position: int, length: int) -> int:
 def counted(data: Readable, position: int, count: int) -> int:
     """Validate and return an array length.
 
-    It must not exceed the remaining bytes, so that a false length allocates no memory, nor ELEMENTS_MAX.
+    The length must not exceed ELEMENTS_MAX or the number of remaining bytes, so that a forged length cannot cause a
+    large allocation.
     """
     if count < 0 or count > len(data) - position:
         raise MalformedMessage(f"{count} elements at {position} cannot fit before the end at {len(data)}")

@@ -46,7 +46,7 @@ _scratch = bytearray()  # a reusable buffer for decompression
 def as_stored(batch: memoryview, rule: TimeRule, now_ms: int) -> tuple[Readable, int]:
     """Apply the topic's timestamp rule and return (batch, maximum timestamp). Raises InvalidRecords."""
     (attributes,) = _ATTRIBUTES.unpack_from(batch, CRC_START)
-    if attributes & LOG_APPEND_TIME:  # only the broker may set this, so treat the times as the producer's
+    if attributes & LOG_APPEND_TIME:  # only a broker may set this flag, so clear it and keep the producer's times
         attributes &= ~LOG_APPEND_TIME
         batch = memoryview(_changed(batch, attributes, HEADER.unpack_from(batch)[8]))
     if attributes & COMPRESSION_MASK == LZ4:

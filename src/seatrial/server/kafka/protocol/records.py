@@ -28,8 +28,8 @@ MAX_TIMESTAMP_AT: Final = 35
 MAGIC_AT: Final = 16
 MAGIC: Final = 2
 _COVERED: Final = struct.Struct(">hiqqqhii")  # the part of the header that the CRC covers
-# attributes, time and offset delta; length and version of the key, 0 abort or 1 commit; length and version of the
-# value, the coordinator's epoch; no headers. Lengths are varints of one byte
+# The record of a transaction marker: attributes, timestamp delta, offset delta, key length, key version, type (0 abort,
+# 1 commit), value length, value version, coordinator epoch, header count (0). Each varint takes one byte.
 _MARKER: Final = struct.Struct(">bbbbhhbhib")
 
 COMPRESSION_MASK: Final = 0x07

@@ -46,7 +46,7 @@ DROP: Final = Verdict(DROPPED)
 HOLD: Final = Verdict(HELD)  # until a later verdict includes the message or the filter is released
 
 
-def Delay(delay_us: int) -> Verdict:  # noqa: N802 - reads as the verdict that it is
+def Delay(delay_us: int) -> Verdict:  # noqa: N802 - capitalized because it is used like a constructor
     """Deliver the message after `delay_us` microseconds."""
     return Verdict(DELAYED, delay_us)
 

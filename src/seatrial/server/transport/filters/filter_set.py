@@ -1,8 +1,8 @@
 """The chain of filters attached to a network, which every message passes through in order.
 
-A message that a filter releases later continues with the filters that follow it at that time. The host supplies the
-clock and timers, and each message comes with its delivery callback. The counters are the evidence that a filter had an
-effect.
+A message that a filter held or delayed continues with the filters that come after that filter when it is released. The
+host supplies the clock and timers, and each message comes with its delivery callback. The counters are the evidence
+that a filter had an effect.
 """
 
 from __future__ import annotations
@@ -196,7 +196,10 @@ class FilterSet:
             self._go_on(active, verdict, under_way)
 
     def _go_on(self, active: ActiveFilter, verdict: Verdict, under_way: _Held) -> None:
-        """Deliver a verdict's messages. Held ones keep their own callback, and new ones use the current message's."""
+        """Pass a verdict's messages on to the next filters.
+
+        A message that was held keeps its own delivery callback. A new message uses that of the current message.
+        """
         for message in verdict.messages:
             held = active.take_held(message)
             if held is not None:

@@ -27,8 +27,9 @@ class Filter:
     """A rule factory and the selection of messages that its rules see.
 
     Attributes:
-        make: Creates the rule for a name, once per name.
-        per: The granularity of rules, which gives names like "all", "node 1" or "group 0 link 1-2".
+        make: Creates a rule. It is called once for each scope name (see `per`).
+        per: Whether there is one rule in total, per node or per link. The scope names are then like "all", "node 1" or
+            "group 0 link 1-2".
         types: The message types, or () for all.
         senders, receivers, links, group: Further restrictions, each None for any. Links are directed.
         side: Whether the filter applies when the message is sent or when it is received.
