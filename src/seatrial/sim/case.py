@@ -78,9 +78,9 @@ class Disk(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
 
     Attributes:
         sync_us: The range of the uniformly distributed sync time.
-        unsynced: The fate of unsynced writes on power loss. "lost" loses all of them, "prefix" keeps the first few, and
-            "some" keeps an arbitrary subset, in both cases torn at sector boundaries. "kept" keeps all of them, as when
-            only the process crashes.
+        unsynced: What a power loss does to unsynced writes. "lost" loses all of them. "prefix" keeps the first few and
+            "some" keeps an arbitrary subset, and both may tear a write at a sector boundary. "kept" keeps all of them,
+            as when only the process crashes.
     """
 
     sync_us: tuple[int, int] = (100, 1_000)
@@ -88,7 +88,10 @@ class Disk(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
 
 
 class Raft(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """The Raft settings of all nodes. See `seatrial.server.raft.RaftConfig`."""
+    """The Raft settings of all nodes. See `seatrial.server.raft.RaftConfig`.
+
+    A field marked "(full)" applies only at the full simulation level.
+    """
 
     heartbeat_us: int = 50_000
     election_timeout_us: int = 300_000
@@ -106,7 +109,11 @@ class Raft(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
 
 
 class Load(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """The client workload. `rate` is the total operations per second, at random times, up to `operations_max`."""
+    """The client workload.
+
+    Operations start at random times, at a total of `rate` per second, until `operations_max` have started. A field
+    marked "(full)" applies only at the full simulation level.
+    """
 
     clients: int = 3
     rate: float = 100.0
@@ -116,19 +123,19 @@ class Load(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     operations_max: int = 1_000_000
     kafka_rate: float = 30.0  # records per second produced by aiokafka (full)
     members: int = 0  # consumer group members; 0 disables that workload (full)
-    consumers: int = 0  # how many of those use the consumer protocol instead of the classic one
+    consumers: int = 0  # how many of the `members` use the consumer protocol (KIP-848) instead of the classic one
     group_rate: float = 40.0  # operations per second of the group's clients, including its producers
-    transformers: int = 0  # transactional transformers; 0 disables that workload (full)
-    transaction_rate: float = 30.0  # total operations per second of that workload
-    raw_producers: int = 0  # transactional producers with late and duplicated requests, in both protocols (full)
-    raw_rate: float = 60.0  # total operations per second of those producers and their readers
-    raw_compacted: bool = False  # whether their topic is compacted
-    spare_producers: int = 0  # their partitions remember only this many extra producers; 0: the default limit
+    transformers: int = 0  # clients that consume, transform and produce in transactions; 0 disables them (full)
+    transaction_rate: float = 30.0  # total operations per second of the transformers
+    raw_producers: int = 0  # producers that send late and duplicated transaction requests, in both protocols (full)
+    raw_rate: float = 60.0  # total operations per second of the raw producers and their readers
+    raw_compacted: bool = False  # whether the raw producers' topic is compacted
+    spare_producers: int = 0  # the raw producers' partitions remember this many extra producers; 0: the default
     compacted_writers: int = 0  # writers to a compacted topic; 0 disables that workload (full)
-    compacted_rate: float = 40.0  # total operations per second of that workload
+    compacted_rate: float = 40.0  # total operations per second on the compacted topic
     topics: int = 1
     partitions: int = 2
-    large_bytes: int = 0  # one in twenty values and records has up to this size (full); 0: none
+    large_bytes: int = 0  # the maximum size of a large value, which is one in twenty; 0 disables them (full)
     pipelined_bytes: int = 0  # maximum batch size of a producer that does not wait for responses (full); 0: none
     retention_bytes: int = -1  # per partition; -1: unlimited (full)
     retention_ms: int = -1  # by record timestamp; -1: unlimited (full)
@@ -154,7 +161,7 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     """One run: `duration_us` of faults and load to test safety, followed by healing and recovery to test liveness.
 
     Attributes:
-        seed: Seeds the RNG streams only.
+        seed: The seed of the RNG streams. Changing it does not change the settings or the faults.
         nodes: The number of initial members.
         spares: The number of extra nodes, which become members only if a fault adds them.
         drift_ppm: The maximum error of each node's clock rate.
@@ -220,6 +227,6 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
     digest: str
     events: int
     virtual_us: int
-    operations: dict[str, int]  # "ok", "fail", "info"
+    operations: dict[str, int]  # the number of operations by outcome: "ok", "fail" and "info"
     bit: dict[str, tuple[int, int]]
     marks: dict[str, int]

@@ -1,6 +1,7 @@
 """The clocks of a simulated host: a monotonic clock with its own rate, and a wall clock that can jump.
 
-Invariant: both depend only on world time, and no fault makes the monotonic clock go backwards.
+Invariant: both depend only on world time (the simulation's true time), and no fault makes the monotonic clock go
+backwards.
 """
 
 from __future__ import annotations
@@ -20,9 +21,9 @@ class HostClock:
     """A `seatrial.env.Clock` in a simulated world.
 
     Attributes:
-        drift_ppm: How much faster than world time it runs, or slower if negative.
+        drift_ppm: How much faster than world time the clock runs, in parts per million. Negative is slower.
         wall_offset_us: The wall clock's error.
-        uptime_us: The monotonic reading at the start of the world. Programs assume that a real one is never 0.
+        uptime_us: The monotonic reading at the start of the world. Programs assume that it is not 0.
         drifts: If false, `now_us()` equals world time plus `ahead_us`, which hot paths may compute inline.
         rate: The parameters of `now_us` and `wall_us`. It is replaced by a new object on every change.
     """

@@ -1,4 +1,4 @@
-"""The fault kinds of a case: the levels that support each, its targets, and the meaning of its parameters.
+"""The fault kinds of a case: their targets, their parameters and the simulation levels that support them.
 
 A kind has the same meaning at both levels, and appears only in cases of a level that supports it.
 
@@ -106,7 +106,7 @@ KINDS: Final[Mapping[str, Kind]] = {
         scope="nodes",
         levels=BOTH,
         meaning="Stops the node until the fault ends. The mode `power` also affects unsynced writes.",
-        modes=("kill", "power"),  # only the process, or the host and its unsynced writes (Disk.unsynced)
+        modes=("kill", "power"),  # "kill" stops only the process; "power" also affects unsynced writes
         takes_out=True,
     ),
     "crash-at": Kind(
@@ -233,8 +233,8 @@ KINDS: Final[Mapping[str, Kind]] = {
         family="cluster",
         scope="nodes",
         levels=BOTH,
-        # nodes: (target,), or (leaving, joining) for replace and joint-explicit. The latter stays in joint consensus
-        # until it is asked to leave.
+        # `FaultSpec.nodes` is (target,), or (leaving, joining) for replace and joint-explicit. With joint-explicit, the
+        # group stays in joint consensus until it is asked to leave it.
         meaning="Retries a membership change until it succeeds. Replacements take the nodes [leaving, joining].",
         modes=MEMBERSHIP_CHANGES,
     ),
@@ -245,6 +245,6 @@ KINDS: Final[Mapping[str, Kind]] = {
         levels=BOTH,
         meaning="Applies the Raft message filter that the mode names, such as `drop-appends`.",
         value="the filter's parameter",
-        modes=(),  # the names of the rules
+        modes=(),  # the mode is the name of a rule in `transport.filters.RULES`
     ),
 }

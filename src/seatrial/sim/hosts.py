@@ -4,8 +4,8 @@ A crash abandons the loop and everything scheduled on it, without running `final
 restart creates a new loop, on which the program must be spawned again. A paused host runs no code while its clock and
 the network continue.
 
-Invariant: a host has at most one active wake-up event in the world, so an idle host costs nothing. Superseded events
-stay in the queue and are reused if their time is needed again.
+Invariant: a host has at most one active wake-up event in the world's queue, and an idle host costs nothing. A
+superseded wake-up stays in the queue, and is reused if the host must wake at that time after all.
 """
 
 from __future__ import annotations
@@ -222,7 +222,7 @@ class SimHost:
             due_us = self._busy_us
         if self._wake_us is None or due_us < self._wake_us:
             self._wake_us = due_us
-            if due_us not in self._planned:  # a timer's wake-up is often still queued from an earlier plan
+            if due_us not in self._planned:  # a superseded wake-up for this time is often still queued
                 self._planned.add(due_us)
                 self.world.at(due_us, self._woken, due_us)
 

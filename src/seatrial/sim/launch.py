@@ -1,4 +1,6 @@
-"""Start processes in which a simulation replays exactly, by pinning the hash seed, addresses, environment and shim.
+"""Start *pinned* processes, in which a simulation replays exactly.
+
+A pinned process has a fixed hash seed, fixed memory addresses and a fixed environment, and preloads the C shim.
 
 Each of these sources of nondeterminism has caused a real difference between replays:
 
@@ -25,8 +27,8 @@ from seatrial.sim.shim import ShimUnavailable, built, loaded
 ADDR_NO_RANDOMIZE: Final = 0x0040000
 _ASK: Final = 0xFFFFFFFF
 _MARK: Final = "SEATRIAL_PINNED"
-_KEPT: Final = ("HOME", "PATH", "XDG_CACHE_HOME")  # the same for every run of one user
-# A bare interpreter runs this stub to set the personality, which survives exec.
+_KEPT: Final = ("HOME", "PATH", "XDG_CACHE_HOME")  # inherited variables, which do not vary between one user's runs
+# A bare interpreter runs this stub to disable address randomisation with personality(2), which survives exec.
 _STUB: Final = (
     "import ctypes,os,sys\n"
     "libc=ctypes.CDLL(None)\n"
@@ -37,7 +39,10 @@ _STUB: Final = (
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Pinning:
-    """The aspects of this process that are pinned. `missing` explains each one that is not, and its consequence."""
+    """The sources of nondeterminism that are fixed (pinned) in this process.
+
+    `missing` has one message for each source that is not, with the consequence.
+    """
 
     hash_seed: bool
     addresses: bool
@@ -50,7 +55,7 @@ class Pinning:
 
 
 def pinning() -> Pinning:
-    """Return which aspects of this process are pinned."""
+    """Return which sources of nondeterminism are fixed (pinned) in this process."""
     hash_seed = os.environ.get("PYTHONHASHSEED") == "0"
     addresses = not addresses_are_random()
     shimmed = loaded() is not None
@@ -102,7 +107,7 @@ def ensure_deterministic_process(*, environment: Mapping[str, str] | None = None
         environment: Variables to add to the fixed environment.
 
     Returns:
-        The aspects of the process that are pinned.
+        The sources of nondeterminism that are fixed in the process.
     """
     if os.environ.get(_MARK) != "1":
         sys.stdout.flush()

@@ -1,7 +1,7 @@
 """An asyncio event loop on virtual time. Each incarnation of a simulated host has its own.
 
-Within a loop, the order is asyncio's own (ready callbacks run FIFO and timers are checked once per iteration), because
-libraries rely on it. Randomness comes only from arrival times.
+Within a loop, callbacks run in the same order as in asyncio (ready callbacks run FIFO and timers are checked once per
+iteration), because libraries rely on it. Randomness comes only from arrival times.
 
 Each callback takes one microsecond of world time. If computation took no time, code that sleeps for the remainder of an
 interval (such as aiokafka's linger) would spin forever.
@@ -117,8 +117,8 @@ class SimLoop(asyncio.BaseEventLoop):
         self._timer_number = 0
         self._timer_cancelled_count = 0
         self._left_of_turn = 0
-        self._first: tuple[int, int, events.TimerHandle] | None = None  # cache: the earliest timer,
-        self._first_us = 0  # its due time in world time, and the clock rate used for that
+        self._first: tuple[int, int, events.TimerHandle] | None = None  # the earliest timer, cached
+        self._first_us = 0  # the world time at which `_first` is due, computed at `_first_rate`
         self._first_rate = self._clock.rate
 
     def __del__(self) -> None:  # suppress the warning about a crashed host's unclosed loop
@@ -276,8 +276,9 @@ class SimLoop(asyncio.BaseEventLoop):
             self.call_soon(run_job, *job)
 
     def sleep_us(self, duration_us: int) -> asyncio.Future[None]:
-        """Return a future that completes after a span of world time, for kernel and network delays that ignore
-        drift.
+        """Return a future that completes after `duration_us` of world time.
+
+        This is for kernel and network delays, which the host's clock drift does not affect.
         """
         future: asyncio.Future[None] = self.create_future()
         self.world.after(duration_us, self._slept, future)

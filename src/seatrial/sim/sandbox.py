@@ -70,8 +70,8 @@ class Host(Protocol):
 class Current:
     """The host whose code is running, and the state shared with the shim.
 
-    `numbers` is the shim's array, or an unused list of the same size so that writers need no special case. `escapes`
-    holds every SimEscape raised since the last run, including those that a library caught.
+    `numbers` is the array shared with the C shim. Without the shim it is a plain list of the same size. `escapes` holds
+    every SimEscape raised since the last run, including those that a library caught.
     """
 
     __slots__ = ("_rate", "_thread", "escapes", "host", "numbers", "shimmed")
@@ -187,7 +187,7 @@ def _make_patches() -> None:
 
 
 def _audit(event: str, arguments: tuple[Any, ...]) -> None:
-    # The first test is a fast path, because the hook is permanent.
+    # Test `current.host` first because it is cheap. The hook stays installed after the simulation ends.
     if current.host is None or current.calling() is None:
         return
     instead = _INSTEAD.get(event)
@@ -315,7 +315,7 @@ def _kill(host: Host, pid: int, number: int) -> None:
 def shared_chance(seed: int) -> Any:
     """Return a seeded state for the global `random` generator.
 
-    Code that imported its functions before they were patched still uses that generator.
+    Code that imported functions from `random` before they were patched still uses the global generator.
     """
     return random.Random(seed).getstate()
 

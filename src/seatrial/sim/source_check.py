@@ -1,7 +1,8 @@
 """Detect edits to the source files while simulations are running.
 
-A run uses the sources as they were when its process imported them. An edit while a zygote is importing mixes two
-versions. An edit between two zygotes, or before a late import in a forked run, makes two runs of a case differ.
+A run uses the sources as they were when its process imported them. An edit while a zygote (fork server) is importing
+mixes two versions. An edit between two zygotes, or before a late import in a forked run, makes two runs of a case
+differ.
 
 Invariant: a difference that an edit could explain is never reported as nondeterminism.
 

@@ -4,7 +4,7 @@
     1350 tcp 7 node-1>node-2 118 3f2a9c01
 
 Invariant: lines are generated in the same way whether or not they are read, so that observing a run does not change it.
-Object addresses depend on all earlier allocations.
+Skipping them would change the allocations, and with them the addresses of later objects.
 """
 
 from __future__ import annotations

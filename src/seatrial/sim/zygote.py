@@ -1,4 +1,6 @@
-"""Runs functions in processes forked from one warmed, pinned process, so that a run depends only on its argument.
+"""Run each function call in a fresh fork of a *zygote*, so that its result depends only on its argument.
+
+A zygote is a fork server: a pinned process (see `launch`) that has already imported all the code to run.
 
     with Zygote(run_case) as zygote:
         outcome = zygote.run(run_case, case, timeout_s=60)
@@ -70,7 +72,7 @@ class Job:
 
 
 class _Forked:
-    """The process of a zygote forked by another. It ends with its parent, or when its fork pipe is closed.
+    """The process of a zygote that was forked from another zygote. It exits with its parent or when its pipe closes.
 
     The kernel reaps it immediately and may reuse its pid, so it is killed through a pidfd.
     """
@@ -94,7 +96,7 @@ class _Forked:
 
 
 class Zygote:
-    """A warmed process that forks for each run.
+    """A fork server, which imports the code once and then forks a new process for each run.
 
     Args:
         warm: The functions whose modules are imported in advance. List all functions that will be run.
@@ -256,14 +258,14 @@ class Zygote:
     def kill(self, job: Job) -> None:
         """Kill a run in progress. `finished` then returns Died for it."""
         if not job.ended:
-            with contextlib.suppress(ProcessLookupError):  # it has just ended, and that is not reported yet
+            with contextlib.suppress(ProcessLookupError):  # the process may just have exited
                 os.kill(job.pid, signal.SIGKILL)
 
     def _warmed(self, order: tuple[Any, ...]) -> Pinning | None:
-        """Wait for the imports, and return what is pinned.
+        """Wait until the zygote has imported the code, and return its `Pinning`.
 
-        Returns None if a module had to be compiled, which uses different memory than loading it from the cache. The
-        next attempt will find it cached.
+        Return None if a module had to be compiled. Compiling leaves a different memory layout than loading cached
+        bytecode, so the caller starts a new zygote, which finds the module cached.
         """
         self._control.send(pickle.dumps(order))
         self._control.settimeout(START_TIMEOUT_S)

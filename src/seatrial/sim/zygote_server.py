@@ -1,8 +1,8 @@
-"""The zygote process: a pinned process that has imported everything, and forks for each run.
+"""The main loop of a zygote (fork server), which imports all the code once and then forks for each run.
 
 The zygote only reads a byte and forks, which leaves its memory unchanged. Object addresses, and therefore the order of
-sets, thus do not depend on earlier runs. Its child, the keeper, does everything else: it receives the run, forks the
-runner, waits for it and reports how it ended. The client side is in `zygote`.
+sets, thus do not depend on earlier runs. The forked child, called the *keeper*, does everything else. It receives the
+request, forks the *runner* that executes it, and reports how the runner ended. The client side is in `zygote`.
 Invariant: a runner dies with its keeper, a keeper with the zygote (PDEATHSIG), and the zygote when its fork pipe
 closes.
 """
@@ -33,9 +33,9 @@ from seatrial.sim.source_check import refuse_late_imports, were_edited_since
 MAIN: Final = "seatrial_main"  # the name under which the zygote imports a program's main module
 MESSAGE_BYTES_MAX: Final = 1 << 16
 CONTROL: Final = 0  # standard input, even if `sys.stdin` has been replaced
-# A function of these packages must not import project modules while it runs, because a replay could then differ.
+# A function from these packages must not import Seatrial modules while it runs, because a replay could then differ.
 GUARDED_PACKAGES: Final = ("seatrial.sim.", "seatrial.simtest.", "seatrial.harness.simulated.")
-_REHEARSALS: Final = 3  # the first forks still change what is allocated
+_REHEARSALS: Final = 3  # dummy forks at startup, because the first few forks still change the zygote's memory
 _serving = False
 
 
@@ -83,9 +83,9 @@ class Reference:
 def serve() -> NoReturn:
     """Run the zygote: prepare, report readiness, and fork for each byte received until the pipe closes.
 
-    The control socket is standard input, and its first message carries the fork pipe. An optional prepare function can
-    build more state. It is called with its argument and a continuation that never returns, so the function's stack is
-    present in every run.
+    The control socket is standard input, and its first message carries the pipe on which forks are requested. An
+    optional prepare function can build more state. It is called with its argument and a continuation that never
+    returns, so the function's stack is present in every run.
     """
     global _serving
     _serving = True

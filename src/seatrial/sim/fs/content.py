@@ -3,9 +3,9 @@
 Invariant: synced data is durable. Of unsynced data, a power loss keeps only what the disk's settings allow, in whole
 sectors.
 
-Corruption affects only bytes that a later sync of the same file proves were durable, or any byte of a file installed by
-a rename. No storage engine can tell whether its very last write was lost or never made unless a second copy survived,
-so corrupting that write would test nothing.
+Injected corruption affects only bytes that were durable before the file's latest sync, or any byte of a file installed
+by a rename. The very last write is spared, because no storage engine can tell whether it was corrupted or torn without
+a second copy.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ class SilentWrite:
         self.data = data
         self.before = before  # the bytes that remain on the medium at `offset`
         self.target = target
-        self.syncs = 0  # syncs of later writes to the file
+        self.syncs = 0  # how many later syncs covered writes beyond `offset`
 
 
 class Content:

@@ -6,11 +6,12 @@
     disk.crash(power=True)          # unsynced data is lost, torn or kept
     files = disk.mount()            # the files as the next incarnation finds them
 
-Invariant: synced data survives every crash. A storage engine that keeps second copies can always distinguish injected
-corruption from a torn write (see `content`), so a node that serves corrupt data has a bug.
+Invariant: synced data survives every crash. A storage engine that records its durable position in a second file can
+always distinguish injected corruption from a torn write (see `content`), so a node that serves corrupt data has a bug.
 
 Random choices use the streams `disk NAME` (speed and crash outcomes) and `disk NAME damage`. The disk recognizes
-`segment-` and `snapshot-` files to identify crash points, and treats `watermarks` as the second copy.
+`segment-` and `snapshot-` files to identify crash points, and treats `watermarks` as that second file (the "second
+copy").
 """
 
 from __future__ import annotations
@@ -27,7 +28,8 @@ from seatrial.sim.fs.tree import Directory, Tree, os_error
 from seatrial.sim.world import World
 
 SILENT_BYTES_MIN: Final = 96  # minimum size of a lost or misdirected write, which excludes counters and watermarks
-SECOND_COPY: Final = "watermarks"  # shows whether a log lost its end; no storage survives damage to both
+# The file that shows whether a log lost its end; it and the logs are never both damaged.
+SECOND_COPY: Final = "watermarks"
 CUT_OPERATIONS_MAX: Final = 8  # the most operations that a running job completes before a crash
 
 
@@ -56,10 +58,12 @@ class SimDisk:
         self._chance = world.stream(f"disk {name}")
         self._damage = world.stream(f"disk {name} damage")
         self._failing: set[str] = set()  # the operations that will each fail once with EIO
-        self._silent: float | None = None  # None: the next write is lost; otherwise its target, as a fraction
+        # None loses the next write; a number from 0 to 1 misdirects it to that position.
+        self._silent: float | None = None
         self._silent_armed = False
         self._mounted: SimFiles | None = None
-        self._hits_second_copy: bool | None = None  # damage affects only the second copy, or only other files
+        # Whether damage targets the second copy or the other files; None if undecided.
+        self._hits_second_copy: bool | None = None
         self._make_mount_point()
 
     def _make_mount_point(self) -> None:
@@ -173,7 +177,10 @@ class SimDisk:
         self._silent, self._silent_armed = None, True
 
     def misdirect_next_write(self, where: float) -> None:
-        """Make the next write land earlier in its file, at a position from 0 (the start) to 1 (just before it)."""
+        """Misdirect the next write to an earlier offset in its file.
+
+        `where` ranges from 0 (the start of the file) to 1 (just before the intended offset).
+        """
         self._silent, self._silent_armed = where, True
 
     def write(self, content: Content, offset: int, data: bytes) -> None:
@@ -186,7 +193,7 @@ class SimDisk:
         else:
             room = offset - len(data)
             if room < 0:
-                content.write(offset, data)  # no earlier position fits, so wait for the next write
+                content.write(offset, data)  # there is no room before this write, so misdirect the next one instead
                 return
             content.write_silently(offset, data, int(self._silent * room))
         self._silent_armed = False

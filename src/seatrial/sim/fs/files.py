@@ -1,8 +1,8 @@
 """Implementations of `env.Files`, `env.File` and `env.Worker` for one incarnation of a simulated process.
 
 Nothing blocks and there are no threads. A worker's jobs run atomically, in submission order, once their virtual time
-has passed, and their results are delivered on the loop that created the worker. A call made on the loop advances the
-host's time if the host accounts for it. After the process ends, no operation has any effect.
+has passed, and their results are delivered on the loop that created the worker. A call made directly on the loop
+advances the host's time if the disk was mounted with `charge`. After the process ends, no operation has any effect.
 """
 
 from __future__ import annotations
@@ -109,7 +109,7 @@ class SimFiles:
         self.disk.check(operation, path)
 
     def synced(self, path: str) -> None:
-        """Count a sync, whose time was already charged or will be charged when the job ends."""
+        """Count a sync of the running job. The time that it takes is charged separately."""
         if self._job_syncs is not None:
             self._job_syncs += 1
             self._job_saved |= "segment-" in path
@@ -136,7 +136,7 @@ class SimFiles:
             self._job_syncs = None
 
     def end(self, cut_after: Callable[[], int] | None = None) -> None:
-        """End the process. With `cut_after`, a running job first completes that many operations."""
+        """End the process. With `cut_after`, a running job first completes `cut_after()` more file operations."""
         if self._ended:
             return
         if cut_after is not None and self._job_syncs is None:
@@ -228,7 +228,7 @@ class SimFiles:
         self.synced(path)
 
     def side_by_side(self, jobs: Sequence[Callable[[], None]]) -> None:
-        """Run the jobs sequentially. A crash still decides the fate of each job's writes separately."""
+        """Run the jobs sequentially, since there are no threads. A crash still affects each job's writes separately."""
         for job in jobs:
             job()
 

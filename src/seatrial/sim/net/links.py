@@ -4,9 +4,9 @@
     ...
     undo()
 
-Invariant: each link has its own RNG stream and consumes the same amount of it per segment whatever faults are active,
-so neither a fault nor another link changes its random numbers. A fault imposed several times lasts until every instance
-is undone.
+Invariant: each link has its own RNG stream and uses the same number of random values for every segment. Neither a fault
+nor another link therefore changes the values that it gets. A fault imposed several times lasts until every instance is
+undone.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ class Link:
         self._world = world
         self._random = world.stream(f"link {self.name}").random
         self._imposed: dict[str, list[float]] = {kind: [] for kind in IMPOSABLE}
-        self._was_cut = False  # since it was last open
+        self._was_cut = False  # whether the current blockage has included a cut
         self._extra_us = 0
         self._loss = self.settings.loss
         self._bytes_a_second = 0.0
@@ -181,7 +181,10 @@ class Link:
         return delay_us if self._local or delay_us > DELAY_US_MIN else DELAY_US_MIN
 
     def _sent_again_us(self, lost: float) -> int:
-        """Return the retransmission delay. One random number gives n consecutive losses with probability loss^n."""
+        """Return the retransmission delay of a lost segment.
+
+        The single random number `lost` decides how often it is lost in a row: n times with probability loss^n.
+        """
         losses, probability = 1, self._loss * self._loss
         while lost < probability and losses < LOSSES_MAX:
             losses += 1

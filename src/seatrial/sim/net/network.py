@@ -192,7 +192,8 @@ class _AsyncGenerators:
     """Tracks the loop of each async generator. All hosts share one pair of hooks, because setting them is slow."""
 
     def __init__(self) -> None:
-        self._loops: dict[int, ReferenceType[SimLoop]] = {}  # by id, since a weak dict loses a dropped generator
+        # Keyed by the generator's id, because a weak-key dict would drop the entry before the finalizer needs it.
+        self._loops: dict[int, ReferenceType[SimLoop]] = {}
 
     def begun(self, generator: Any) -> None:
         if isinstance(current.host, SimHost):

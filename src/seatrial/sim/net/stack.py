@@ -146,8 +146,9 @@ class Stack:
         return transport, protocol
 
     async def sock_connect(self, sock: socket.socket, address: Any) -> None:
-        """Connect, and use `sock` as a token that `create_connection` exchanges for the connection, as aiohttp
-        needs.
+        """Connect to `address`, and remember the connection for a later `create_connection(sock=sock)`.
+
+        aiohttp connects in these two steps. The real socket is used only as a key.
         """
         infos = await self.getaddrinfo(address[0], address[1])
         self._adopted[sock] = await self._dial(infos[0][4])

@@ -1,9 +1,9 @@
 """Simulated TCP connections.
 
 A segment's latency comes from its link. If the link is blocked or the target has no power when it arrives, it and all
-later segments wait. After a cut they are retransmitted with a delay that grows with the length of the cut, and after a
-clog they are delivered at once. A wait longer than USER_TIMEOUT_US breaks the connection (ETIMEDOUT). The connections
-of a killed process are reset, but a power loss notifies no peer.
+later segments wait. A link can be blocked in two ways. After a *cut*, the segments are retransmitted with a delay that
+grows with the length of the cut. After a *clog*, they are delivered at once. A wait longer than USER_TIMEOUT_US breaks
+the connection (ETIMEDOUT). The connections of a killed process are reset, but a power loss notifies no peer.
 
 Invariant: a live connection never reorders, duplicates or loses bytes, whatever the faults.
 """
