@@ -1,7 +1,7 @@
 """Apply committed entries, respond to clients and take snapshots, for one incarnation of a node.
 
 Invariant: a write is acknowledged with the result of applying its own command on this node, and a read only after its
-index is applied. The ledger sees every applied entry and every snapshot.
+index is applied. The `InvariantChecker` sees every applied entry and every snapshot.
 """
 
 from __future__ import annotations
@@ -22,7 +22,8 @@ class Request:
         data: The command, or b"" for a read.
         answer: Called with (request, node id, result) if the operation completes. The result is the version written,
             the value read, or None if the request was rejected without effect.
-        once: The command has no session and must not be forwarded, because a duplicated message would apply it twice.
+        once: If true, the command has no session and must not be forwarded, because a duplicated message would apply it
+            twice.
     """
 
     __slots__ = ("answer", "data", "key", "once")

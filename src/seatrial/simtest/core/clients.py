@@ -21,7 +21,7 @@ DEADLINE_US: Final = 1_000_000  # an operation times out after this time
 BACK_OFF_US: Final = 20_000  # backoff after a node that knows no leader
 ANYWHERE: Final = 0.15  # fraction of operations sent to a random node instead of the last successful one
 SESSIONLESS: Final = 0.1  # fraction of writes without a session
-VALUES_A_CLIENT: Final = 10_000_000  # keeps the written values unique
+VALUES_A_CLIENT: Final = 10_000_000  # each client writes values from its own range of this size, so all are unique
 
 
 # One history event in a compact form: (time in µs, client, type, f, key, value, error, node).
@@ -29,7 +29,7 @@ Event: TypeAlias = tuple[int, int, OpType, str, int, int | None, str | None, int
 
 
 class Recorder:
-    """The history of all clients. A client number is retired after an `info` completion."""
+    """The history of all clients. After an operation with an unknown outcome (`info`), a client gets a new number."""
 
     __slots__ = ("_next_number", "acknowledged", "counts", "events", "world")
 
@@ -75,7 +75,7 @@ class Operation:
 
     def __init__(self, key: int, value: int, until_us: int) -> None:
         self.key = key
-        self.value = value  # 0: a read
+        self.value = value  # the value to write, or 0 for a read
         self.reads = value == 0
         self.until_us = until_us
         self.resend_us = 0

@@ -1,4 +1,4 @@
-"""The evidence that a fault took effect. It is false initially and is set only from observed counts."""
+"""The record of whether a fault took effect. It is set only when an effect has been observed."""
 
 from __future__ import annotations
 

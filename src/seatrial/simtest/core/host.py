@@ -35,7 +35,7 @@ from seatrial.simtest.core.trace import TIME_BITS, Digest, describe
 class Host:
     """A node that can crash, pause and restart."""
 
-    # An instance dict with this many attributes would be slow.
+    # Slots are used because an instance dict with this many attributes would be slow.
     __slots__ = (
         "_armed_us",
         "_backlog",
@@ -112,7 +112,8 @@ class Host:
         self.crashed_at: Callable[[str], None] | None = None  # called when a crash point is hit
         self.node: Any = None
         self.core: Any = None
-        self._raft: RaftNode | None = None  # the node if it is Seatrial's own, for native calls in a compiled build
+        # The same node if it is a RaftNode, typed so that mypyc compiles direct calls.
+        self._raft: RaftNode | None = None
         self.service = Service(self.watch, ledger, decoded, 0)
         self.up = False
         self.paused = False
@@ -124,8 +125,8 @@ class Host:
         self._received_code = self.node_id << TIME_BITS
         self._ticked_code = self._received_code | 1 << TIME_BITS + 8
         self._saved_code = self._received_code | 2 << TIME_BITS + 8
-        self._out = True  # down or paused
-        self._now_us = 0  # its clock's reading at the last call
+        self._out = True  # whether the node is down or paused
+        self._now_us = 0  # the node's clock at the last call
         self._random = world.stream(f"node {self.node_id}").random
         self._backlog: list[tuple[Callable[[Any], None], Any]] = []
         self._saving: deque[Ready] = deque()  # Readys being saved, and those queued behind them
@@ -198,7 +199,7 @@ class Host:
         self.configuration = Configuration(())
 
     def condemn(self) -> None:
-        """Stop the node permanently at the end of a run, so that undoing faults has no effect."""
+        """Stop the node permanently at the end of a run, so that undoing a fault cannot restart it."""
         self.kept_down += 1 << 30
         self.crash("kept")
 

@@ -1,4 +1,4 @@
-"""Check Raft's invariants after every step, using one ledger for all nodes.
+"""Check Raft's invariants after every step, against one global record of what all nodes have done.
 
     election safety · vote once a term · leader append-only · log matching · leader completeness · state-machine safety
     committed on a quorum of durable logs · committed immutable · monotonic term, commit and applied
@@ -45,7 +45,11 @@ class SafetyViolation(Exception):
 
 
 class Watch:
-    """The last observed state of one node. `votes` maps terms to candidates, and lasts as long as the node's disk."""
+    """The state of one node as the checker last saw it.
+
+    `votes` maps each term to the candidate that the node voted for. It is kept across restarts, until the disk is
+    wiped.
+    """
 
     __slots__ = (
         "applied",
@@ -74,10 +78,10 @@ class Watch:
         self.role = 0
         self.voted_for: int | None = None
         self.commit = 0
-        self.settled = 0  # the commit index at the end of its last step
+        self.settled = 0  # the commit index at the end of the node's last step
         self.applied = 0
         self.last = 0
-        self.saved_index = 0  # the index of the last saved entry; its term is below
+        self.saved_index = 0  # the index of the last saved entry, whose term is `saved_term`
         self.saved_term = 0
 
     def wiped(self) -> None:
@@ -86,7 +90,10 @@ class Watch:
 
 
 class InvariantChecker:
-    """The global record of each term's leader and of all committed entries. List index 0 precedes the first entry."""
+    """The global record of each term's leader and of all committed entries.
+
+    The lists are indexed by Raft index, with a placeholder at index 0.
+    """
 
     __slots__ = (
         "_by_id",
@@ -108,10 +115,10 @@ class InvariantChecker:
         self.configuration_index = 0
         self.watches: dict[int, Watch] = {}
         self.leaders: dict[int, int] = {}  # term -> node
-        self.terms: list[int] = [0]  # of the committed entries
-        self.commit_terms: list[int] = [0]  # the leader's term when each was committed
-        self.entries: list[Entry | None] = [None]  # as first applied
-        self.chains: list[int] = [0]  # the state machine's checksum after each
+        self.terms: list[int] = [0]  # the term of each committed entry
+        self.commit_terms: list[int] = [0]  # the leader's term when each entry was committed
+        self.entries: list[Entry | None] = [None]  # each entry as it was first applied
+        self.chains: list[int] = [0]  # the state machine's checksum after each entry
         self.snapshots: dict[int, tuple[int, int]] = {}  # index -> checksum and size of the machine's state
         self._by_id: dict[int, tuple[Entry, int | None]] = {}  # every entry ever saved, with the preceding entry's term
 
@@ -140,7 +147,7 @@ class InvariantChecker:
         self.log_moved(watch, log.last_index, commit, log.last_applied)
 
     def log_moved(self, watch: Watch, last: int, commit: int, applied: int) -> None:
-        """Check the log indexes. This is the part of `stepped` that follows the commit and role checks."""
+        """Check that the applied, commit and last indexes are in order, and that a leader has not truncated its log."""
         if not watch.applied <= applied <= commit <= last:
             raise self.broken(
                 "index-order",

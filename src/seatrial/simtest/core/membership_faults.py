@@ -103,7 +103,7 @@ def _committed(cluster: CoreCluster) -> Configuration | None:
 
 
 def _not_joint(cluster: CoreCluster) -> bool:
-    """Return whether joint consensus has ended, and request that if it does not end automatically."""
+    """Return whether joint consensus has ended. If it will not end automatically, ask the leader to leave it."""
     configuration = _committed(cluster)
     if configuration is None:
         return False
@@ -154,7 +154,10 @@ def _replace(cluster: CoreCluster, nodes: Sequence[NodeId]) -> list[Step]:
 
 
 def _joint_explicit(cluster: CoreCluster, nodes: Sequence[NodeId]) -> list[Step]:
-    """Enter joint consensus by removing the node or, if it is not a member, adding it as a learner. Then leave it."""
+    """Return steps that enter joint consensus and then leave it explicitly.
+
+    The change removes the node or, if it is not a member, adds it as a learner.
+    """
     node = nodes[0]
 
     def enter(cluster: CoreCluster) -> bool:

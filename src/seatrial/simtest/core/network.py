@@ -15,8 +15,8 @@ from seatrial.sim.case import Network
 from seatrial.sim.world import World
 
 MESSAGE_BYTES: Final = 40  # the size of a message without payload, for bandwidth limits
-_TAIL_TIMES: Final = 10  # a tail delay is multiplied by this, plus up to
-_TAIL_TIMES_MORE: Final = 40  # this much more
+_TAIL_TIMES: Final = 10  # the minimum factor by which a tail delay exceeds a normal one
+_TAIL_TIMES_MORE: Final = 40  # the maximum random addition to that factor
 
 Receive = Callable[[Any], None]
 
@@ -109,7 +109,7 @@ class Link:
         self._world.at(self._arrival_us, self._receive, message)
 
     def forget(self) -> None:
-        """Stop ordering new messages after those in flight, which are lost or may be overtaken."""
+        """Let new messages overtake those that are in flight."""
         self._arrival_us = 0
 
     def calm(self) -> None:

@@ -15,7 +15,10 @@ from seatrial.simtest.core.network import Link
 
 
 class Outbox:
-    """One node's outbox. It needs `all_links`, by (sender, receiver), because a filter may release others' messages."""
+    """One node's outbox.
+
+    It needs the links of all nodes, keyed by (sender, receiver), because a filter may release another node's messages.
+    """
 
     __slots__ = ("_all_links", "_filters", "_ledger", "_links", "_watch")
 
@@ -29,7 +32,10 @@ class Outbox:
         self._links = {to: link for (sender, to), link in all_links.items() if sender == watch.node_id}
 
     def send(self, messages: list[Any], leads: bool) -> None:
-        """Send messages. A leader's are not checked, because the ledger checks its commits separately."""
+        """Send messages, checking that votes and acknowledgements are durable unless the node is the leader.
+
+        The `InvariantChecker` checks a leader's commits separately.
+        """
         if not leads:
             for message in messages:
                 if type(message) is AppendEntriesResponse:

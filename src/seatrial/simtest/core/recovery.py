@@ -64,7 +64,7 @@ def leader_among(cluster: CoreCluster, nodes: Iterable[int]) -> Host | None:
 
 
 def members_in(cluster: CoreCluster, nodes: Iterable[int]) -> list[Host]:
-    """Return those of `nodes` that are in their leader's configuration. The others need not follow it."""
+    """Return the hosts of those `nodes` that are in their leader's configuration, and so must catch up with it."""
     leader = leader_among(cluster, nodes)
     if leader is None:
         return []
@@ -162,7 +162,7 @@ class Probe:
         if result is None:
             self._host = (
                 leader_among(self._cluster, self._nodes) or self._host
-            )  # if this node rejects it, the leader must serve it
+            )  # after a rejection, retry at the leader
             return
         self.done = True
         recorder = self._cluster.recorder

@@ -106,7 +106,7 @@ def _recover_all(cluster: CoreCluster) -> None:
         client.stop()
     cluster.log("the faults are over: a connected core must recover")
     cluster.network.calm()
-    cluster.forget_messages()  # otherwise an in-flight configuration could need nodes outside the core
+    cluster.forget_messages()  # otherwise an in-flight configuration could require nodes outside the connected quorum
     core = connected_core(cluster)
     others = [node_id for node_id in cluster.hosts if node_id not in core]
     cut = cluster.cut(*(pair for pair in cluster.network.links if pair[0] in others or pair[1] in others))

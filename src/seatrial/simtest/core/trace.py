@@ -1,4 +1,4 @@
-"""Trace lines and the digest of a core run, to which every state-changing event adds a number.
+"""The trace lines of a core-level run, and its digest, which is a hash of every event that changed state.
 
 Invariant: the digest depends only on the case, not on the process or on whether a trace is printed.
 """
@@ -23,7 +23,7 @@ def describe(message: Any) -> str:
 
 
 class Digest:
-    """A hash of (time, code) numbers, computed in large chunks at a tenth of the cost of hashing each one.
+    """A hash of events, each encoded as one number. Hashing them in large chunks is ten times as fast as one by one.
 
     `numbers` holds the values that are not yet hashed. Hot paths append `now_us + (code << TIME_BITS)` to it directly,
     and must call `flush_if_large` periodically.

@@ -1,6 +1,7 @@
 """The handle of an injected fault, which ends it and reports whether it took effect.
 
-A fault is never undone twice. Its evidence is read when it ends or, if it has no end, when the run does.
+A fault is never undone twice. Whether it took effect is checked when it ends, or at the end of the run if it is
+permanent.
 """
 
 from __future__ import annotations

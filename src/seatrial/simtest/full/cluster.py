@@ -26,7 +26,11 @@ class StopOnViolation(Exception):
 
 
 class Cluster:
-    """The hosts of a case. `nodes` is keyed by slot and includes the spares, which start only when needed."""
+    """The hosts of a case.
+
+    `nodes` is keyed by *slot*, a host number that stays the same when a wiped node gets a new id. It includes the spare
+    nodes, which start only when needed.
+    """
 
     def __init__(self, case: Case, *, trace: Trace | None = None, unsafe: frozenset[str] = frozenset()) -> None:
         self.case = case

@@ -49,7 +49,7 @@ def _snapshot(cluster: Cluster, fault: FaultSpec) -> FaultHandle:
 
 
 def _filter(cluster: Cluster, fault: FaultSpec) -> FaultHandle:
-    """Attach a send filter for each link, also to incarnations that start while the fault is active."""
+    """Attach a message filter to the sender of each link, and again whenever that node restarts during the fault."""
     attached: list[tuple[int, Node, ActiveFilter]] = []
     told: list[tuple[int, Callable[[Node], None]]] = []
 

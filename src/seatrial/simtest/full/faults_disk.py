@@ -1,7 +1,9 @@
-"""Disk faults: slow, stalled, failing and full disks, and corruption, which targets only a case's fragile nodes.
+"""Disk faults: slow, stalled, failing and full disks, and corruption.
 
-The disk's counters are the evidence. The observer is notified of each corrupted node, because only those nodes may
-refuse to serve.
+Corruption targets only a fixed minority of a case's nodes.
+
+The disk's counters show whether a fault took effect. The observer is notified of each corrupted node, because only
+those nodes may refuse to serve.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Network faults between nodes, injected into the simulated links.
 
-The links' counters are the evidence: blocked data, delayed segments and broken connections.
+Whether a fault took effect is read from the links' counts of blocked data, delayed segments and broken connections.
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@ Every producer is idempotent, because otherwise a retry after a lost response co
 producer is replaced after an error, because the fate of its buffered records is unknown.
 
 Invariant: an operation is recorded before it starts and after its outcome is known. Any write that is not definitely
-acknowledged is `info`.
+acknowledged is recorded as `info` (outcome unknown).
 """
 
 from __future__ import annotations
@@ -166,7 +166,10 @@ class KafkaLoad:
             clients = [self._record.new_client() if client in unknown else client for client in clients]
 
     async def append(self, clients: Sequence[int], key: str) -> set[int]:
-        """Send one record per client together, without retries. Return the clients whose outcome is unknown."""
+        """Append one record for each client, concurrently and without retries.
+
+        Return the clients whose outcome is unknown.
+        """
         producer = await self._started_producer()
         if producer is None:
             return set()
@@ -183,7 +186,7 @@ class KafkaLoad:
                 for client, value in values.items():
                     written = self._payload.written(value)
                     sent[client] = await producer.send(topic, written, partition=int(partition))
-                    # Also retrieves an error that arrives after the wait has ended.
+                    # Retrieve the exception even if it arrives after the timeout, so that asyncio does not log it.
                     sent[client].add_done_callback(_heard)
                 await asyncio.wait(sent.values())
         except (KafkaError, TimeoutError, OSError, RuntimeError, AssertionError) as error:
@@ -379,7 +382,7 @@ def _is_blamed(sent: asyncio.Future[Any]) -> bool:
 
 
 def _completion(value: int, sent: asyncio.Future[Any] | None, told: str) -> Completion:
-    """Convert the producer's future into a completion. If it has no result, `told` is the error text."""
+    """Convert a send's future into a history completion. If the future is unfinished, `told` is the error text."""
     if sent is None or not sent.done() or sent.cancelled():
         return Completion(type=OpType.INFO, error=told)
     if (error := sent.exception()) is not None:

@@ -25,7 +25,7 @@ from seatrial.sim.case import Load
 PREFIX: Final = "kv."
 PER_KEY: Final = 150
 RETRY_S: Final = 0.1
-FRESH: Final = 40  # the final write uses the largest of this many fresh values
+FRESH: Final = 40  # the final write uses the largest of this many unused values
 
 
 class KvLoad:

@@ -1,7 +1,7 @@
 """Inject a case's faults into a full cluster, and count how many were injected and how many took effect.
 
 Invariant: each fault starts and ends at its own time, so removing one does not shift the others. After healing, no
-fault is active and no pending end has any effect.
+fault is active, and the timers that would have ended faults do nothing.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from seatrial.simtest.full.cluster import Cluster
 
 
 def bears_damage(cluster: Cluster, slots: Iterable[int]) -> bool:
-    """Return whether these hosts can lose durable data without costing any known configuration its majority.
+    """Return whether these hosts can lose durable data while every configuration keeps an undamaged majority.
 
     The members may have changed since the start. A wiped node returns with a new id, and its predecessor remains a
     voter until its last replica has moved, so three wipes of one host can create a dead majority. The result is also
@@ -84,7 +84,7 @@ class Nemesis:
         if self._healed:
             return
         if self._within_budget and KINDS[fault.kind].damaging and not bears_damage(self._cluster, fault.nodes):
-            return  # it would now exceed what Raft tolerates, so a violation would not be a bug
+            return  # skip damage that Raft cannot tolerate now, because a violation would not be a bug
         self._done[fault.kind] += 1
         self._cluster.log(f"fault begins: {describe_fault(fault)}")
         under_way = ActiveFault(fault, CARRIERS[fault.kind](self._cluster, fault))
@@ -109,7 +109,8 @@ class Nemesis:
             under_way.over = True
             under_way.carried.end()
         self._cluster.network.clear()
-        # A lost segment blocks all later ones until it is retransmitted, which can exceed an election timeout.
+        # Disable baseline loss too. A lost segment blocks all later ones until it is retransmitted, which can take
+        # longer than an election timeout.
         self._cluster.network.calm()
         for server in self._cluster.nodes.values():
             server.heal()

@@ -3,8 +3,9 @@
 A real producer retries a rejected batch after those that were accepted in the meantime. If the server rejects a batch
 for lack of room and accepts a later one, records are therefore reordered on a healthy cluster.
 
-This producer sends each batch once, so that the responses alone reveal that. Other rejections are not checked, because
-the leader may change, and a slow network may deliver a batch after the client could have seen the error.
+This producer sends each batch once, so that the responses alone reveal such a reordering. Other rejections are not
+checked, because the leader may change, and a slow network may deliver a batch after the client could have seen the
+error.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ from seatrial.inputs.addresses import parse_address
 VALUES_FROM: Final = 1_000_000_000  # this producer's record numbers start here, above all others
 BATCHES_MAX: Final = 24  # per burst
 PAUSE_S: Final = 0.8  # the maximum pause between bursts
-ANSWERS_S: Final = 20.0  # longer than a stable leader's window stays full
+ANSWERS_S: Final = 20.0  # the response timeout; a stable leader commits its backlog in less time
 UNKNOWN: Final = frozenset({-1, 7, 20})  # error codes after which the records may or may not have been written
 MAGIC: Final = 2
 
@@ -41,7 +42,10 @@ class Answer(NamedTuple):
 
 
 def sizes(rng: Rng, largest: int, others: Callable[[int], int]) -> Callable[[int], int]:
-    """Return a function that gives each number's value size, which is up to `largest` for this producer."""
+    """Return a function from a record's number to its value size.
+
+    This producer's records have up to `largest` bytes, and `others` gives the sizes of all other records.
+    """
 
     def size_of(number: int) -> int:
         if number < VALUES_FROM:
@@ -113,7 +117,7 @@ class PipelinedLoad:
         for client, value in zip(clients, values, strict=True):
             self._record.invoke(client, Request(f="append", key=key, value=value))
             sent.append(asyncio.ensure_future(self._answer(connection, key, value)))
-            await asyncio.sleep(0)  # ensures that it is written before the next one
+            await asyncio.sleep(0)  # yield, so that this batch is sent before the next one
         answers = await asyncio.gather(*sent)
         for client, value, answer in zip(clients, values, answers, strict=True):
             self._record.complete(client, _completion(value, answer))

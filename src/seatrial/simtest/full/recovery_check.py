@@ -67,7 +67,10 @@ class RecoveryCheck:
             self._cluster.sample()
 
     def _becomes(self, complaint: Callable[[], str | None], otherwise: str) -> bool:
-        """Run until `complaint` returns None. On timeout, report a liveness violation and return False."""
+        """Run the simulation until `complaint` returns None, and return True.
+
+        On timeout, report a liveness violation and return False.
+        """
         deadline_us = self._world.now_us + RECOVER_US + TIMEOUTS * self._case.raft.election_timeout_us
         while (missing := complaint()) is not None:
             if self._world.now_us >= deadline_us:
@@ -124,7 +127,7 @@ class RecoveryCheck:
     # ---- converging ------------------------------------------------------------------------------------------------
 
     def _expected(self) -> list[int]:
-        """Return the slots of the nodes that must recover: the members whose disks were not corrupted."""
+        """Return the host numbers of the nodes that must recover: the members whose disks were not corrupted."""
         members = self._members()
         nodes = self._cluster.nodes
         return [
@@ -200,7 +203,7 @@ class RecoveryCheck:
         return groups
 
     def _keeps_too_little(self) -> str | None:
-        """Describe a partition that retains less than its retention size after deletion, or return None."""
+        """Describe a partition from which retention deleted too much, or return None if there is none."""
         least = self._case.load.retention_bytes
         for name, replicas in sorted(self._groups().items()):
             for node_id, replica in sorted(replicas.items()):

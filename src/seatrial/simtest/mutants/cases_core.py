@@ -1,8 +1,8 @@
-"""Case families at the core level that target specific Raft bugs.
+"""Case generators (families) at the core level that target specific Raft bugs.
 
-In steered families, elections happen only at `campaign` faults, because the timeouts are long and nothing else deposes
-a leader. Each family fixes the conditions that its bug needs and randomizes the rest, and every case stays within the
-fault budget.
+In some families, elections happen only at `campaign` faults, because the timeouts are long and nothing else deposes a
+leader. Each family fixes the conditions that its bug needs and randomizes the rest, and every case stays within the
+fault budget (`harness.simulated.budget`).
 """
 
 from __future__ import annotations
@@ -214,7 +214,8 @@ def split_changes(seed: int, level: Level) -> Case:
             faults.append(change(cut_us + rng.integer(-4_000, 4_000), 60_000, "add-voter", rng.choice((4, 5))))
         faults += [campaign(cut_us + 80_000, rng.choice(others)), campaign(cut_us + 200_000, leader)]
         if rng.chance(0.5):
-            faults.append(kill(cut_us + 150_000, 20_000, leader))  # otherwise it stays leader and cannot be re-elected
+            # Otherwise the node stays leader and cannot be re-elected.
+            faults.append(kill(cut_us + 150_000, 20_000, leader))
         if rng.chance(0.3):
             faults.append(kill(cut_us + 370_000, 20_000, rng.integer(1, 5)))
         at_us = cut_us + 450_000

@@ -1,7 +1,7 @@
-"""Case families at the full level that target specific bugs in storage, retries and the server.
+"""Case generators (families) at the full level that target specific bugs in storage, retries and the server.
 
 Each family fixes the conditions that its bug needs and randomizes the rest, and every case stays within the fault
-budget.
+budget (`harness.simulated.budget`).
 """
 
 from __future__ import annotations
@@ -192,7 +192,7 @@ def hand_overs(seed: int, level: Level) -> Case:
 
 
 def large_values(seed: int, level: Level) -> Case:
-    """Like `hand_overs` with half the faults, where one value in twenty can exceed a single socket read."""
+    """Like `hand_overs`, with half the faults and with some values too large for a single socket read."""
     case = hand_overs(seed, level)
     raft = msgspec.structs.replace(case.raft, snapshot_chunk_bytes=64 << 10)
     load = msgspec.structs.replace(case.load, rate=20, kafka_rate=20, large_bytes=600_000)

@@ -55,7 +55,7 @@ def summary_line(results: Sequence[MutantResult]) -> str:
 
 
 def page(results: Iterable[MutantResult], before: str = "") -> str:
-    """Render the page from `results`, taking the rows of all other mutants from the previous page `before`."""
+    """Render the Markdown page. Mutants without a new result keep their rows from `before`, the previous page."""
     rows = _rows_of(before) | {result.name: _row(MUTANTS[result.name], result) for result in results}
     parts = [_HEAD]
     for area, mutants in AREAS.items():

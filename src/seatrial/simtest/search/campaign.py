@@ -2,7 +2,7 @@
 
     report = hunt(range(1_000), Draw(level="core"), jobs=2)
 
-Core cases run in batches in worker processes. Each full case runs in its own fork of a warmed process (`zygote`),
+Core cases run in batches in worker processes. Each full case runs in its own fork of a fork server (`sim.zygote`),
 because third-party clients leave state behind in their process.
 
 To verify determinism, every failing seed and one in a hundred passing seeds is run again with tracing on, in another
@@ -168,7 +168,7 @@ def hunt(
     report = Report(level=draw.level, first_seed=first, next_seed=first, seeds=len(seeds), seconds_max=seconds_max)
     ahead: set[int] = set()
     again: dict[int, Outcome] = {}
-    parents: dict[int, Line] = {}  # for seeds that are running or will be replayed
+    parents: dict[int, Line] = {}  # the ancestry of each seed that is running or will be replayed
 
     def with_parent(seed: int) -> tuple[int, Line]:
         if seed not in parents:
@@ -192,7 +192,7 @@ def hunt(
             report.next_seed += 1
         if outcome.violations:
             report.failing.append(_failing(draw, seed, parents[seed], outcome, outcome.violations[0]))
-        elif corpus is not None:  # the children of a failing case would keep finding the same bug
+        elif corpus is not None:  # failing cases are not added, because their children would find the same bug again
             corpus.note((*parents[seed], seed), outcome.marks)
         if outcome.violations or seed % REPLAY_ONE_IN == 0:
             again[seed] = outcome
@@ -219,7 +219,10 @@ def _failing(draw: Draw, seed: int, parent: Line, outcome: Outcome, violation: V
 
 
 def _not_deterministic(first: Outcome, second: Outcome, sources: object) -> Violation:
-    """Build the violation for a differing replay. Raises SourcesChanged if the fingerprint `sources` is stale."""
+    """Build the violation for a case whose two runs differ.
+
+    Raises SourcesChanged instead if the source files no longer match the fingerprint `sources`.
+    """
     if fingerprint() != sources:
         raise SourcesChanged("the source files changed during the search, so replays are unreliable; run it again")
     said = "; ".join(

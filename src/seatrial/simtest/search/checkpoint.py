@@ -27,7 +27,7 @@ class Unreadable(ValueError):
 
 
 class Checkpoint:
-    """The checkpoint for one `Draw`. Each one has its own sequence of seeds."""
+    """The saved progress of a search. Searches with different parameters (`Draw`) have separate progress."""
 
     def __init__(self, directory: Path, draw: Draw, *, clock: Clock | None = None) -> None:
         self._path = directory / NAME

@@ -43,9 +43,9 @@ class SimOptions:
     """The options of `seatrial sim`.
 
     `case_file` or `seed` selects one case. Otherwise `seeds` cases run from `first_seed`, or as many as fit into
-    `budget_s`, resuming where the last such search into `save` stopped. `duration_s` and `nodes` are generated if None.
-    `on` is a Dask scheduler. `mutant` is a list of mutant names or "all", and `save` is then the page that lists the
-    results (`tests/simtest/mutants/README.md`).
+    `budget_s`, resuming where the last such search into `save` stopped. If `duration_s` or `nodes` is None, each seed
+    chooses it. `on` is the address of a Dask scheduler. `mutant` is a list of mutant names or "all", and `save` is then
+    the page that lists the results (`tests/simtest/mutants/README.md`).
     """
 
     case_file: Path | None = None
@@ -84,7 +84,7 @@ def sim_command(asked: SimOptions) -> int:
         return _hunt(asked, console)
     except (OSError, ImportError, ZygoteFailed, SourcesChanged) as error:
         if isinstance(error, OSError) and error.filename is not None:
-            raise  # the file name explains it, or it concerns standard output
+            raise  # the caller reports errors about a named file or standard output
         return _could_not_run(f"could not run at level {asked.level}: {error}", json=asked.json)
     finally:
         console.close()

@@ -3,7 +3,8 @@
 A derived case is identified by its *line*: the seed of a generated case, followed by one seed for each mutation. It can
 therefore be replayed from a few numbers, without the search that found it.
 
-Invariant: a child stays within the fault budget like its parent, so that every violation is a real bug.
+Invariant: a child stays within the fault budget (`harness.simulated.budget`) like its parent, so that every violation
+is a real bug.
 """
 
 from __future__ import annotations
@@ -24,17 +25,20 @@ Line: TypeAlias = tuple[int, ...]
 
 FRESH_ONE_IN: Final = 4
 PARENTS_A_MARK: Final = 4
-CHILDREN_MAX: Final = 24  # then the parent is retired, since it may only have been lucky
+CHILDREN_MAX: Final = 24  # a parent is retired after this many children, since it may only have been lucky
 LINE_MAX: Final = 12
 DENSEST: Final = 2  # a child may have this multiple of the swarm's maximum fault rate
 
 
 def child_of(parent: Case, fresh: Case) -> Case:
-    """Derive a child with the seed of `fresh`, mutated faults, and possibly one group of its settings."""
+    """Derive a new case from `parent` by mutating its faults.
+
+    The child takes its seed from `fresh`, and sometimes also its network, disk, Raft or load settings.
+    """
     rng = Rng(fresh.seed).child("child")
     child = replace(parent, seed=fresh.seed, faults=_faults(rng, parent))
     part = rng.choice(("network", "disk", "raft", "load"))
-    # At the full level, settings have dependencies that the budget does not check.
+    # At the full level, the Raft and load settings have dependencies that the fault budget does not check.
     if rng.chance(0.4) and (parent.level == "core" or part in ("network", "disk")):
         crossed = replace(child, **{part: getattr(fresh, part)})
         if over_budget(crossed) is None:
@@ -43,7 +47,11 @@ def child_of(parent: Case, fresh: Case) -> Case:
 
 
 def _faults(rng: Rng, parent: Case) -> tuple[FaultSpec, ...]:
-    """Possibly drop one fault kind, and repeat either one kind or one time window of faults at another time."""
+    """Return the parent's faults, mutated.
+
+    Sometimes all faults of one kind are dropped. Then the faults of one kind, or those in one time window, are repeated
+    at another time.
+    """
     faults, duration_us = list(parent.faults), parent.duration_us
     if len({fault.kind for fault in faults}) > 1 and rng.chance(0.4):
         gone = rng.choice(faults).kind
@@ -82,7 +90,7 @@ class Corpus(msgspec.Struct):
                 self.parents[mark] = sorted(parents, key=lambda parent: -parent.times)[:PARENTS_A_MARK]
 
     def parent_for(self, seed: int) -> Line:
-        """Choose a parent for this seed, favouring rare marks. An empty line means a newly generated case."""
+        """Return the ancestry of a parent for this seed, favouring rare marks, or () to generate a new case."""
         marks = sorted(mark for mark, parents in self.parents.items() if parents)
         if seed % FRESH_ONE_IN == 0 or not marks:
             return ()

@@ -1,9 +1,9 @@
 """Report the coverage marks that a search never reached, since it proves nothing about those paths.
 
-The marks are the string literals in the source of the packages that a level runs, and there is no separate list.
+The marks are found by scanning the source of the packages that a level runs for their string literals.
 
-Each mark has one owner. The Raft core's marks belong to the core level, which runs ten times as many seeds. The rest
-belong to the full level, except for those that a specific test triggers.
+Each mark has one owner, which is responsible for reaching it. The Raft core's marks belong to the core level, which
+runs ten times as many seeds. The rest belong to the full level, except for those that a specific test triggers.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
 """Generate one random fault: its targets, start time, duration and intensity.
 
-All randomness comes from the given stream. The only budget rules applied here are that damaging kinds target only
-fragile nodes and that only `may_leave` nodes are removed.
+All randomness comes from the given stream. Only two rules of the fault budget (`harness.simulated.budget`) are applied
+here. Faults that damage data target only `Population.fragile`, and the only initial members that are removed are
+`Population.may_leave`.
 """
 
 from __future__ import annotations
@@ -22,10 +23,11 @@ PLAIN_RULES: Final = ("drop-", "lose-", "delay-", "reorder-", "hold-", "duplicat
 BURST_US_MIN: Final = 500
 LASTING_MAX_US: Final = 5_000_000
 FAIR_RULES: Final = tuple(name for name, rule in RULES.items() if rule.fair)
-# The rules that involve several message kinds. They are few, so they get an extra share of the choices.
+# The filter rules that involve several message kinds. There are few of them, so they are chosen more often.
 SCENES: Final = tuple(name for name in FAIR_RULES if not name.startswith(PLAIN_RULES))
-# A full-level run has few elections and snapshots, and sends heartbeats at most every 30 ms. A short filter for a rare
-# message would almost never see one, so filters last longer there, and more of them cover all links or steady traffic.
+# A full-level run has few elections and snapshots, and sends heartbeats at most every 30 ms. A short-lived filter for a
+# rare message would almost never see one. At that level, filters therefore last longer, and more of them cover all
+# links or frequent messages.
 STEADY_KINDS: Final = ("messages", "appends", "append-answers", "heartbeats", "heartbeat-answers")
 STEADY_RULES: Final = tuple(action + kind for action in PLAIN_RULES for kind in STEADY_KINDS)
 FULL_FILTER_US_MIN: Final = 500_000
@@ -34,7 +36,11 @@ SPREAD: Final = 6.0  # a duration is up to this factor shorter or longer than th
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Population:
-    """The possible targets. Damaging kinds use `fragile`, and removals of initial members use `may_leave`."""
+    """The nodes that faults can target.
+
+    `first` holds the initial members. Only the `fragile` nodes may have their data damaged, and the only initial
+    members that may be removed are those in `may_leave`.
+    """
 
     first: tuple[int, ...]
     spares: tuple[int, ...]
@@ -255,7 +261,7 @@ def _probability(rng: Rng) -> float:
 
 
 def _place(rng: Rng) -> float:
-    """Choose a position in a file, at either end as often as in between."""
+    """Choose a relative position in a file. Half of the results are exactly 0 (the start) or 1 (the end)."""
     return round(rng.random(), 3) if rng.chance(0.5) else float(rng.choice((0, 1)))
 
 

@@ -1,7 +1,7 @@
 """Run single cases, with an optional trace or only up to the first violation, as shrinking requires.
 
-A core case runs in this process. A full case runs in a fork of a warmed process, exactly as in a search, so that it has
-the same digest.
+A core case runs in this process. A full case runs in a fork of a zygote (`sim.zygote`), exactly as in a search, so that
+it has the same digest.
 """
 
 from __future__ import annotations

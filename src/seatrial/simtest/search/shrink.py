@@ -6,8 +6,8 @@ These passes are repeated until none makes progress: cut everything after the vi
 debugging: Zeller and Hildebrandt, 2002), simplify settings, remove nodes, target fewer links, shorten faults, close
 gaps, and try other seeds that may need fewer faults.
 
-Invariant: a smaller case is well formed, fails with a violation of the same name, and stays within the fault budget if
-the original did. No case is run twice.
+Invariant: a smaller case is well formed, fails with a violation of the same name, and stays within the fault budget
+(`harness.simulated.budget`) if the original did. No case is run twice.
 """
 
 from __future__ import annotations
@@ -69,10 +69,11 @@ def shrink(
     find_each: FindEach | None = None,
     jobs: int = 1,
 ) -> tuple[Case, Violation]:
-    """Return the smallest case found within `seconds`, and its violation, which has the original's name.
+    """Return the smallest case found within `seconds` that violates the same invariant, and its violation.
 
-    `find_each` is like `find` for several cases, and is used to try up to `jobs` candidates ahead. That does not change
-    the result unless time runs out. Raises NotFailing if the case does not fail.
+    `find` runs a case and returns its first violation. `find_each` does the same for several cases, and is used to try
+    up to `jobs` candidates in parallel. That does not change the result unless time runs out. Raises NotFailing if the
+    case does not fail.
     """
     violation = find(case)
     if violation is None:

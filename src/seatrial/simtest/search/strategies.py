@@ -10,7 +10,7 @@ times more cheaply than choosing rules one by one, and shrank to 1 to 4 faults.
 Each fault's time is generated as the gap since the previous one, so removing a fault or shortening a gap moves the
 later ones too. Smaller values give simpler cases: seed 0, no faults, the first kind, one link, a short duration.
 
-The fault budget is not applied, so choose kinds that your system claims to tolerate.
+The faults are not limited to what Raft survives, so choose kinds that your system claims to tolerate.
 """
 
 from __future__ import annotations
@@ -114,7 +114,10 @@ def cases(
     faults_max: int = 12,
     like: Case | None = None,
 ) -> Case:
-    """Generate a case with a random seed and plan. Its other settings come from `like`, with two nodes or more."""
+    """Generate a case with a random seed and fault plan.
+
+    Its other settings are copied from `like`, if that is given. The case needs at least two nodes.
+    """
     base = like if like is not None else Case(level="core", seed=0, nodes=nodes)
     plan = draw(faults(nodes=base.nodes, kinds=kinds, faults_max=faults_max))
     end_us = max((fault.at_us + fault.duration_us for fault in plan), default=CALM_US)

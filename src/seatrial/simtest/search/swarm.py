@@ -2,8 +2,9 @@
 
     case = draw_case(4711, "core")
 
-Each seed also picks log-uniform intensities within the fault budget. Randomising the environment per seed detected
-mutants 13 times as often as a fixed environment (swarm testing: Groce et al., ISSTA 2012).
+Each seed also picks the faults' intensities from log-uniform distributions, within the limits that Raft should survive
+(the *fault budget*, see `harness.simulated.budget`). Randomising the environment per seed detected mutants 13 times as
+often as a fixed environment (swarm testing: Groce et al., ISSTA 2012).
 
 Invariant: the same arguments produce the same case. Every fault and every aspect (topology, network, disk, …) uses its
 own RNG stream.
@@ -32,23 +33,24 @@ SIZES: Final[dict[Level, dict[int, int]]] = {
 }
 # The range of faults per virtual second.
 PACE: Final[dict[Level, tuple[float, float]]] = {"core": (0.2, 8.0), "full": (0.1, 2.0)}
-# At the full level, 10 ms heartbeats would be half of a seed's cost, and 50 ms ones are a third.
+# The minimum heartbeat interval. At the full level, heartbeats take half of a seed's run time at 10 ms, and a third at
+# 50 ms.
 HEARTBEAT_US_MIN: Final[dict[Level, int]] = {"core": 1, "full": 30_000}
 BEATS_IN_A_TIMEOUT: Final[dict[Level, tuple[float, float]]] = {"core": (3, 12), "full": (3, 8)}  # (fewest, most)
-# The core level's state is only a few hundred bytes, and should still be sent in several chunks.
+# The minimum snapshot chunk size. A core-level snapshot has only a few hundred bytes but should need several chunks.
 CHUNK_BYTES_MIN: Final[dict[Level, int]] = {"core": 16, "full": 256}
 LASTING: Final = (0.1, 4.0)  # the range of median fault durations, in election timeouts
 FAULTS_MAX: Final = 400
-RESTING: Final = 0.15  # fraction of full cases in which idle groups quiesce despite being few
+RESTING: Final = 0.15  # fraction of full cases that enable quiescence even with few groups
 QUIET: Final = 0.02  # fraction of cases without faults, which exercise the fast path
 # The probability that a seed enables a kind. All other kinds use SELDOM.
 OFTEN: Final = {"cut": 0.6, "crash": 0.7, "pause": 0.5, "membership": 0.4, "filter": 0.25}
 SELDOM: Final = 0.3
 GROUPING: Final = 0.1  # fraction of full cases with a consumer group
-TRANSACTING: Final = 0.1  # ... with transactional transformers
-RAW: Final = 0.1  # ... with late and duplicated transaction requests
-COMPACTING: Final = 0.1  # ... with a compacted topic
-LARGE: Final = 0.15  # ... with some large values
+TRANSACTING: Final = 0.1  # fraction of full cases with transactional transformers
+RAW: Final = 0.1  # fraction of full cases with late and duplicated transaction requests
+COMPACTING: Final = 0.1  # fraction of full cases with a compacted topic
+LARGE: Final = 0.15  # fraction of full cases with some large values
 LARGE_BYTES: Final = (2_000, 500_000)
 PIPELINING: Final = 0.12  # fraction of full cases with a pipelining producer
 PIPELINED_BYTES: Final = (1_000, 150_000)
