@@ -27,7 +27,8 @@ def sim(
         ),
     ] = False,
     bred_from: Annotated[
-        str, Option(help="With --seed, replay a case from --breed. Give its ancestors' seeds, as they were printed.")
+        str,
+        Option(help="With --seed, replay a case that --breed generated. Give the seeds of its ancestors, as printed."),
     ] = "",
     level: Annotated[
         str, Option(help="What to simulate: full (the whole server) or core (Raft only, which is faster).")
@@ -56,7 +57,7 @@ def sim(
         Option(help="Apply this deliberate bug, or each of them with `all`, and search until it is detected."),
     ] = None,
     coverage: Annotated[
-        bool, Option("--coverage", help="Report INVALID if no case reached one of the coverage marks.")
+        bool, Option("--coverage", help="Report INVALID if any coverage mark was never reached.")
     ] = False,
     json: Json = False,
 ) -> int:
@@ -151,7 +152,7 @@ def members(
 
 def serve() -> int:
     """Run one node of the built-in server."""
-    raise AssertionError("the launcher takes `serve`")
+    raise AssertionError("the launcher handles `serve` before this command runs")
 
 
 def _numbers(option: str, text: str, what: str = "node ids") -> tuple[int, ...]:

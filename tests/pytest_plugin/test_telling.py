@@ -174,7 +174,7 @@ def test_what_is_overdue_hangs_or_dies_is_a_failure_with_its_place(run_tests: Ru
             "node 1: running *leader*",
             "the test took longer than 3 s of real time; it was at",
             "*in test_hangs",
-            "the simulation ended without a result: the process exited with 9",
+            "the simulation ended without a result: the process exited with status 9",
         ]
     )
 

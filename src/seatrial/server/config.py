@@ -188,7 +188,7 @@ OPTIONS: tuple[Option, ...] = (
     Option(
         "transport",
         read_choice("framed", "grpc"),
-        "protocol between nodes, framed or grpc; it must be the same on all nodes",
+        "protocol between nodes: framed (TCP) or grpc; it must be the same on all nodes",
         "framed",
         "NAME",
     ),
@@ -254,7 +254,7 @@ OPTIONS: tuple[Option, ...] = (
     Option(
         "election-timeout-ms",
         read_integer(5, 600_000),
-        "a follower starts an election after a random 1 to 2 times this long without a heartbeat",
+        "election timeout; a follower that gets no heartbeat waits a random 1 to 2 times this long",
         "300",
         "MS",
     ),
@@ -302,7 +302,7 @@ OPTIONS: tuple[Option, ...] = (
     Option(
         "disk-reserve-bytes",
         read_integer(0, 1 << 50),
-        "reject produce requests below this much free disk space, and replication below half of it; 0 "
+        "free disk space below which produce requests are rejected; replication stops at half of it; 0 "
         "disables the reserve",
         str(64 << 20),
         "BYTES",

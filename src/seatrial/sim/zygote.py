@@ -252,7 +252,9 @@ class Zygote:
             return "the process ended without a result"
         code = job.ended[0]
         return (
-            f"the process was killed by {signal.Signals(-code).name}" if code < 0 else f"the process exited with {code}"
+            f"the process was killed by {signal.Signals(-code).name}"
+            if code < 0
+            else f"the process exited with status {code}"
         )
 
     def kill(self, job: Job) -> None:
@@ -272,9 +274,9 @@ class Zygote:
         try:
             answer = self._control.recv(MESSAGE_BYTES_MAX)
         except TimeoutError as error:
-            raise ZygoteFailed(f"the zygote was not ready within {START_TIMEOUT_S:g} s") from error
+            raise ZygoteFailed(f"the zygote (fork server) was not ready within {START_TIMEOUT_S:g} s") from error
         if not answer:
-            raise ZygoteFailed(f"the zygote exited with {self._process.wait()} before it was ready")
+            raise ZygoteFailed(f"the zygote exited with status {self._process.wait()} before it was ready")
         said = pickle.loads(answer)
         if isinstance(said, str):
             raise ZygoteFailed(f"the zygote (fork server) could not import the code to run:\n{said}")
@@ -285,14 +287,14 @@ class Zygote:
         readable, _, _ = select.select([self._control], [], [], timeout_s)
         if not readable:
             if timeout_s >= START_TIMEOUT_S:
-                raise ZygoteFailed(f"the zygote did not fork within {timeout_s:g} s")
+                raise ZygoteFailed(f"the zygote (fork server) did not fork within {timeout_s:g} s")
             return
         try:
             words = self._control.recv(MESSAGE_BYTES_MAX).split()
         except ConnectionResetError:  # it ended with unread input
             words = []
         if not words:
-            raise ZygoteFailed(f"the zygote exited with {self._process.wait()}")
+            raise ZygoteFailed(f"the zygote (fork server) exited with status {self._process.wait()}")
         if words[0] == b"started":
             job = self._starting.popleft()
             job.pid = int(words[1])

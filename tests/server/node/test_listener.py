@@ -200,7 +200,7 @@ def test_a_small_frame_cut_at_every_byte_arrives_whole() -> None:
 @pytest.mark.parametrize(
     ("garbage", "reason"),
     [
-        (pack(">i", 1 << 30), "a frame of 1073741824 bytes (limit 1048576)"),
+        (pack(">i", 1 << 30), "a frame of 1073741824 bytes is invalid; the limit is 1048576 bytes"),
         (pack(">i", -5), "a frame of -5 bytes"),
         (pack(">i", 0), "a frame of 0 bytes"),
         (b"GET / HTTP/1.1\r\n\r\n", "a frame of 1195725856 bytes"),

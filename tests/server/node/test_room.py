@@ -158,7 +158,7 @@ def test_a_follower_that_is_full_passes_nothing_on_of_which_it_would_never_hear(
     scene = Scene(free=FULL)
     scene.room.poll(0)
     refusal = scene.refusal(Group(1, 2, 3, leader=2))
-    assert refusal is not None and "this node does not follow" in refusal and "the disk of node 1" in refusal
+    assert refusal is not None and "has stopped replicating" in refusal and "the disk of node 1" in refusal
 
 
 def entry(index: int, data: bytes, kind: int = COMMAND) -> Entry:

@@ -56,7 +56,7 @@ def test_a_crash_of_the_process_is_told_with_its_signal(zygote: Zygote) -> None:
     assert "SIGABRT" in died.reason
     died = zygote.run(programs.leave, 7)
     assert isinstance(died, Died)
-    assert "exited with 7" in died.reason
+    assert "exited with status 7" in died.reason
 
 
 def test_a_run_is_waited_for_while_another_ends(zygote: Zygote) -> None:
@@ -64,7 +64,7 @@ def test_a_run_is_waited_for_while_another_ends(zygote: Zygote) -> None:
     assert zygote.finished([slow]) == [(slow, 0.5)]
     ((job, died),) = zygote.finished([quick])
     assert job is quick
-    assert "exited with 7" in died.reason
+    assert "exited with status 7" in died.reason
 
 
 def test_a_run_that_was_killed_is_told_once(zygote: Zygote) -> None:

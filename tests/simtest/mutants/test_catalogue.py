@@ -61,7 +61,7 @@ def test_choosing_keeps_the_order_of_the_tables() -> None:
 
 
 def test_choosing_an_unknown_mutant_says_so() -> None:
-    with pytest.raises(UnknownMutant, match="no mutant is called 'nonsense'"):
+    with pytest.raises(UnknownMutant, match="unknown mutant 'nonsense'"):
         chosen(["nonsense"])
 
 

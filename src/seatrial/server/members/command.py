@@ -161,7 +161,9 @@ async def carry_out(plan: Plan, options: MembersOptions) -> dict[str, Any]:
                 if plan.done(answer):
                     break
                 if asyncio.get_running_loop().time() >= deadline:
-                    waits = answer.get("waiting_for") or "a step that only the leader knows; query the leader"
+                    waits = (
+                        answer.get("waiting_for") or "a step that only the leader reports (use its address for --http)"
+                    )
                     raise Failed(
                         f"the change was accepted but did not complete within {options.wait_s:g} s; it is waiting "
                         f"for {waits}"
@@ -201,7 +203,7 @@ def format_members(answer: dict[str, Any]) -> str:
         lines.append(f"moving: {', '.join(answer['moving'])}")
     waiting = answer.get("waiting_for")
     if isinstance(waiting, dict):
-        lines += [f"{group} waits for {what}" for group, what in waiting.items()]
+        lines += [f"{group} is waiting for {what}" for group, what in waiting.items()]
     return "\n".join(lines)
 
 
@@ -230,5 +232,5 @@ def _partition(answer: dict[str, Any]) -> list[str]:
     if answer["lingering"]:
         lines.append(f"former replicas that have not deleted their files yet: {answer['lingering']}")
     if answer["waiting_for"]:
-        lines.append(f"waits for {answer['waiting_for']}")
+        lines.append(f"waiting for {answer['waiting_for']}")
     return lines

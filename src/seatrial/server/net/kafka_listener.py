@@ -226,7 +226,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
                 return True
             (size,) = SIZE.unpack_from(buffer, self._start)
             if not 0 < size <= self._limits.frame_bytes:
-                self._refuse(f"a frame of {size} bytes (limit {self._limits.frame_bytes})")
+                self._refuse(f"a frame of {size} bytes is invalid; the limit is {self._limits.frame_bytes} bytes")
                 return False
             begin = self._start + 4
             have = self._end - begin

@@ -23,7 +23,7 @@ def batches_from(machine: PartitionLog, storage: GroupStorage, offset: int) -> I
     for piece in machine.compacted.pieces(offset):
         index = piece.entry_index
         if index > machine.applied_index:
-            raise LogUnreadable(f"entry {index}, which holds compacted records, has not come yet")
+            raise LogUnreadable(f"entry {index}, which holds compacted records, has not been applied yet")
         try:
             (entry,) = storage.entries(index, index, 0)
         except StorageError as error:

@@ -89,7 +89,7 @@ class CompactionRun:
         await self._write_piece()
         await self._put(encode_switch(run=self._term, pieces=self._pieces, end=self._end))
         if machine.compacted.end < self._end:
-            raise Interrupted("the log went on otherwise")
+            raise Interrupted("the entry that switches to the compacted records had no effect")
         reached("a partition was compacted")
         return Done(self._end, compaction.records_seen, compaction.records_kept, self._written_bytes)
 
@@ -110,7 +110,7 @@ class CompactionRun:
         """Read the batches of a piece from an earlier run."""
         storage = self._hosted.replica.storage
         if index < storage.first_index:
-            raise LogMoved(f"entry {index} is not kept any more")
+            raise LogMoved(f"entry {index} has been deleted")
         (entry,) = storage.entries(index, index, 0)
         found = []
         for until, batch in kept_batches(entry):
@@ -158,7 +158,7 @@ class CompactionRun:
     def _check(self) -> None:
         replica = self._hosted.replica
         if replica.closed or not replica.node.is_leader or replica.node.term != self._term:
-            raise Interrupted("another leader may have begun")
+            raise Interrupted("leadership changed or the replica was closed")
 
 
 def _as_stored(placed: PlacedEntry) -> _Batch:

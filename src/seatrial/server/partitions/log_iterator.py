@@ -38,7 +38,7 @@ class LogWalk:
         machine, found = self._machine, list[PlacedEntry]()
         while not found and self.offset < end and self._index <= machine.applied_index:
             if self._index < self._storage.first_index:
-                raise LogMoved(f"entry {self._index} is not kept any more")
+                raise LogMoved(f"entry {self._index} has been deleted")
             for entry in self._storage.entries(self._index, machine.applied_index, max_bytes):
                 count = machine.records_of(entry)
                 if count and self.offset >= end:

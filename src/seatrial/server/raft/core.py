@@ -149,7 +149,7 @@ class Core:
 
     def become_follower(self, term: int, leader: NodeId | None) -> None:
         """Become a follower of `leader` in `term`, stepping down or advancing the term as needed."""
-        assert term >= self.term, f"term {term} is before {self.term}"
+        assert term >= self.term, f"term {term} is older than the current term {self.term}"
         if term > self.term:
             self.term = term
             self.voted_for = None

@@ -297,7 +297,7 @@ class RaftLog:
     def restore(self, snapshot: Snapshot) -> None:
         """Replace the whole log with a snapshot that is ahead of the commit index and does not match the log."""
         meta = snapshot.meta
-        assert meta.last_included_index > self.commit_index, f"{meta} is not ahead of {self.commit_index}"
+        assert meta.last_included_index > self.commit_index, f"{meta} is not ahead of commit index {self.commit_index}"
         self.snapshot_to_save = snapshot
         self.unsaved = True
         self.installing = meta
@@ -325,7 +325,7 @@ class RaftLog:
         self.unsaved = False
         last = self.last_index
         offset = self.unsaved_first - self.tail_first
-        assert offset >= 0, f"entries from {self.unsaved_first} left the tail unsaved"
+        assert offset >= 0, f"entries from {self.unsaved_first} were dropped before they were saved"
         entries = self._tail[offset:]
         self.unsaved_first = last + 1
         snapshot = self.snapshot_to_save

@@ -113,7 +113,7 @@ class DiskPressure:
             if self.disk is not None and (refusal := self.disk.refusal(size)) is not None:
                 return refusal
         elif self.state is DiskState.FULL:
-            return "this node does not follow, and would not hear what became of it: " + _nearly_full([self._node_id])
+            return "this node has stopped replicating and cannot confirm a write: " + _nearly_full([self._node_id])
         elif node.leader is not None and self._state_of(node.leader) is not DiskState.OK:
             return _nearly_full([node.leader])
         if self._peers:
@@ -193,6 +193,6 @@ def _nearly_full(nodes: Iterable[NodeId]) -> str:
     named = sorted(nodes)
     which = f"disk of node {named[0]} is" if len(named) == 1 else f"disks of nodes {', '.join(map(str, named))} are"
     return (
-        f"the {which} nearly full: what is left is not for records (--disk-reserve-bytes); delete records or free "
-        "some space there, and they are taken again"
+        f"the {which} nearly full, and the remaining space is reserved (--disk-reserve-bytes); writes resume when you "
+        "delete records or free some space there"
     )

@@ -53,8 +53,8 @@ class DiskSpace:
         if self._state_with(size) is DiskState.OK:
             return None
         return (
-            f"the disk is nearly full: the last {self.reserve_bytes >> 20} MiB are not for records "
-            "(--disk-reserve-bytes); delete records or free some space, and they are taken again"
+            f"the disk is nearly full, and the last {self.reserve_bytes >> 20} MiB are reserved "
+            "(--disk-reserve-bytes); writes resume when you delete records or free some space"
         )
 
     def takes(self, size: int) -> bool:

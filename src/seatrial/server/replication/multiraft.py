@@ -120,7 +120,7 @@ class MultiRaft:
         Raises:
             DamagedLog: The stored log is damaged, and the group is not opened.
         """
-        assert group not in self.replicas, f"group {group} is open already"
+        assert group not in self.replicas, f"group {group} is already open"
         storage = self.storage.open_group(group)
         node = RaftNode(
             self._raft,

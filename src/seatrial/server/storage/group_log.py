@@ -224,7 +224,7 @@ class SegmentGroup:
                 self._held = None  # it was loaded at startup for verification; release its memory
             return held
         stored, settings = self._stored, self._settings
-        assert stored is not None, f"nothing is known of the snapshot {self._meta}"
+        assert stored is not None, f"snapshot {self._meta} is neither in memory nor on disk"
         return Snapshot(self._meta, settings.opened.for_want_of_files(lambda: stored.open(settings.files)))
 
     # Saving.

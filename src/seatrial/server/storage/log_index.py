@@ -64,7 +64,7 @@ class LogIndex:
         if at < len(self._places):
             del self._places[at:]
             del self._lengths[at:]
-        assert at == len(self._places), f"the place of entry {index} leaves a gap"
+        assert at == len(self._places), f"the file position of entry {index} leaves a gap"
         self._places.append(sequence << _OFFSET_BITS | offset)
         self._lengths.append(length)
 

@@ -233,7 +233,7 @@ class Recovery:
         if durable == self._watermark and replay.durable < durable:
             known = f"the watermark file shows that entries up to {self._watermark_index} were durable"
         else:
-            known = "a later write shows that it was durable"
+            known = "a later write shows that this data was durable"
         where = f"segment {durable.sequence}, byte {durable.offset}"
         raise self._damaged(sequence, offset, f"{reason}; but the log up to {where} was synced: {known}", run)
 
@@ -308,7 +308,7 @@ class Recovery:
             finally:
                 file.close()
         except OSError as error:
-            raise DamagedLog(path, 0, f"it cannot be read: {error}") from error
+            raise DamagedLog(path, 0, f"the file cannot be read: {error}") from error
 
     def _damaged(self, sequence: int, offset: int, reason: str, run: dict[int, str] | None = None) -> DamagedLog:
         names = run or segments_in(self._files.list_directory(self._directory))

@@ -98,7 +98,7 @@ class SegmentStorage:
         except OSError as error:
             raise failure_of(error, directory) from error
         if self._watermarks.unreadable:
-            report(f"{directory}/watermarks: {self._watermarks.unreadable} damaged entries ignored")
+            report(f"{directory}/watermarks: damaged entries ignored: {self._watermarks.unreadable}")
         files.when_short(self._short_of_files)
         self._worker = files.worker("storage")
         self._slow_worker = files.worker("storage-slow")

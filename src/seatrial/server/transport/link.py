@@ -206,7 +206,7 @@ class PeerLink:
         if not connection.welcomed and now - connection.made_us > dead_after_us:
             self.give_up(connection, f"no response to HELLO within {self.limits.dead_after_s} s")
         elif connection.asked_us is not None and now - connection.asked_us > dead_after_us:
-            self.give_up(connection, f"no bytes accepted for {self.limits.dead_after_s} s")
+            self.give_up(connection, f"the peer accepted no data for {self.limits.dead_after_s} s")
         elif connection.asked_us is None and connection.paused:
             # Nothing is flushed while the connection is full, so send a PING to check that it is draining.
             connection.asked_us = connection.pinged_us = now

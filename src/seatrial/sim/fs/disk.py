@@ -109,7 +109,7 @@ class SimDisk:
 
     def wipe(self) -> None:
         """Replace the disk with an empty one."""
-        assert self._mounted is None, f"disk {self.name} is mounted: crash first"
+        assert self._mounted is None, f"disk {self.name} is still mounted; crash or unmount it first"
         self.tree = Tree()
         self._make_mount_point()
         self._failing.clear()
@@ -226,7 +226,7 @@ class SimDisk:
         return done
 
     def _choose_damaged(self) -> Content | None:
-        assert self._mounted is None, f"disk {self.name} is mounted: crash first"
+        assert self._mounted is None, f"disk {self.name} is still mounted; crash or unmount it first"
         for content in self._contents():
             content.sync()
         return self._choose(lambda content: bool(content.durable.strip(b"\0")))

@@ -142,5 +142,5 @@ def _completion(value: int, answer: Answer) -> Completion:
     if answer.code == 0:
         return Completion(type=OpType.OK, value=[answer.offset, value])
     if answer.code is None or answer.code in UNKNOWN:
-        return Completion(type=OpType.INFO, error=f"no word on it: {answer.code}")
+        return Completion(type=OpType.INFO, error=f"the outcome is unknown (error code {answer.code})")
     return Completion(type=OpType.FAIL, error=f"refused: {answer.code}")

@@ -60,7 +60,7 @@ class RecoveryCheck:
         if not self._lose_one():
             return
         self._cut_all_power()
-        if self._becomes(self._not_converged, "healed, and not recovered in time"):
+        if self._becomes(self._not_converged, "the cluster did not recover from the final power loss"):
             if (too_little := self._keeps_too_little()) is not None:
                 self._cluster.observer.report("deleted-too-much", too_little)
             self._serve()
@@ -88,12 +88,12 @@ class RecoveryCheck:
         expected = self._expected()
         if self._cluster.observer.damaged or len(expected) < 3:
             return True
-        if not self._becomes(self._not_converged, "healed, and not recovered without a restart"):
+        if not self._becomes(self._not_converged, "the cluster did not recover after the faults ended"):
             return False
         lost = self._cluster.nodes[self._world.stream("lost in the end").choice(expected)]
         lost.hold()
         lost.crash(power=False)
-        led = self._becomes(self._not_led, f"node {lost.node_id} was lost, and the others made no progress")
+        led = self._becomes(self._not_led, f"node {lost.node_id} was stopped, and the others made no progress")
         lost.release()
         return led
 
@@ -240,14 +240,14 @@ class RecoveryCheck:
         for key in self._kafka.keys:
             while not await self._kafka.read_whole(key, SERVE_S):
                 if loop.time() > deadline:
-                    missing.append(f"all of {key}")
+                    missing.append(f"a complete read of {key}")
                     break
         return missing
 
     def _within(self, host: SimHost, work: Coroutine[Any, Any, list[str]], who: str, last: Any) -> None:
         task = host.spawn(work, name=who)
         in_time = self._cluster.run(self._world.now_us + int(3 * SERVE_S * 1e6), until=task)
-        missing = task.result() if in_time else ["an answer"]
+        missing = task.result() if in_time else ["a response"]
         if missing:
             self._cluster.observer.report(
                 "liveness",

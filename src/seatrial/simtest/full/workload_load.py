@@ -90,4 +90,4 @@ class WorkloadLoad:
         outcome = await run_final(self._workload, self._endpoints, record=self._record, rng=rng, timeout=timeout_s)
         for _, error in outcome.missing:
             self.last_error = error
-        return [f"what was left of {request.key}" for request, _ in outcome.missing]
+        return [f"the final read of {request.key}" for request, _ in outcome.missing]

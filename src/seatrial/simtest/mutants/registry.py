@@ -49,6 +49,6 @@ def chosen(names: Iterable[str] | str) -> list[Mutant]:
     wanted = {names} if isinstance(names, str) else set(names)
     for name in sorted(wanted - MUTANTS.keys()):
         meant = nearest(name, MUTANTS)
-        hint = f"did you mean {meant!r}? A" if meant else "a"
-        raise UnknownMutant(f"no mutant is called {name!r}; {hint}ll are in `seatrial sim --mutant all`")
+        hint = f"did you mean {meant!r}? " if meant else ""
+        raise UnknownMutant(f"unknown mutant {name!r}; {hint}`seatrial sim --mutant all` runs every mutant")
     return [mutant for mutant in MUTANTS.values() if mutant.name in wanted]

@@ -12,6 +12,7 @@ from typing import Final
 
 import msgspec
 
+from seatrial.inputs.wording import plural
 from seatrial.simtest.mutants.campaign import MutantResult
 from seatrial.simtest.mutants.cases import FAMILIES
 from seatrial.simtest.mutants.mutation import Mutant
@@ -34,7 +35,7 @@ _NOT_HUNTED: Final = "not run yet"
 
 def result_line(result: MutantResult) -> str:
     """Format one result as a console line."""
-    took = f"{result.seeds_tried} seeds, {result.seconds:.1f} s"
+    took = f"{plural(result.seeds_tried, 'seed')}, {result.seconds:.1f} s"
     if result.found:
         return f"found      {result.name:36} {result.level:5} seed {result.seed:<5} {took:>20}  {result.violation}"
     return f"NOT FOUND  {result.name:36} {result.level:5} {'':10} {took:>20}  {result.problem}".rstrip()
@@ -51,7 +52,7 @@ def describe_results(results: Sequence[MutantResult], *, json: bool) -> str:
 def summary_line(results: Sequence[MutantResult]) -> str:
     found = [result for result in results if result.found]
     early = sum(result.seeds_tried <= 100 for result in found)
-    return f"{len(found)} of {len(results)} mutants found, {early} of them within 100 seeds"
+    return f"{len(found)} of {plural(len(results), 'mutant')} found, {early} of them within 100 seeds"
 
 
 def page(results: Iterable[MutantResult], before: str = "") -> str:

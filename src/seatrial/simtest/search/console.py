@@ -14,6 +14,7 @@ from rich.live import Live
 from rich.text import Text
 
 from seatrial.env import Clock, RealClock
+from seatrial.inputs.wording import plural
 from seatrial.sim.case import Case, Outcome, Violation
 from seatrial.simtest.search.campaign import Failing, Report, validity_of
 from seatrial.simtest.search.shrink import Progress
@@ -101,22 +102,20 @@ def shrink_line(progress: Progress) -> Text:
     """Format the current shrinking step and the size of the case as one line."""
     line = Text(no_wrap=True, overflow="ellipsis")
     line.append("shrinking  ", style="bold")
-    line.append(f"{progress.runs:,} runs  {_size(progress.case)}  ")
+    line.append(f"{plural(progress.runs, 'run')}  {_size(progress.case)}  ")
     line.append(progress.doing, style="dim")
     return line
 
 
 def describe_shrinking(last: Progress, first: Case) -> str:
     """Summarize a finished shrink: the sizes, the number of runs, and whether it ran out of time."""
-    how = (
-        f"time ran out after {last.runs:,} runs; a smaller case may exist" if last.is_late else f"in {last.runs:,} runs"
-    )
+    runs = plural(last.runs, "run")
+    how = f"(time ran out after {runs}; a smaller case may exist)" if last.is_late else f"in {runs}"
     return f"{_size(first)} became {_size(last.case)} {how}"
 
 
 def _size(case: Case) -> str:
-    faults = f"{len(case.faults)} fault{'' if len(case.faults) == 1 else 's'}"
-    return f"{faults}, {case.nodes} nodes, {case.duration_us / 1e6:g} s"
+    return f"{plural(len(case.faults), 'fault')}, {plural(case.nodes, 'node')}, {case.duration_us / 1e6:g} s"
 
 
 def describe_report(report: Report, *, interrupted: bool = False, marks_missed: int = 0) -> str:
@@ -125,18 +124,19 @@ def describe_report(report: Report, *, interrupted: bool = False, marks_missed: 
     where = f"level {report.level}, seeds {report.first_seed:,} to {last:,}"
     validity = validity_of(failing.violation for failing in report.failing)
     count = len({failing.seed for failing in report.failing})
+    finished, planned = plural(report.done, "seed"), plural(report.seeds, "seed")
     if interrupted:
         found = f"{count:,} failed" if count else "no violation so far"
-        head = f"? UNKNOWN  stopped after {report.done:,} of {report.seeds:,} seeds, {found} ({where})"
+        head = f"? UNKNOWN  stopped after {report.done:,} of {planned}, {found} ({where})"
     elif marks_missed and validity != "INVALID":
-        head = f"✗ INVALID  {report.done:,} seeds did not reach {marks_missed:,} of the coverage marks ({where})"
+        head = f"✗ INVALID  {finished} did not reach {marks_missed:,} of the coverage marks ({where})"
     elif validity == "UNKNOWN":
-        head = f"? UNKNOWN  the simulator itself failed in {count:,} of {report.done:,} seeds ({where})"
+        head = f"? UNKNOWN  the simulator itself failed in {count:,} of {finished} ({where})"
     elif validity == "INVALID":
-        head = f"✗ INVALID  {count:,} of {report.done:,} seeds found a violation ({where})"
+        head = f"✗ INVALID  {count:,} of {finished} found a violation ({where})"
     else:
         done = "" if report.done == report.seeds else f"{report.done:,} of "
-        head = f"✓ VALID  {done}{report.seeds:,} seeds, no violation ({where})"
+        head = f"✓ VALID  {done}{planned}, no violation ({where})"
     lines = [head, "", *_failing_lines(report.failing)]
     seconds = max(report.seconds, 1e-6)
     lines.append(

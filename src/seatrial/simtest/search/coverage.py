@@ -59,7 +59,7 @@ OWNED_BY_TESTS: Final[Mapping[str, tuple[str, str]]] = {
         "tests/server/raft/test_snapshots.py::test_a_leader_without_a_usable_snapshot_waits_for_one",
     ),
     "an append was withdrawn before its leader's log had room": (
-        "a request's timeout is longer than a leader can stay in office without a quorum",
+        "a request's timeout is longer than a leader can keep its leadership without a quorum",
         "tests/server/node/test_append_queue.py::test_an_append_that_may_not_wait_is_rejected_and_a_waiting_one_can_be_withdrawn",
     ),
     "a client was waited for long enough": (
