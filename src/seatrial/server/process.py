@@ -84,7 +84,7 @@ def main(argv: Sequence[str]) -> int:
         logger.error("fatal", reason=refusal, status=EXIT_STATUS["address"])
         return EXIT_STATUS["address"]
     for name, address in _addresses(config):
-        logger.info("listening", server=name, address=_told(sockets[address], address))
+        logger.info("listening", server=name, address=_bound_address(sockets[address], address))
     logger.info("file_limit", files=files, max_connections=config.max_connections)
     if config.max_connections > files // 2:
         logger.warning(
@@ -163,7 +163,7 @@ def _bind(name: str, address: Address, *, listens: bool) -> socket.socket:
     return sock
 
 
-def _told(sock: socket.socket, address: Address) -> str:
+def _bound_address(sock: socket.socket, address: Address) -> str:
     return str(Address(address.host, sock.getsockname()[1]))
 
 

@@ -112,12 +112,12 @@ def compare_traces(one: Iterable[str], other: Iterable[str]) -> str | None:
     for number, (left, right) in enumerate(zip_longest(one, other), 1):
         if left != right:
             shown = "".join(f"    {line}\n" for line in before[-SHOWN_BEFORE:])
-            return f"line {number} differs:\n{shown}  < {_shown(left)}\n  > {_shown(right)}"
+            return f"line {number} differs:\n{shown}  < {_format_line(left)}\n  > {_format_line(right)}"
         before.append(left.rstrip("\n"))
         if len(before) > SHOWN_BEFORE:
             del before[0]
     return None
 
 
-def _shown(line: str | None) -> str:
+def _format_line(line: str | None) -> str:
     return "(the trace ends here)" if line is None else line.rstrip("\n")

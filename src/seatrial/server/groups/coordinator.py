@@ -219,7 +219,7 @@ class Coordinator:
     ) -> asyncio.Future[ErrorCode]:
         error = self._refuse_commit(group_id, identity, generation, offsets, knows_epochs=knows_epochs)
         if error or not offsets:
-            return self._told(error)
+            return self._completed_future(error)
         return self._append(CommitOffsets(group_id, self._records(offsets, retention_ms)))
 
     def _refuse_commit(
@@ -259,7 +259,7 @@ class Coordinator:
         elif generation >= 0 or identity.member_id:
             error = self._refuse_commit(group_id, identity, generation, offsets, knows_epochs=True)
         if error not in (ErrorCode.NONE, ErrorCode.REBALANCE_IN_PROGRESS) or not offsets:
-            return self._told(error)
+            return self._completed_future(error)
         return self._append(PendOffsets(group_id, producer_id, number, self._records(offsets)))
 
     def end_transaction(
@@ -269,7 +269,7 @@ class Coordinator:
 
     def delete_offsets(self, group_id: str, partitions: Sequence[TopicPartition]) -> asyncio.Future[ErrorCode]:
         if not partitions:
-            return self._told(ErrorCode.NONE)
+            return self._completed_future(ErrorCode.NONE)
         return self._append(ForgetOffsets(group_id, tuple((topic, number, NEVER) for topic, number in partitions)))
 
     def stored(self) -> Mapping[str, StoredGroup]:
@@ -284,7 +284,7 @@ class Coordinator:
         stored = self._machine.groups.get(group_id)
         is_empty = stored is None or not stored.has_members
         if group_id in self._groups and is_empty:
-            return self._told(ErrorCode.NON_EMPTY_GROUP)
+            return self._completed_future(ErrorCode.NON_EMPTY_GROUP)
         reached("offsets that nobody needs any more were forgotten")
         return self._append(ForgetOffsets(group_id, tuple(offsets), and_group=is_empty))
 
@@ -349,10 +349,10 @@ class Coordinator:
     def delete(self, group_id: str) -> asyncio.Future[ErrorCode]:
         group = self._group(group_id)
         if self.is_closed or group is None or group.state == GroupState.DEAD:
-            return self._told(ErrorCode.GROUP_ID_NOT_FOUND)
+            return self._completed_future(ErrorCode.GROUP_ID_NOT_FOUND)
         error = group.die()
         if error:
-            return self._told(error)
+            return self._completed_future(error)
         self._groups[group_id] = group  # the group stays in memory, marked dead, until the deletion is committed
         written = self._decisions.write(group_id, encode_command(DeleteGroup(group_id)))
         answer = self._promise(LOST)
@@ -506,7 +506,7 @@ class Coordinator:
             future.add_done_callback(lambda done: self._waiting.pop(done, None))
         return future
 
-    def _told(self, error: ErrorCode) -> asyncio.Future[ErrorCode]:
+    def _completed_future(self, error: ErrorCode) -> asyncio.Future[ErrorCode]:
         future: asyncio.Future[ErrorCode] = self._loop.create_future()
         future.set_result(LOST if self.is_closed else error)
         return future

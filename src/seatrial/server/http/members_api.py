@@ -109,10 +109,10 @@ class MembersApi:
     async def members(self, request: Request) -> Response:
         if request.method == "POST":
             await self._add(await _read(request, NewMember))
-            return json_response(202, self._told())
-        return json_response(200, self._told())
+            return json_response(202, self._members_json())
+        return json_response(200, self._members_json())
 
-    def _told(self) -> dict[str, Any]:
+    def _members_json(self) -> dict[str, Any]:
         broker, metadata = self._broker, self._broker.metadata
         alive = set(broker.alive_nodes())
         leader = broker.metadata_replica.node.leader
@@ -182,7 +182,7 @@ class MembersApi:
             await asyncio.wait([replica.changed()], timeout=LOOK_AGAIN_S)
         self._refuse_unless_caught_up(node_id)
         await self._decide(PromoteNode(node_id))
-        return json_response(202, self._told())
+        return json_response(202, self._members_json())
 
     def _refuse_unless_caught_up(self, node_id: NodeId) -> None:
         node = self._broker.metadata.nodes.get(node_id)
@@ -197,7 +197,7 @@ class MembersApi:
 
     async def remove(self, request: Request) -> Response:
         result = await self._decide(await self._removal(_node_id(request)))
-        return json_response(202, {**self._told(), "message": result.message})
+        return json_response(202, {**self._members_json(), "message": result.message})
 
     async def replace(self, request: Request) -> Response:
         new = await _read(request, NewMember)
@@ -210,7 +210,7 @@ class MembersApi:
         if NodeId(new.node_id) not in self._broker.metadata.nodes or new.raft_addr:
             await self._add(new)
         result = await self._decide(removal)
-        return json_response(202, {**self._told(), "message": result.message})
+        return json_response(202, {**self._members_json(), "message": result.message})
 
     async def _removal(self, node_id: NodeId, by: int = 0) -> RemoveNode:
         """Build the RemoveNode command, including for an initial member that never started and so never registered."""
@@ -231,7 +231,7 @@ class MembersApi:
         if request.method == "GET":
             if self._partition(request) is None:
                 await self._be_current()
-            return json_response(200, self._partition_told(*self._known_partition(request)))
+            return json_response(200, self._partition_json(*self._known_partition(request)))
         change = await _read(request, PartitionChange)
         await self._be_current()
         topic, partition = self._known_partition(request)
@@ -245,7 +245,7 @@ class MembersApi:
         await self._decide(
             AssignReplicas(topic.topic_id, partition.index, tuple(replicas), tuple(sorted(learners)), change.override)
         )
-        return json_response(202, self._partition_told(*self._known_partition(request)))
+        return json_response(202, self._partition_json(*self._known_partition(request)))
 
     def _partition(self, request: Request) -> tuple[Topic, Partition] | None:
         topic, number = self._broker.metadata.topics.get(request.path_params["topic"]), request.path_params["partition"]
@@ -258,7 +258,7 @@ class MembersApi:
             raise RefusedRequest(404, "UNKNOWN_TOPIC", f"there is no partition {name}/{number}")
         return found
 
-    def _partition_told(self, topic: Topic, partition: Partition) -> dict[str, Any]:
+    def _partition_json(self, topic: Topic, partition: Partition) -> dict[str, Any]:
         """Describe a partition's members. The Raft configuration is included only if this node has a replica."""
         hosted = self._broker.partition(topic.name, partition.index)
         name = f"{topic.name}/{partition.index}"

@@ -101,8 +101,8 @@ class TestHooks:
             active = self._filters.attach(self._described(request))
         number = self._last_number = self._last_number + 1
         self._requests[number], self._active[number] = request, active
-        self._logger.warning("TEST_HOOKS", message="message filter attached", filter=self._told(number))
-        return self._told(number)
+        self._logger.warning("TEST_HOOKS", message="message filter attached", filter=self._filter_json(number))
+        return self._filter_json(number)
 
     def _described(self, request: FilterRequest) -> Filter:
         for name in request.messages:
@@ -131,13 +131,13 @@ class TestHooks:
         """Deliver the messages that the filter holds. Raises NoSuchFilter."""
         active = self._find(number)
         active.release()
-        return self._told(number)
+        return self._filter_json(number)
 
     def detach(self, number: int, *, release: bool) -> dict[str, Any]:
         """Detach the filter and return its final counters. Raises NoSuchFilter."""
         active = self._find(number)
         active.remove(release=release)
-        told = self._told(number)
+        told = self._filter_json(number)
         del self._requests[number], self._active[number]
         self._logger.warning("TEST_HOOKS", message="message filter detached", filter=told)
         return told
@@ -148,7 +148,7 @@ class TestHooks:
     def to_json(self) -> dict[str, Any]:
         """Return the attached filters, and every rule with the meaning of its value."""
         return {
-            "filters": [self._told(number) for number in sorted(self._active)],
+            "filters": [self._filter_json(number) for number in sorted(self._active)],
             "rules": {
                 name: {"meaning": rule.meaning, "value": rule.value, "fair": rule.fair} for name, rule in RULES.items()
             },
@@ -160,7 +160,7 @@ class TestHooks:
             raise NoSuchFilter(number, sorted(self._active))
         return active
 
-    def _told(self, number: int) -> dict[str, Any]:
+    def _filter_json(self, number: int) -> dict[str, Any]:
         active = self._active[number]
         return {
             "id": number,

@@ -89,7 +89,7 @@ class PeerHello:
         if self._node_id in self._replicas_max:
             said["holds"] = self._replicas_max[self._node_id]
         for peer in self._transport.peers():
-            self._say(peer, said)
+            self._send(peer, said)
 
     def stranger(self, node: NodeId) -> None:
         """Ask the peers about an unknown node whose connection was rejected."""
@@ -98,7 +98,7 @@ class PeerHello:
             return
         self._asked_us[node] = now_us
         for peer in self._transport.peers():
-            self._say(peer, {"who": node})
+            self._send(peer, {"who": node})
 
     def receive(self, message: Message) -> None:
         """Handle a peer's greeting, query or introduction. Anything else is ignored."""
@@ -132,13 +132,13 @@ class PeerHello:
     def _answer(self, peer: NodeId, asked: NodeId) -> None:
         node = self._metadata.nodes.get(asked)
         if node is not None and asked != peer:
-            self._say(peer, {"is": asked, "at": node.raft_address, "directory": node.directory})
+            self._send(peer, {"is": asked, "at": node.raft_address, "directory": node.directory})
 
     def _introduced(self, node: NodeId, address: str, directory: int) -> None:
         if node != self._node_id and node not in self._metadata.removed and node not in self._transport.peers():
             reached("a member was introduced by another one, because the metadata here was behind")
             self._add_peer(node, address, directory)
 
-    def _say(self, peer: NodeId, what: dict[str, object]) -> None:
+    def _send(self, peer: NodeId, what: dict[str, object]) -> None:
         data = json.dumps(what).encode()
         self._transport.send(INTRODUCTIONS, [ForwardProposal(self._node_id, peer, Term(0), data)])

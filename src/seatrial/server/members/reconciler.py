@@ -82,7 +82,7 @@ class Membership:
         """Reconcile until cancelled."""
         while True:
             self._changed.clear()
-            pace = PACE_S if self._look() else IDLE_S
+            pace = PACE_S if self._reconcile() else IDLE_S
             try:
                 await asyncio.wait_for(self._changed.wait(), pace)
             except TimeoutError:
@@ -95,7 +95,7 @@ class Membership:
 
     # ---- checking --------------------------------------------------------------------------------------------------
 
-    def _look(self) -> bool:
+    def _reconcile(self) -> bool:
         """Take every step that is possible now, and return whether any change is still in progress."""
         busy = self._look_at_cluster_groups()
         looked_at = dict.fromkeys(self._cluster.moving())

@@ -59,7 +59,7 @@ class PeerCalls:
         call = self._call
         answer = self._waiting[call] = self._loop.create_future()
         try:
-            self._say(node, _HEAD.pack(False, call) + question)
+            self._send_to(node, _HEAD.pack(False, call) + question)
             await asyncio.wait((answer,), timeout=timeout_s)
             return answer.result() if answer.done() else None
         finally:
@@ -85,9 +85,9 @@ class PeerCalls:
         return task
 
     async def _answer(self, node: NodeId, call: int, question: bytes) -> None:
-        self._say(node, _HEAD.pack(True, call) + await self._serve(question))
+        self._send_to(node, _HEAD.pack(True, call) + await self._serve(question))
 
-    def _say(self, node: NodeId, data: bytes) -> None:
+    def _send_to(self, node: NodeId, data: bytes) -> None:
         self._transport.send(self._group, [ForwardProposal(self._node_id, node, Term(0), data)])
         self._transport.flush()
 

@@ -84,13 +84,13 @@ class Compacting:
         while True:
             told = self._defaults().of_broker(CLEANER_BACKOFF_MS)
             await asyncio.sleep(max(int(told[0].value) / 1000, PAUSE_S_MIN) if told else self.look_s)
-            await self._look()
+            await self._compact_due()
 
     def close(self) -> None:
         if self._worker is not None:
             self._worker.close()
 
-    async def _look(self) -> None:
+    async def _compact_due(self) -> None:
         """Compact the partitions that are due."""
         self._seen = {hosted: seen for hosted, seen in self._seen.items() if not hosted.replica.closed}
         for hosted in self._some_partitions():

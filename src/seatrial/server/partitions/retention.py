@@ -92,11 +92,11 @@ class Retaining:
             return
         reached("records were deleted because they were too old or too many")
         try:
-            hosted.trim(due).add_done_callback(lambda ended: self._told(hosted.replica.name, ended))
+            hosted.trim(due).add_done_callback(lambda ended: self._log_trim(hosted.replica.name, ended))
         except BackendError as error:
             self._logger.debug("retention_retry", group=hosted.replica.name, reason=str(error))
 
-    def _told(self, group: str, ended: asyncio.Future[TrimOutcome]) -> None:
+    def _log_trim(self, group: str, ended: asyncio.Future[TrimOutcome]) -> None:
         error = None if ended.cancelled() else ended.exception()
         if error is None and not ended.cancelled():
             self._logger.info("records_deleted", group=group, log_start_offset=ended.result().log_start_offset)

@@ -229,9 +229,9 @@ class PeerLink:
 
     def rejected(self, connection: OutgoingConnection, reason: Rejected) -> None:
         if not self._was_rejected:
-            self._report(f"node {self.hello.to} at {self._shown()} rejected this node: {reason}")
+            self._report(f"node {self.hello.to} at {self._format_address()} rejected this node: {reason}")
         self._was_rejected, self._unanswered = True, 0
-        self.give_up(connection, f"rejected by {self._shown()}: {reason}")
+        self.give_up(connection, f"rejected by {self._format_address()}: {reason}")
         self._on_rejected(self.hello.to, reason)
 
     def give_up(self, connection: OutgoingConnection, reason: str) -> None:
@@ -242,11 +242,11 @@ class PeerLink:
         if connection is self._connection:
             self._connection = None
             if error is not None or not connection.welcomed:
-                self.last_error = self.last_error or f"connection to {self._shown()} lost: {error or 'closed'}"
+                self.last_error = self.last_error or f"connection to {self._format_address()} lost: {error or 'closed'}"
                 if not connection.welcomed and not self._was_rejected:
                     self._count_unanswered()
             elif not self._lazy:
-                self.last_error = f"connection closed by {self._shown()}"
+                self.last_error = f"connection closed by {self._format_address()}"
         self._drop_queued()
 
     def _count_unanswered(self) -> None:
@@ -254,12 +254,12 @@ class PeerLink:
         self._unanswered += 1
         if self._unanswered == _UNANSWERED_REPORTED:
             self._report(
-                f"node {self.hello.to} at {self._shown()} did not respond to {self._unanswered} connection "
+                f"node {self.hello.to} at {self._format_address()} did not respond to {self._unanswered} connection "
                 f"attempts ({self.last_error}); check that both sides use the same --transport and "
                 "--raft-tls-… settings"
             )
 
-    def _shown(self) -> str:
+    def _format_address(self) -> str:
         return show_address(*self.address)
 
     async def _keep_connected(self) -> None:
@@ -277,16 +277,16 @@ class PeerLink:
             async with asyncio.timeout(self.limits.connect_timeout_s):
                 return await self._wire.connect(self)
         except TimeoutError:
-            self.last_error = f"no connection to {self._shown()} within {self.limits.connect_timeout_s} s"
+            self.last_error = f"no connection to {self._format_address()} within {self.limits.connect_timeout_s} s"
         except OSError as error:
-            self.last_error = f"cannot connect to {self._shown()}: {error}"
+            self.last_error = f"cannot connect to {self._format_address()}: {error}"
             if error.errno not in _NOBODY_THERE:
                 self._count_unanswered()
         except AssertionError:
             raise
         except Exception as error:
             # An aborted TLS handshake can raise more than OSError, and the link must keep running.
-            self.last_error = f"cannot connect to {self._shown()}: {error!r}"
+            self.last_error = f"cannot connect to {self._format_address()}: {error!r}"
             self._count_unanswered()
         self._drop_queued()
         return None

@@ -181,7 +181,7 @@ class RaftService:
         """Route the replica's messages to the host again. Raises LookupError if it is not registered."""
         found = self._replicas.pop((topic, partition), None)
         if found is None:
-            raise LookupError(f"no replica of {topic}/{partition} is registered; registered: {self._shown()}")
+            raise LookupError(f"no replica of {topic}/{partition} is registered; registered: {self._format_replicas()}")
         del self._by_group[found.group]
 
     @property
@@ -189,7 +189,7 @@ class RaftService:
         """The registered replicas, sorted by topic and partition."""
         return tuple(self._replicas[key] for key in sorted(self._replicas))
 
-    def _shown(self) -> str:
+    def _format_replicas(self) -> str:
         return ", ".join(f"{replica.topic}/{replica.partition}" for replica in self.replicas) or "none"
 
     def deliver(self, group: GroupId, message: Message) -> None:

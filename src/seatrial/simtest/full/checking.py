@@ -67,12 +67,12 @@ def _violations(verdict: Verdict, history: History) -> list[Violation]:
     detail: dict[str, Any] = {
         "checker": verdict.checker,
         "anomalies": others,
-        "operations": [_shown(history, index) for index in first.ops[:OPERATIONS_SHOWN]],
+        "operations": [_format_operation(history, index) for index in first.ops[:OPERATIONS_SHOWN]],
     }
     return [Violation(name=first.name, message=first.message, at_us=(first.time_ns or 0) // 1000, detail=detail)]
 
 
-def _shown(history: History, index: int) -> str:
+def _format_operation(history: History, index: int) -> str:
     op = history[index]
     value = str(op.value)
     shown = value if len(value) < 60 else value[:57] + "..."

@@ -103,7 +103,7 @@ class RecoveryCheck:
             voters = next(iter(replicas.values())).node.configuration.voters
             present = sum(voter in replicas for voter in voters)
             if 2 * present > len(voters) and not any(replica.node.is_leader for replica in replicas.values()):
-                return f"{name} has no leader: {_told(replicas)}"
+                return f"{name} has no leader: {_format_replicas(replicas)}"
         return None
 
     def _end_load(self) -> None:
@@ -177,7 +177,7 @@ class RecoveryCheck:
         """Describe any difference between the replicas in the leader's configuration, or return None."""
         leaders = [n for n, replica in replicas.items() if replica.node.is_leader]
         if len(leaders) != 1:
-            return f"{name} has no single leader: {_told(replicas)}"
+            return f"{name} has no single leader: {_format_replicas(replicas)}"
         leader = replicas[leaders[0]].node
         configuration = leader.configuration
         if configuration.voters_outgoing:
@@ -188,7 +188,7 @@ class RecoveryCheck:
         absent = {self._cluster.nodes[slot].node_id for slot in self._expected()} & members - counted.keys()
         if len(states) != 1 or absent:
             lacking = f"; no replica on {sorted(absent)}" if absent else ""
-            return f"the replicas of {name} differ: {_told(counted)}{lacking}"
+            return f"the replicas of {name} differ: {_format_replicas(counted)}{lacking}"
         return None
 
     def _topics(self) -> list[str]:
@@ -255,7 +255,7 @@ class RecoveryCheck:
             )
 
 
-def _told(replicas: dict[int, Replica]) -> str:
+def _format_replicas(replicas: dict[int, Replica]) -> str:
     told = []
     for n, replica in sorted(replicas.items()):
         node = replica.node

@@ -85,7 +85,7 @@ class Access:
         """Return whether the client may perform the operation on the named resource."""
         if self._is_super:
             return True
-        self._look()
+        self._reload_if_changed()
         key = (operation, resource, name)
         known = self._known.get(key)
         if known is None:
@@ -108,7 +108,7 @@ class Access:
         """Return whether the operation is allowed on at least one possible resource of this type."""
         if self._is_super:
             return True
-        self._look()
+        self._reload_if_changed()
         told = self._about(resource)
         denying = [acl for acl in told if _denies(acl, operation)]
         return any(_allows(acl, operation) and not any(_hides(no, acl) for no in denying) for acl in told)
@@ -118,7 +118,7 @@ class Access:
         allowed = (one for one in Operation if all_of_them >> one & 1 and self.allows(one, resource, name))
         return sum(1 << one for one in allowed)
 
-    def _look(self) -> None:
+    def _reload_if_changed(self) -> None:
         acls = self._rules.acls
         if acls is not self._of:
             self._of = acls

@@ -74,7 +74,7 @@ async def txn_offset_commit(call: Call) -> Any:
     may_add = call.version >= JOINS_SINCE
     joined = await call.backend.transactions.join(request.transactional_id, producer, group, may_add=may_add)
     if joined.error:
-        return _committed(call, {}, _told(call, joined.error), TXN_RESPONSE)
+        return _committed(call, {}, _client_error(call, joined.error), TXN_RESPONSE)
     offsets, refused = _sorted_out(call)
     if ErrorCode.UNKNOWN_TOPIC_OR_PARTITION in refused.values():
         await _look_again(call, refused)
@@ -88,10 +88,10 @@ async def txn_offset_commit(call: Call) -> Any:
     )
     if not error and call.settings.journal is not None:
         call.settings.journal.pending(request.group_id, offsets, (request.producer_id, request.producer_epoch))
-    return _committed(call, refused, _told(call, error), TXN_RESPONSE)
+    return _committed(call, refused, _client_error(call, error), TXN_RESPONSE)
 
 
-def _told(call: Call, error: ErrorCode) -> ErrorCode:
+def _client_error(call: Call, error: ErrorCode) -> ErrorCode:
     """Map a coordinator's error to the code that clients expect from TxnOffsetCommit."""
     if error in (ErrorCode.CONCURRENT_TRANSACTIONS, ErrorCode.COORDINATOR_NOT_AVAILABLE):
         return ErrorCode.COORDINATOR_LOAD_IN_PROGRESS  # clients retry without looking up the coordinator

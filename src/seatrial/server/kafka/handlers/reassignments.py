@@ -87,13 +87,13 @@ def list_partition_reassignments(call: Call) -> Any:
         if topic is None or name in INTERNAL_TOPICS:
             continue
         moving = [topic.partitions[i] for i in indexes if 0 <= i < len(topic.partitions)]
-        shown = [_shown(partition) for partition in moving if not partition.settled]
+        shown = [_describe(partition) for partition in moving if not partition.settled]
         if shown:
             found.append(codec.structure("OngoingTopicReassignment")(name=name, partitions=shown))
     return codec.new(error_message=None, topics=found)
 
 
-def _shown(partition: Partition) -> Any:
+def _describe(partition: Partition) -> Any:
     """Describe a reassignment. As in Kafka, the replicas include both the old and the new ones."""
     adding = [node for node in partition.replicas if node not in partition.previous]
     removing = [node for node in partition.previous if node not in partition.replicas]

@@ -20,7 +20,7 @@ RENEWS_SINCE: Final = 5  # EndTxn version that gives the producer a new epoch (K
 NO_PRODUCER: Final = {"producer_id": -1, "producer_epoch": -1}
 
 
-def _told(call: Call, request: str, error: ErrorCode) -> ErrorCode:
+def _client_error(call: Call, request: str, error: ErrorCode) -> ErrorCode:
     """Map an error to one that the request version knows."""
     is_new = error == ErrorCode.PRODUCER_FENCED and call.version < FENCED_SINCE[request]
     return ErrorCode.INVALID_PRODUCER_EPOCH if is_new else error
@@ -45,7 +45,7 @@ async def init_transactional_producer(call: Call) -> Any:
         return codec.new(error_code=found, **NO_PRODUCER)
     begun = await found.begin_producer(transactional_id, own if own.epoch >= 0 else None, timeout_ms)
     if begun.producer is None:
-        return codec.new(error_code=_told(call, "InitProducerId", begun.error), **NO_PRODUCER)
+        return codec.new(error_code=_client_error(call, "InitProducerId", begun.error), **NO_PRODUCER)
     return codec.new(producer_id=begun.producer.producer_id, producer_epoch=begun.producer.epoch)
 
 
@@ -77,7 +77,7 @@ async def _add(
     if isinstance(found, ErrorCode):
         return found
     joined = await found.join(transactional_id, producer, participants, may_add=True)
-    return _told(call, request, joined.error)
+    return _client_error(call, request, joined.error)
 
 
 def _added(call: Call, errors: dict[tuple[str, int], ErrorCode]) -> Any:
@@ -119,7 +119,7 @@ async def end_txn(call: Call) -> Any:
     renews = call.version >= RENEWS_SINCE
     ended = await found.end(request.transactional_id, producer, commits=request.committed, renews=renews)
     if ended.producer is None:
-        return codec.new(error_code=_told(call, "EndTxn", ended.error), **NO_PRODUCER)
+        return codec.new(error_code=_client_error(call, "EndTxn", ended.error), **NO_PRODUCER)
     if call.settings.journal is not None:
         call.settings.journal.ended((request.producer_id, request.producer_epoch), committed=request.committed)
     return codec.new(producer_id=ended.producer.producer_id, producer_epoch=ended.producer.epoch)
