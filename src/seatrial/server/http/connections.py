@@ -59,7 +59,7 @@ class HttpLimits:
 
 
 class HttpConnection(asyncio.Protocol):
-    """One client connection."""
+    """The asyncio protocol for one HTTP connection. It enforces the limits and passes the data on to uvicorn."""
 
     def __init__(self, connections: HttpConnections, inner: Any) -> None:
         self._connections = connections

@@ -21,7 +21,7 @@ from seatrial.server.state.partition_log import BATCH_BYTES_MAX
 
 
 class ConfigType(IntEnum):
-    """`config_type` of a DescribeConfigs response."""
+    """A config's data type, as reported in the `config_type` field of DescribeConfigs."""
 
     BOOLEAN = 1
     STRING = 2
@@ -32,7 +32,7 @@ class ConfigType(IntEnum):
 
 
 class ConfigSource(IntEnum):
-    """`config_source` of a DescribeConfigs response, in order of precedence."""
+    """The origin of a config's value (`config_source` in DescribeConfigs), in order of precedence."""
 
     DYNAMIC_TOPIC_CONFIG = 1
     DYNAMIC_BROKER_CONFIG = 2

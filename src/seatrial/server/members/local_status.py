@@ -3,8 +3,8 @@
 Member addresses are persisted in a metadata snapshot, so that a restarted node can find members that are not on its
 command line.
 
-Invariant: a removed node stops participating as soon as it learns of its removal. A node that lost its data directory
-never rejoins under the same id.
+Invariant: a removed node stops serving and voting as soon as it learns of its removal. A node that lost its data
+directory never rejoins under the same id.
 """
 
 from __future__ import annotations

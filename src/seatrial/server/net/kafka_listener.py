@@ -73,7 +73,7 @@ class Slot:
 
 
 class KafkaConnection(asyncio.BufferedProtocol):
-    """One client connection."""
+    """The asyncio protocol for one Kafka connection, which parses request frames and sends the responses in order."""
 
     def __init__(self, listener: KafkaListener) -> None:
         self._listener = listener

@@ -259,7 +259,7 @@ class AppendEntriesResponse:
 
 
 class Heartbeat:
-    """A message that resets a follower's election timer and carries a read round.
+    """A message that resets a follower's election timer. Its round number lets the leader confirm reads.
 
     `leader_commit` is at most the receiver's match index. Round 0 only delivers the commit index and gets no response.
     """

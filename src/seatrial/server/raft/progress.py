@@ -178,7 +178,10 @@ class Progress:
         return True
 
     def refused(self, prev_log_index: int, agreed_at_most: int) -> bool:
-        """Handle a rejected append by probing at `agreed_at_most` next. Return False if the rejection is stale."""
+        """Handle a rejected append, and return False if the rejection is stale.
+
+        The next probe starts from `agreed_at_most`, the last index at which the logs may match.
+        """
         if self.state == SNAPSHOT or prev_log_index <= self.match_index or prev_log_index >= self.next_index:
             return False
         if self.state == PROBE and prev_log_index != self.next_index - 1:

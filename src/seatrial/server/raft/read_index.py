@@ -136,7 +136,7 @@ class Lease:
             self._until_us = self._sent.popleft()[1] + self._duration_us
 
     def give_up(self) -> None:
-        """Disable the lease for the rest of the leadership, because a TimeoutNow in flight can void it at any time."""
+        """Disable the lease for the rest of this term, because a TimeoutNow in flight can elect another leader."""
         self._broken = True
 
     def holds(self, now_us: int) -> bool:

@@ -46,7 +46,6 @@ class ElectionLimiter:
         return len(self._under_way) < self.limit
 
     def record_role(self, group: GroupId, role: int) -> None:
-        """Record the group's current role."""
         if role in (Role.PRE_CANDIDATE, Role.CANDIDATE):
             if group not in self._under_way:
                 self._under_way[group] = self._begun

@@ -49,7 +49,7 @@ class Freshness:
         self._retry: asyncio.TimerHandle | None = None
 
     def want(self, since_us: int, until_us: int) -> None:
-        """Try, until `until_us`, to confirm that the replica reflects everything committed by `since_us`.
+        """Ask the leader to confirm that this replica has everything committed by `since_us`. Retry until `until_us`.
 
         `since_us` must not be in the future. Waiters on `Replica.changed` are woken on confirmation.
         """

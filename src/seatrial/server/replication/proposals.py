@@ -1,8 +1,8 @@
 """Track one group's local proposals until their outcome is known.
 
 Invariant: a proposal succeeds only when its own entry (index and term), or the command with its request id, is applied
-locally. It has definitely failed only when an entry of a later term is applied at or before its index. Every other
-outcome is unknown.
+locally. A proposal has definitely failed only when an entry of a later term is applied at or before its index. Every
+other outcome is unknown.
 
 A forwarded command that its sender never retries is accepted only once, even if the message is duplicated. Otherwise a
 repeated write could undo a later one.

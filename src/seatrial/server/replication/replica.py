@@ -45,14 +45,14 @@ class Machine(Protocol):
 
 
 class Host(Protocol):
-    """The services that a replica needs from its process."""
+    """The services that a replica needs from its node. `MultiRaft` implements this protocol."""
 
     loop: asyncio.AbstractEventLoop
 
     def now_us(self) -> int: ...
 
     def mark_dirty(self, replica: Replica) -> None:
-        """Have `process` called later in this loop turn."""
+        """Schedule a call to the replica's `process` later in this loop iteration."""
 
     def send(self, group: GroupId, messages: Sequence[Message]) -> None: ...
 

@@ -41,7 +41,7 @@ _ESCAPED: Final = frozenset(',+"\\<>;')
 
 
 class ClientSecurity:
-    """One node's client security settings."""
+    """The TLS, SASL and ACL checks that one node applies to its clients."""
 
     def __init__(
         self, config: ServerConfig, files: Files, logger: Logger, metadata: Callable[[], MetadataMachine]

@@ -13,7 +13,7 @@ from seatrial.server.raft.messages import Entry, SnapshotData
 
 
 class StateMachine(Protocol):
-    """One group's state."""
+    """The state that a Raft group replicates by applying its committed entries."""
 
     def apply(self, entry: Entry) -> Any:
         """Apply one committed entry and return the result for its proposer.

@@ -84,5 +84,5 @@ class Fingerprinted:
 
     @property
     def digest(self) -> str:
-        """Fingerprint of all applied entries, as 16 hexadecimal digits."""
+        """The digest of all applied entries, as 16 hexadecimal digits."""
         return self._digest.hex()

@@ -45,7 +45,7 @@ class Place(NamedTuple):
     offset: int  # bytes
 
 
-NOWHERE: Final = Place(0, 0)  # before every place
+NOWHERE: Final = Place(0, 0)  # a position that precedes all others
 
 
 @dataclass(slots=True, kw_only=True)  # not frozen, which would make creating one for each save 50 % slower

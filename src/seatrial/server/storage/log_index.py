@@ -81,7 +81,6 @@ class LogIndex:
         return self._places[0] >> _OFFSET_BITS if self._terms and self._places else None
 
     def drop_before(self, first: int) -> None:
-        """Forget entries before `first`."""
         count = first - self.first
         if count > 0:
             assert count <= len(self._terms), f"entry {first} is beyond the end of the log, {self.last}"

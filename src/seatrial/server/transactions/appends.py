@@ -68,7 +68,7 @@ class TransactionalAppends:
         self._tasks: set[asyncio.Task[None]] = set()
 
     def append(self, batch: TransactionalBatch, *, may_wait: bool) -> Append:
-        """See `PartitionBackend.append`."""
+        """Append a transactional batch. The result and the errors are those of `PartitionBackend.append`."""
         hosted = self._hosted
         if not hosted.is_leader:
             raise backend.NotLeader(hosted.leader_id)

@@ -28,7 +28,7 @@ class Received:
 
 
 class Peer:
-    """One peer's two links."""
+    """The outgoing links to one peer, one for messages and one for snapshot chunks."""
 
     __slots__ = ("address", "messages", "snapshots")
 

@@ -27,7 +27,7 @@ _HELLO: Final = struct.Struct("<8sHBxQQQ")  # magic, version, purpose, sender, t
 
 
 class Purpose(IntEnum):
-    """The purpose of a connection."""
+    """The kind of traffic that a connection carries."""
 
     MESSAGES = 1
     SNAPSHOTS = 2  # separate, so that snapshot chunks never delay heartbeats

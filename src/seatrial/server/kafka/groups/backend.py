@@ -151,7 +151,7 @@ class GroupCoordinator(Protocol):
 
 
 class GroupBackend(Protocol):
-    """The lookup of group coordinators."""
+    """The interface through which request handlers find a group's coordinator."""
 
     @property
     def are_created(self) -> bool:

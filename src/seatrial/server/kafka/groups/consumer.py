@@ -239,7 +239,10 @@ class ConsumerGroup:
         return BeatResult(error=ErrorCode.FENCED_MEMBER_EPOCH, text=text)
 
     def _taken_in(self, known: ConsumerRecord | None, member: ConsumerRecord) -> ConsumerRecord:
-        """Reset a joining member to no partitions. A returning static member inherits its old target."""
+        """Return the record of a joining member, which owns no partitions.
+
+        A returning static member inherits the target assignment that it had before.
+        """
         member_id = member.member_id
         if known is not None and known.member_id != member_id:
             reached("a static member came back under another id and took its own place")

@@ -11,7 +11,7 @@ from seatrial.server.kafka.groups.messages import Identity
 from seatrial.server.state.cluster_model import Topic
 from seatrial.server.state.consumer_groups import OwnedPartition
 
-JOINING: Final = 0  # special values of a member's epoch
+JOINING: Final = 0  # special values of a heartbeat's member epoch
 LEAVING: Final = -1
 AWAY: Final = -2  # a static member that will return
 

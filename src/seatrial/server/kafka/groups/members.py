@@ -204,7 +204,7 @@ class Members:
     # ---- sessions --------------------------------------------------------------------------------------------------
 
     def keep_alive(self, member: Member, now_ms: int, *, for_ms: int | None = None) -> None:
-        """Extend the member's session by its session timeout, or by `for_ms`, from now."""
+        """Reset the member's session deadline to now plus its session timeout, or plus `for_ms` if that is given."""
         member.deadline_ms = now_ms + (member.session_timeout_ms if for_ms is None else for_ms)
         if not member.armed_ms or member.deadline_ms < member.armed_ms:
             self._arm(member)

@@ -56,7 +56,7 @@ async def when_loaded(find: Callable[[], T | ErrorCode]) -> T | ErrorCode:
 
 
 def join_group(call: Call) -> Any:
-    """Handle JoinGroup 0 to 9. The response is sent when the group has a new generation."""
+    """Handle JoinGroup versions 0 to 9. The response is sent when the group has a new generation."""
     request = call.request
     found = coordinator_of(call, request.group_id)
     if isinstance(found, ErrorCode):
@@ -106,7 +106,7 @@ def _joined(call: Call, result: JoinResult) -> Any:
 
 
 def sync_group(call: Call) -> Any:
-    """Handle SyncGroup 0 to 5. The response is sent when the group leader has sent the assignment."""
+    """Handle SyncGroup versions 0 to 5. The response is sent when the group leader has sent the assignment."""
     request = call.request
     found = coordinator_of(call, request.group_id)
     if found == ErrorCode.COORDINATOR_LOAD_IN_PROGRESS:
@@ -144,7 +144,7 @@ def _synced(result: SyncResult) -> Any:
 
 
 def heartbeat(call: Call) -> Any:
-    """Handle Heartbeat 0 to 4."""
+    """Handle Heartbeat versions 0 to 4."""
     request = call.request
     found = coordinator_of(call, request.group_id)
     if not isinstance(found, ErrorCode):
@@ -158,7 +158,7 @@ def heartbeat(call: Call) -> Any:
 
 
 def leave_group(call: Call) -> Any | Coroutine[Any, Any, Any]:
-    """Handle LeaveGroup 0 to 5. From version 3, a request can list several members."""
+    """Handle LeaveGroup versions 0 to 5. From version 3, a request can list several members."""
     request = call.request
     if call.version >= MANY_LEAVE_SINCE:
         identities = [Identity(member.member_id, member.group_instance_id) for member in request.members]

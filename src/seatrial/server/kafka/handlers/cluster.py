@@ -26,7 +26,9 @@ NO_BROKER_WAIT_S: Final = 1.0
 
 
 def metadata(call: Call) -> Any:
-    """Handle Metadata 0 to 13. Return a coroutine if a topic must be auto-created or currently has no leader.
+    """Handle Metadata versions 0 to 13.
+
+    Return a coroutine if a topic must be auto-created or currently has no leader.
 
     Raises CloseConnection if this node has not joined a cluster or no broker has registered its address. Given an empty
     broker list, aiokafka would keep using this broker and never try another.
@@ -160,7 +162,10 @@ CONTROLLERS: Final = 2
 
 
 def describe_cluster(call: Call) -> Any:
-    """Handle DescribeCluster 0 to 2. Version 2 can also list the brokers that are down, as fenced (KIP-1073)."""
+    """Handle DescribeCluster versions 0 to 2.
+
+    Version 2 can also list the brokers that are down, as fenced (KIP-1073).
+    """
     codec = message("DescribeClusterResponse")
     backend, request = call.backend, call.request
     if request.endpoint_type != BROKERS:
@@ -191,7 +196,7 @@ def describe_cluster(call: Call) -> Any:
 
 
 async def init_producer_id(call: Call) -> Any:
-    """Handle InitProducerId 0 to 5.
+    """Handle InitProducerId versions 0 to 5.
 
     An idempotent producer gets a new ID with epoch 0. A transactional producer is passed to its coordinator.
     """

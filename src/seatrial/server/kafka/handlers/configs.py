@@ -65,7 +65,7 @@ ConfigCommand: TypeAlias = SetTopicConfigs | SetBrokerConfigs
 
 
 async def describe_configs(call: Call) -> Any:
-    """Handle DescribeConfigs 1 to 4 for topics, this broker and consumer groups."""
+    """Handle DescribeConfigs versions 1 to 4 for topics, this broker and consumer groups."""
     results = []
     for number, resource in enumerate(call.request.resources, 1):
         results.append(_describe_one(call, resource))
@@ -149,13 +149,13 @@ def _refuse_other_types(resource_type: int) -> None:
 
 
 async def alter_configs(call: Call) -> Any:
-    """Handle AlterConfigs 0 to 2. Configs that the request omits revert to their defaults."""
+    """Handle AlterConfigs versions 0 to 2. Configs that the request omits revert to their defaults."""
     named = [[Change(c.name, Operation.SET, c.value) for c in resource.configs] for resource in call.request.resources]
     return await _alter(call, "AlterConfigsResponse", named, replaces=True)
 
 
 async def incremental_alter_configs(call: Call) -> Any:
-    """Handle IncrementalAlterConfigs 0 and 1 (KIP-339)."""
+    """Handle IncrementalAlterConfigs versions 0 and 1 (KIP-339)."""
     named = [
         [Change(c.name, c.config_operation, c.value) for c in resource.configs] for resource in call.request.resources
     ]

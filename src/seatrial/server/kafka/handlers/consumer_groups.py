@@ -32,7 +32,7 @@ CONSUMER_MEMBER: Final = 1
 
 
 def consumer_group_heartbeat(call: Call) -> Any:
-    """Handle ConsumerGroupHeartbeat 0 and 1. The response is sent when its changes are replicated."""
+    """Handle ConsumerGroupHeartbeat versions 0 and 1. The response is sent when its changes are replicated."""
     request = call.request
     refused = _refuse(call)
     if refused is not None:
@@ -135,7 +135,7 @@ def _beaten(result: BeatResult) -> Any:
 
 
 async def consumer_group_describe(call: Call) -> Any:
-    """Handle ConsumerGroupDescribe 0 and 1. Tools use DescribeGroups for classic groups."""
+    """Handle ConsumerGroupDescribe versions 0 and 1. Tools use DescribeGroups for classic groups."""
     names = call.request.group_ids
     views = await asyncio.gather(*(read_group(call, group_id) for group_id in names))
     described = [_described(call, group_id, view) for group_id, view in zip(names, views, strict=True)]

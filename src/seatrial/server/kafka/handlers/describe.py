@@ -24,7 +24,7 @@ PARTITIONS_MAX: Final = 2_000  # per response, like Kafka's max.request.partitio
 
 
 def describe_topic_partitions(call: Call) -> Any:
-    """Handle DescribeTopicPartitions 0 (KIP-966): list topics in name order from the cursor up to the limit."""
+    """Handle DescribeTopicPartitions version 0 (KIP-966): list topics in name order from the cursor up to the limit."""
     codec = message("DescribeTopicPartitionsResponse")
     request, topics = call.request, call.backend.metadata.topics
     names = {topic.name for topic in request.topics} or {name for name in topics if name not in INTERNAL_TOPICS}
@@ -67,7 +67,7 @@ def _unknown(name: str) -> Any:
 
 
 def describe_log_dirs(call: Call) -> Any:
-    """Handle DescribeLogDirs 1 to 5: report the size of each local partition's records."""
+    """Handle DescribeLogDirs versions 1 to 5: report the size of each local partition's records."""
     codec = message("DescribeLogDirsResponse")
     partition_result = codec.structure("DescribeLogDirsPartition")
     topic_result = codec.structure("DescribeLogDirsTopic")
@@ -86,7 +86,7 @@ def describe_log_dirs(call: Call) -> Any:
 
 
 async def describe_quorum(call: Call) -> Any:
-    """Handle DescribeQuorum 0 to 2: report the leader, the voters and the learners of the metadata group."""
+    """Handle DescribeQuorum versions 0 to 2: report the leader, the voters and the learners of the metadata group."""
     codec = message("DescribeQuorumResponse")
     requested = [(topic.topic_name, [one.partition_index for one in topic.partitions]) for topic in call.request.topics]
     is_known = requested == [(METADATA_TOPIC, [0])]

@@ -28,7 +28,7 @@ LOOK_S: Final = 0.01
 
 
 def find_coordinator(call: Call) -> Any:
-    """Handle FindCoordinator 0 to 6: return the node that leads the shard of a group or transactional ID."""
+    """Handle FindCoordinator versions 0 to 6: return the node that leads the shard of a group or transactional ID."""
     coordinators = _asked_for(call)
     if coordinators is None:
         return _found(call)

@@ -20,7 +20,7 @@ NOT_FOUND_SINCE: Final = 6  # DescribeGroups versions before this one report an 
 
 
 async def describe_groups(call: Call) -> Any:
-    """Handle DescribeGroups 0 to 6."""
+    """Handle DescribeGroups versions 0 to 6."""
     views = await asyncio.gather(*(read_group(call, group_id) for group_id in call.request.groups))
     described = [_described(call, group_id, view) for group_id, view in zip(call.request.groups, views, strict=True)]
     return message("DescribeGroupsResponse").new(groups=described)
@@ -68,7 +68,7 @@ def _described(call: Call, group_id: str, view: GroupView | ErrorCode) -> Any:
 
 
 def list_groups(call: Call) -> Any:
-    """Handle ListGroups 0 to 5: list this node's groups, optionally by state and type (KIP-518, KIP-848)."""
+    """Handle ListGroups versions 0 to 5: list this node's groups, optionally by state and type (KIP-518, KIP-848)."""
     codec = message("ListGroupsResponse")
     listed = codec.structure("ListedGroup")
     states = {state.lower() for state in call.request.states_filter or ()}
@@ -87,7 +87,7 @@ def list_groups(call: Call) -> Any:
 
 
 async def delete_groups(call: Call) -> Any:
-    """Handle DeleteGroups 0 to 2: delete empty groups and their offsets."""
+    """Handle DeleteGroups versions 0 to 2: delete empty groups and their offsets."""
     codec = message("DeleteGroupsResponse")
     result = codec.structure("DeletableGroupResult")
     names = call.request.groups_names

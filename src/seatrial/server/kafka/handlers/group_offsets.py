@@ -37,7 +37,7 @@ _LENGTH: Final = struct.Struct(">h")
 
 
 def offset_commit(call: Call) -> Any | Coroutine[Any, Any, Any]:
-    """Handle OffsetCommit 2 to 10. The response is sent when the offsets are replicated."""
+    """Handle OffsetCommit versions 2 to 10. The response is sent when the offsets are replicated."""
     request = call.request
     if call.version >= TOPIC_IDS_SINCE:
         _name_topics(call, request.topics)
@@ -64,7 +64,7 @@ def offset_commit(call: Call) -> Any | Coroutine[Any, Any, Any]:
 
 
 async def txn_offset_commit(call: Call) -> Any:
-    """Handle TxnOffsetCommit 0 to 5. The offsets take effect when the producer's transaction commits."""
+    """Handle TxnOffsetCommit versions 0 to 5. The offsets take effect when the producer's transaction commits."""
     request = call.request
     found = await ready_coordinator_of(call, request.group_id)
     if isinstance(found, ErrorCode):
@@ -172,7 +172,7 @@ def _id_of(topic: Any) -> Mapping[str, bytes]:
 
 
 async def offset_fetch(call: Call) -> Any:
-    """Handle OffsetFetch 1 to 10: return the last committed offsets by a linearizable read, or -1 if none."""
+    """Handle OffsetFetch versions 1 to 10: return the last committed offsets by a linearizable read, or -1 if none."""
     request = call.request
     if call.version < MANY_GROUPS_SINCE:
         return _fetched_one(call, await _read_offsets(call, request.group_id, request.topics))
@@ -297,7 +297,7 @@ def _fetched_one(call: Call, offsets: Offsets | ErrorCode) -> Any:
 
 
 async def offset_delete(call: Call) -> Any:
-    """Handle OffsetDelete 0 (KIP-496). Offsets of topics that a member subscribes to cannot be deleted."""
+    """Handle OffsetDelete version 0 (KIP-496). Offsets of topics that a member subscribes to cannot be deleted."""
     codec = message("OffsetDeleteResponse")
     request = call.request
     wanted = [(topic.name, p.partition_index) for topic in request.topics for p in topic.partitions]

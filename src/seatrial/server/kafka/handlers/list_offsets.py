@@ -27,7 +27,7 @@ _SINCE: Final = {MAX_TIMESTAMP: 7, EARLIEST_LOCAL: 8, LATEST_TIERED: 9, EARLIEST
 
 
 def list_offsets(call: Call) -> Any:
-    """Handle ListOffsets 1 to 11."""
+    """Handle ListOffsets versions 1 to 11."""
     codec = message("ListOffsetsResponse")
     topic_result = codec.structure("ListOffsetsTopicResponse")
     return codec.new(
@@ -87,7 +87,7 @@ def _asked_replica(call: Call, topic: str, index: int, epoch: int) -> PartitionB
 
 
 def offset_for_leader_epoch(call: Call) -> Any:
-    """Handle OffsetForLeaderEpoch 2 to 4, which clients use to detect log truncation (KIP-101, KIP-320)."""
+    """Handle OffsetForLeaderEpoch versions 2 to 4, which clients use to detect log truncation (KIP-101, KIP-320)."""
     codec = message("OffsetForLeaderEpochResponse")
     topic_result = codec.structure("OffsetForLeaderTopicResult")
     return codec.new(

@@ -33,7 +33,7 @@ LOOK_S: Final = 0.01
 
 
 async def create_partitions(call: Call) -> Any:
-    """Handle CreatePartitions 0 to 3."""
+    """Handle CreatePartitions versions 0 to 3."""
     named = Counter(topic.name for topic in call.request.topics)
     once = {topic.name: topic for topic in call.request.topics}.values()
     results = [_enlarge(call, topic, is_repeated=named[topic.name] > 1) for topic in once]
@@ -88,7 +88,7 @@ def _plan(call: Call, topic: Topic, wanted: Any) -> AddPartitions:
 
 
 async def delete_records(call: Call) -> Any:
-    """Handle DeleteRecords 0 to 2: delete the records before an offset, which becomes the log start offset."""
+    """Handle DeleteRecords versions 0 to 2: delete the records before an offset, which becomes the log start offset."""
     codec = message("DeleteRecordsResponse")
     topic_result = codec.structure("DeleteRecordsTopicResult")
 
@@ -146,7 +146,7 @@ def _trim_error(error: BackendError) -> ErrorCode:
 
 
 async def elect_leaders(call: Call) -> Any:
-    """Handle ElectLeaders 0 to 2: transfer leadership to the preferred replicas.
+    """Handle ElectLeaders versions 0 to 2: transfer leadership to the preferred replicas.
 
     If the request is for all partitions, the response omits those whose preferred replica already leads.
     """

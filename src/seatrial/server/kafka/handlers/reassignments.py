@@ -20,7 +20,7 @@ from seatrial.server.state.metadata import AssignReplicas, Partition
 
 
 async def alter_partition_reassignments(call: Call) -> Any:
-    """Handle AlterPartitionReassignments 0 and 1 (KIP-455)."""
+    """Handle AlterPartitionReassignments versions 0 and 1 (KIP-455)."""
     codec = message("AlterPartitionReassignmentsResponse")
     topic_result = codec.structure("ReassignableTopicResponse")
 
@@ -74,7 +74,7 @@ def _plan(call: Call, name: str, index: int, replicas: list[int] | None) -> Assi
 
 
 def list_partition_reassignments(call: Call) -> Any:
-    """Handle ListPartitionReassignments 0: list the reassignments in progress for all or the given topics."""
+    """Handle ListPartitionReassignments version 0: list the reassignments in progress for all or the given topics."""
     codec = message("ListPartitionReassignmentsResponse")
     topics = call.backend.metadata.topics
     if call.request.topics is None:

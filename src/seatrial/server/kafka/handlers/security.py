@@ -48,7 +48,7 @@ async def _carried_out(call: Call, command: Command) -> MetadataResult:
 
 
 async def create_acls(call: Call) -> Any:
-    """Handle CreateAcls 1 to 3. Valid ACLs are created even if others in the request are invalid."""
+    """Handle CreateAcls versions 1 to 3. Valid ACLs are created even if others in the request are invalid."""
     creations, codec = call.request.creations, message("CreateAclsResponse")
     result = codec.structure("AclCreationResult")
     if not call.settings.has_acls:
@@ -123,7 +123,7 @@ def _refusal_of_filter(asked: Any) -> str | None:
 
 
 def describe_acls(call: Call) -> Any:
-    """Handle DescribeAcls 1 to 3."""
+    """Handle DescribeAcls versions 1 to 3."""
     codec = message("DescribeAclsResponse")
     if not call.settings.has_acls:
         return codec.new(error_code=ErrorCode.SECURITY_DISABLED, error_message=_NO_ACLS)
@@ -156,7 +156,7 @@ def describe_acls(call: Call) -> Any:
 
 
 async def delete_acls(call: Call) -> Any:
-    """Handle DeleteAcls 1 to 3. The filters are matched when the command is applied."""
+    """Handle DeleteAcls versions 1 to 3. The filters are matched when the command is applied."""
     filters, codec = call.request.filters, message("DeleteAclsResponse")
     result, matching = codec.structure("DeleteAclsFilterResult"), codec.structure("DeleteAclsMatchingAcl")
     if not call.settings.has_acls:
@@ -198,7 +198,7 @@ async def delete_acls(call: Call) -> Any:
 
 
 async def alter_user_scram_credentials(call: Call) -> Any:
-    """Handle AlterUserScramCredentials 0. Each user's changes are applied atomically."""
+    """Handle AlterUserScramCredentials version 0. Each user's changes are applied atomically."""
     request, codec = call.request, message("AlterUserScramCredentialsResponse")
     result = codec.structure("AlterUserScramCredentialsResult")
     changes = [*request.deletions, *request.upsertions]
@@ -241,7 +241,10 @@ def _refuse_credentials(user: str, mechanisms: Sequence[int], upsertions: Sequen
 
 
 def describe_user_scram_credentials(call: Call) -> Any:
-    """Handle DescribeUserScramCredentials 0: report mechanisms and iterations for the given users, or for all."""
+    """Handle DescribeUserScramCredentials version 0.
+
+    Report mechanisms and iterations for the given users, or for all.
+    """
     codec = message("DescribeUserScramCredentialsResponse")
     result, info = codec.structure("DescribeUserScramCredentialsResult"), codec.structure("CredentialInfo")
     credentials = sorted(call.backend.metadata.security.credentials.values())

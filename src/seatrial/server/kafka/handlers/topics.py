@@ -189,7 +189,7 @@ async def until_led(backend: Backend, name: str, deadline: float) -> None:
 
 
 async def create_topics(call: Call) -> Any:
-    """Handle CreateTopics 2 to 7. Up to CREATED_AT_ONCE topics are created concurrently."""
+    """Handle CreateTopics versions 2 to 7. Up to CREATED_AT_ONCE topics are created concurrently."""
     request, limit = call.request, call.settings.max_partitions
     named = Counter(topic.name for topic in request.topics)
     sizes = [max(topic.num_partitions, len(topic.assignments), 1) for topic in request.topics]
@@ -262,7 +262,7 @@ async def _create_one(call: Call, topic: Any, refused: Refused | None, seconds: 
 
 
 async def delete_topics(call: Call) -> Any:
-    """Handle DeleteTopics 1 to 6. From version 6, topics can also be identified by ID."""
+    """Handle DeleteTopics versions 1 to 6. From version 6, topics can also be identified by ID."""
     request = call.request
     if call.version >= 6:
         wanted = [(topic.name, topic.topic_id) for topic in request.topics]

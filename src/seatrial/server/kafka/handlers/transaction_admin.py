@@ -25,7 +25,7 @@ STATES: Final = {
 
 
 async def describe_transactions(call: Call) -> Any:
-    """Handle DescribeTransactions 0."""
+    """Handle DescribeTransactions version 0."""
     found = [await _describe(call, transactional_id) for transactional_id in call.request.transactional_ids]
     return message("DescribeTransactionsResponse").new(transaction_states=found)
 
@@ -59,7 +59,7 @@ async def _describe(call: Call, transactional_id: str) -> Any:
 
 
 async def list_transactions(call: Call) -> Any:
-    """Handle ListTransactions 0 to 2: list this node's transactions. Version 2 can filter by an ID pattern."""
+    """Handle ListTransactions versions 0 to 2: list this node's transactions. Version 2 can filter by an ID pattern."""
     codec, request = message("ListTransactionsResponse"), call.request
     try:
         is_named = TopicPattern(request.transactional_id_pattern or ".*").matches
@@ -97,7 +97,7 @@ def _is_wanted(call: Call, transaction: Transaction) -> bool:
 
 
 def describe_producers(call: Call) -> Any:
-    """Serve DescribeProducers 0. As on Kafka, any replica reports the producers that it knows."""
+    """Handle DescribeProducers version 0. As on Kafka, any replica reports the producers that it knows."""
     codec = message("DescribeProducersResponse")
     topic_result = codec.structure("TopicResponse")
     return codec.new(

@@ -32,7 +32,7 @@ async def _coordinator_of(call: Call, transactional_id: str) -> TransactionCoord
 
 
 async def init_transactional_producer(call: Call) -> Any:
-    """Handle InitProducerId 0 to 5 with a transactional ID."""
+    """Handle InitProducerId versions 0 to 5 with a transactional ID."""
     codec, request = message("InitProducerIdResponse"), call.request
     timeout_ms, transactional_id = request.transaction_timeout_ms, request.transactional_id
     own = Pair(request.producer_id, request.producer_epoch)
@@ -50,7 +50,7 @@ async def init_transactional_producer(call: Call) -> Any:
 
 
 async def add_partitions_to_txn(call: Call) -> Any:
-    """Handle AddPartitionsToTxn 0 to 3. Either all partitions are added or none."""
+    """Handle AddPartitionsToTxn versions 0 to 3. Either all partitions are added or none."""
     request = call.request
     topics = call.backend.metadata.topics
     wanted: dict[tuple[str, int], Participant | None] = {}
@@ -99,7 +99,7 @@ def _added(call: Call, errors: dict[tuple[str, int], ErrorCode]) -> Any:
 
 
 async def add_offsets_to_txn(call: Call) -> Any:
-    """Handle AddOffsetsToTxn 0 to 4: add a group's offsets to the transaction."""
+    """Handle AddOffsetsToTxn versions 0 to 4: add a group's offsets to the transaction."""
     request = call.request
     producer = Pair(request.producer_id, request.producer_epoch)
     participants = [Participant(b"", group=request.group_id)]
@@ -108,7 +108,10 @@ async def add_offsets_to_txn(call: Call) -> Any:
 
 
 async def end_txn(call: Call) -> Any:
-    """Handle EndTxn 0 to 5. The response is sent when the decision is committed, before all participants know it."""
+    """Handle EndTxn versions 0 to 5.
+
+    The response is sent when the decision is committed, before all participants know it.
+    """
     codec, request = message("EndTxnResponse"), call.request
     if not request.transactional_id:
         return codec.new(error_code=ErrorCode.INVALID_REQUEST)

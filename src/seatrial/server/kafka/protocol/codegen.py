@@ -1,8 +1,8 @@
 """Generate Python source for the encoder and decoder of one version of one message.
 
-Everything that the version determines is resolved at generation time. The result is straight-line code in which
-adjacent fixed-width fields share one `struct` call, which was measured at 2 to 7 times faster than interpreting the
-definition. Each structure X gets `encode_X(m, out)` and `decode_X(d, p) -> (value, position)`.
+All differences between versions are resolved at generation time. The result is straight-line code in which adjacent
+fixed-width fields share one `struct` call, which was measured at 2 to 7 times faster than interpreting the definition.
+Each structure X gets `encode_X(m, out)` and `decode_X(d, p) -> (value, position)`.
 """
 
 from __future__ import annotations

@@ -107,7 +107,7 @@ def delay(
     side: Side = "send",
     group: GroupId | None = None,
 ) -> Filter:
-    """Delay matching messages by `delay_us`."""
+    """Return a filter that delays the matching messages by `delay_us`."""
     return on(DelayEach(delay_us), *types, from_=from_, to=to, side=side, group=group)
 
 
