@@ -212,7 +212,7 @@ _generators: Final = _AsyncGenerators()
 
 
 def run(world: World, until_us: int, *, until: asyncio.Future[Any] | None = None) -> bool:
-    """Run the world until a given time or until a future is done.
+    """Run the simulation until a given time or until a future is done.
 
     Args:
         world: The world to run.

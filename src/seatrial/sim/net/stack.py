@@ -237,7 +237,7 @@ class Stack:
 
 
 class Dialling:
-    """One connection attempt."""
+    """A TCP connection attempt, which retransmits its SYN until it is accepted, refused or times out."""
 
     def __init__(self, stack: Stack, loop: SimLoop, target: SimHost | None, address: Address, own: Address) -> None:
         self._host, self._target, self._address, self._own = stack.host, target, address, own

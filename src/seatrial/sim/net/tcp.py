@@ -28,7 +28,7 @@ PIECES_MAX: Final = 2_000  # per segment; the remainder arrives whole
 
 
 class Control:
-    """A segment without data."""
+    """A TCP segment without data, such as FIN or RST."""
 
     __slots__ = ("name",)
 

@@ -63,7 +63,7 @@ class SimSocket:
 
 
 class SimTransport(asyncio.Transport):
-    """One end of a connection."""
+    """The asyncio transport for one end of a simulated TCP connection."""
 
     def __init__(
         self, loop: SimLoop, protocol: asyncio.BaseProtocol, *, outgoing: Direction, incoming: Direction
@@ -327,7 +327,7 @@ class SimTransport(asyncio.Transport):
 
 
 class SimServer(asyncio.AbstractServer):
-    """A listening port."""
+    """The asyncio server for a listening port on a simulated host."""
 
     def __init__(self, stack: Stack, factory: Callable[[], Any], port: int, *, only_local: bool, loop: SimLoop) -> None:
         self._stack, self._loop, self._factory = stack, loop, factory
