@@ -299,7 +299,7 @@ class RecordDisk:
             done()
 
     def resume(self) -> None:
-        """End a stall."""
+        """End an injected stall, so that syncs complete again."""
         self.stalled = False
         batch, self._stalled_batch = self._stalled_batch, None
         if batch is not None:
@@ -359,7 +359,6 @@ class RecordDisk:
         return written
 
     def wipe(self) -> None:
-        """Erase all data."""
         assert self._batch is None, "a disk can be wiped only while its node is down"
         self.durable = Records()
         self._seen = Records()

@@ -41,7 +41,6 @@ class Digest:
             self._flush()
 
     def text(self, text: str) -> None:
-        """Add text to the digest."""
         self._flush()
         self._hash.update(text.encode())
 

@@ -50,8 +50,6 @@ CARRIERS: Final[Carriers] = {
 
 
 class ActiveFault:
-    """A fault that has been started."""
-
     __slots__ = ("carried", "fault", "over")
 
     def __init__(self, fault: FaultSpec, carried: FaultHandle) -> None:
@@ -61,7 +59,7 @@ class ActiveFault:
 
 
 class Nemesis:
-    """The faults of one run."""
+    """The injector that starts and ends a case's faults at their scheduled times."""
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster

@@ -50,7 +50,7 @@ class Console:
         self._show(shrink_line(progress), last=False)
 
     def print_line(self, text: str) -> None:
-        """Print a permanent line."""
+        """Print a line that the progress display does not overwrite."""
         self.close()
         self._rich.print(text, markup=False, soft_wrap=True)
 

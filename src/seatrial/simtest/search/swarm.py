@@ -286,7 +286,7 @@ def _with_compaction(rng: Rng, load: Load) -> Load:
 
 
 def _within_budget(case: Case) -> Case:
-    """Adjust the settings to fit the budget, for example by giving slow disks and links longer timeouts."""
+    """Adjust the settings to fit the fault budget, for example by giving slow disks and links longer timeouts."""
     raft, load = case.raft, case.load
     least = budget.ROUNDS_IN_A_TIMEOUT * budget.round_us(case)
     if raft.election_timeout_us < least:
