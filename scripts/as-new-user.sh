@@ -11,4 +11,5 @@ find /usr/bin/ /bin/ /usr/sbin/ -maxdepth 1 ! -type d |
   awk -F/ -v optional="$optional" '$NF !~ optional && $NF != "python3" && !seen[$NF]++' |
   xargs -d '\n' ln -s -t "$place/bin"
 # The interpreter is named by its real path, because a virtual environment keeps a link to it.
-env -u JAVA_HOME PATH="$place/bin" XDG_CACHE_HOME="$place/cache" PYTHON="${PYTHON:-$(readlink "$place/bin/python3")}" "$@"
+env -u JAVA_HOME -u PYTHONUNBUFFERED PATH="$place/bin" XDG_CACHE_HOME="$place/cache" \
+  PYTHON="${PYTHON:-$(readlink "$place/bin/python3")}" "$@"

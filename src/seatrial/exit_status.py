@@ -24,6 +24,7 @@ EXIT_STATUS: Final = {"INVALID": 1, "UNKNOWN": UNKNOWN, "VALID": 0}  # by verdic
 READER_GONE: Final = 141  # 128 + SIGPIPE, as in shells
 THREADS_S: Final = 5.0  # how long to wait for threads after the command has finished
 INTERRUPTED: Final = "interrupted; all started processes have been stopped"
+_reported: set[str] = set()  # the reasons that `print_error` has printed
 
 
 def run_command(run: Callable[[], int]) -> int:
@@ -45,11 +46,13 @@ def run_command(run: Callable[[], int]) -> int:
     for text in (sys.stdout, sys.stderr):
         with contextlib.suppress(OSError, KeyboardInterrupt):
             text.flush()
+    if (failure := streams[0].failure) and explain(failure) not in _reported:  # A library may have ignored the error.
+        print_error(explain(failure))
     for stream in streams:
         stream.is_over = True
     if any(stream.reader_gone for stream in streams):
         return READER_GONE
-    return UNKNOWN if streams[0].has_failed else status
+    return UNKNOWN if failure else status
 
 
 def leave_threads_behind(status: int) -> None:
@@ -75,6 +78,7 @@ def leave_threads_behind(status: int) -> None:
 
 def print_error(reason: str) -> int:
     """Print why there is no verdict and return the UNKNOWN exit status."""
+    _reported.add(reason)
     print(f"seatrial: {printable(reason)}", file=sys.stderr, flush=True)
     return UNKNOWN
 
@@ -128,7 +132,7 @@ class _Stream(io.FileIO):
         super().__init__(os.open(os.devnull, os.O_WRONLY) if like is None else like.fileno(), "w", closefd=False)
         self.reader_gone = False
         self.is_over = False  # further writes are discarded
-        self.has_failed = False  # the error is raised only once
+        self.failure: OSError | None = None  # the error is raised only once
         self._told_as = name
         encoding = "utf-8" if like is None else like.encoding
         # With PYTHONUNBUFFERED, Python sets `write_through` but not `line_buffering`.
@@ -138,7 +142,7 @@ class _Stream(io.FileIO):
 
     def write(self, data: Any, /) -> int:
         size = memoryview(data).nbytes
-        if self.is_over or self.reader_gone or self.has_failed:
+        if self.is_over or self.reader_gone or self.failure:
             return size
         try:
             return super().write(data)
@@ -147,7 +151,7 @@ class _Stream(io.FileIO):
             interrupt(signal.SIGINT, None)
         except OSError as error:
             if self.fileno() != 2:
-                self.has_failed = True
+                self.failure = error
                 error.filename = self._told_as
                 raise
         return size

@@ -55,7 +55,9 @@ def test_a_reader_who_has_seen_enough_ends_a_command_in_silence(arguments: list[
 @pytest.mark.slow
 @pytest.mark.skipif(not FULL.exists(), reason="there is no /dev/full here")
 @pytest.mark.parametrize("command", ["list", "check", "report", "sim"])
-def test_output_that_finds_no_room_is_unknown_and_says_so(command: str, tmp_path: Path) -> None:
+@pytest.mark.parametrize("unbuffered", ["", "1"])
+def test_output_to_a_full_disk_is_unknown_and_reported_once(command, unbuffered, tmp_path, monkeypatch):
+    monkeypatch.setenv("PYTHONUNBUFFERED", unbuffered)
     history = stored(tmp_path / "history.jsonl", events=4)
     arguments = {
         "list": ["faults"],
