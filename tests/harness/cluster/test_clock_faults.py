@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import os
 import shutil
 import subprocess
 import sys
@@ -155,3 +156,35 @@ def test_a_forked_child_is_restored_and_a_distorted_deadline_is_counted(action: 
             asyncio.run(run(node))
         finally:
             node.kill()
+
+
+DENIES_ACCESS = """
+import ctypes, sys
+print(flush=True)
+ctypes.CDLL(None).prctl(4, int(sys.stdin.readline()))  # PR_SET_DUMPABLE
+print(flush=True)
+sys.stdin.readline()
+"""
+SKEWS = """
+import asyncio, collections, subprocess, sys
+from seatrial.harness.local.linux import clock_patch
+
+async def run(node):
+    node.stdout.readline()
+    async with clock_patch.skewed(lambda: node.pid, collections.Counter(), offset_ms=1000, drift_ppm=0):
+        print(sys.argv[2], file=node.stdin, flush=True)
+        node.stdout.readline()
+
+with subprocess.Popen([sys.executable, "-c", sys.argv[1]], stdin=-1, stdout=-1, text=True) as node:
+    asyncio.run(run(node))
+"""
+
+
+@pytest.mark.parametrize("dumpable", [1, pytest.param(0, marks=pytest.mark.full)])
+def test_a_clock_that_cannot_be_restored_is_an_error(dumpable):
+    without_ptrace = ["setpriv", "--bounding-set=-sys_ptrace"] if os.geteuid() == 0 else []
+    if without_ptrace and not shutil.which("setpriv"):
+        pytest.skip("root needs setpriv to give up its access to other processes")
+    command = [*without_ptrace, sys.executable, "-c", SKEWS, DENIES_ACCESS, str(dumpable)]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=100)
+    assert (done.returncode == 0, "could not be restored" in done.stderr) == (bool(dumpable), not dumpable), done.stderr

@@ -234,14 +234,18 @@ class _Skew:
         self._distorted |= deadlines.distorted(waits - self._earlier_waits, self._offset_ns() / 1e9)
 
     def _restore(self) -> bool:
-        """Return whether any process was still patched. A forked child inherits the patch of its parent."""
+        """Return whether any process may still be patched. A forked child inherits the patch of its parent."""
         found = False
         for process in filter(self._controls, family(self._pid())):
-            with contextlib.suppress(OSError, StopIteration):  # It has exited, or it could not be patched either.
+            try:
                 if (clock := ClockPatch(process)).is_in_force():
                     found = True
                     clock.undo()
                     self._collect(clock)
+            except (FileNotFoundError, ProcessLookupError, StopIteration):  # The process has exited.
+                continue
+            except OSError:  # A process can deny access to its memory after it was patched, and then stays skewed.
+                found |= process in self._patched
         return found
 
     def end(self, counted: Counter[str]) -> None:
