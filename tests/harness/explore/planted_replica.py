@@ -8,10 +8,13 @@ import json
 import socket
 import sys
 import time
+from pathlib import Path
 
 from planted_store import Store
 
 directory, bug, address, *peers = sys.argv[1:]
+# With "abstains", a replica that was interrupted during a snapshot serves only after every peer has responded.
+abstains = bug == "abstains" and Path(directory, "snapshot.new").exists()
 store = Store(directory, bug)
 
 
@@ -49,6 +52,8 @@ def on_majority(*request):
     return results
 
 
+while abstains and len(list(on_peers("data"))) < len(peers):
+    time.sleep(0.05)
 newer = {key: new for data in on_peers("data") for key, new in data.items() if new[0] > handle("get", key)[0]}
 if newer:
     store.data.update(newer)

@@ -153,6 +153,7 @@ def test_a_replica_that_acknowledges_a_short_write_spreads_its_loss(explore, bug
         ("", "power", "lag, follower", "write log", 2, []),
         ("snapshot-in-place", "kill", "catch-up, lagging follower", "create snapshot", 1, ["does-not-start"]),
         ("", "kill", "catch-up, lagging follower", "create snapshot.new", 1, []),
+        ("abstains", "kill", "catch-up, lagging follower", "create snapshot.new", 1, []),
     ],
 )
 def test_a_crash_of_one_role_is_checked_in_a_live_cluster(bug, mode, phase, label, nth, symptoms):
@@ -161,6 +162,7 @@ def test_a_crash_of_one_role_is_checked_in_a_live_cluster(bug, mode, phase, labe
     target = Target(system=QUORUM, options=(("bug", bug),), nodes=3, operations=9)
     outcome = cancellation.run(replay(target, Experiment(trail=(Fault(mode, Point(phase, label, nth)),))))
     assert (outcome.reached, outcome.error, [one.kind for one in outcome.symptoms]) == (True, "", symptoms)
+    assert outcome.abstained == (bug == "abstains")
 
 
 def test_an_exhausted_budget_reports_the_remaining_experiments(explore):

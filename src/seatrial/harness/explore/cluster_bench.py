@@ -13,7 +13,6 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Coroutine, Iterable, Sequence
-from contextlib import suppress
 from typing import Any, Final
 
 import msgspec
@@ -100,7 +99,14 @@ class ClusterBench(Bench):
             trial.require_success()
         if victim is None or state is None:
             return Outcome(reached=False)
-        return Outcome(symptoms=trial.symptoms, state=state, node=victim, logs=trial.logs, recovery_s=recovery_s)
+        return Outcome(
+            symptoms=trial.symptoms,
+            state=state,
+            node=victim,
+            abstained=trial.abstained,
+            logs=trial.logs,
+            recovery_s=recovery_s,
+        )
 
 
 class _Trial:
@@ -109,6 +115,7 @@ class _Trial:
     def __init__(self, bench: ClusterBench, fault: Fault | None) -> None:
         self.target = bench.target
         self.symptoms: list[Symptom] = []
+        self.abstained = False
         self.records: dict[int, Incarnation] = {}
         self.logs: list[tuple[str, str]] = []  # The log that is most likely to explain a failure comes last.
         self._bench = bench
@@ -348,10 +355,8 @@ class _Trial:
     async def recovery(self, victim: int, timeout: float) -> None:
         """Check that the victim does not spread a loss, and that the cluster heals it."""
         self._timeout, witnesses = timeout, self._witnesses(victim)
-        decisive, has_voted = self.target.failover and self._set_up, False
-        if decisive:
-            # A node that knows of its loss may rightly refuse to vote until the others have repaired it.
-            with suppress(Refused, DeadlineExceeded):
+        if self.target.failover and self._set_up:
+            try:
                 await self._start([node for node in self._order if node not in witnesses])
                 await self._serve()
                 if await self._check():
@@ -360,14 +365,18 @@ class _Trial:
                     self.symptoms = [one._replace(details=(detail, *one.details)) for one in self.symptoms]
                     return
                 await self._write(NEW_WRITES)
-                has_voted = True
+            except (
+                Refused,
+                DeadlineExceeded,
+            ):  # A node that knows of its loss may refuse to vote until it is repaired.
+                self.abstained = True
         await self._boot(recovering=True)
         await self._serve()
         if await self._check():
             return
         await self._write(NEW_WRITES)
         await self._compare_replicas()
-        if decisive and not has_voted and not self.symptoms:
+        if self.abstained and not self.symptoms:
             await self._kill(witnesses)
             self._stage = NOT_HEALED
             await self._talk.write(NEW_WRITES, timeout)

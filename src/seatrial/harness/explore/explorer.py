@@ -98,6 +98,11 @@ async def explore(target: Target, limits: Limits, progress: Callable[[str, Seque
         else:
             await explorer.run_queue(benches[: limits.jobs] if portable else [home])
         await explorer.confirm_findings(benches[: limits.jobs] if portable else [home])
+    if abstained := sum(entry.outcome is not None and entry.outcome.abstained for entry in plan.entries):
+        result.notes.append(
+            f"In {abstained} of the experiments, the faulty node did not form a majority with the lagging nodes. "
+            "These experiments checked only that the whole cluster heals it."
+        )
     result.seconds = time.monotonic() - began
     return result
 

@@ -199,6 +199,7 @@ class Outcome:
     symptoms: Sequence[Symptom] = ()
     state: State | None = None  # The state that was checked.
     node: int = 1  # The node that suffered the fault.
+    abstained: bool = False  # That node did not form a majority with the lagging nodes until the others returned.
     recovery: Incarnation | None = None
     logs: Sequence[tuple[str, str]] = ()  # A title and the log of each incarnation.
     seconds: float = 0.0
