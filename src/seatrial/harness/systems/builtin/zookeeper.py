@@ -116,7 +116,8 @@ class ZooKeeper(Driver):
     def packages(self) -> dict[str, Any]:
         itself = f"org.apache.zookeeper:zookeeper:{self.version or '3.9.4'}"
         others = ("io.dropwizard.metrics:metrics-core:4.1.12.1", "org.xerial.snappy:snappy-java:1.1.10.5")
-        return {"maven": [itself, *others, "org.slf4j:slf4j-simple:1.7.36"]}
+        logger = ("org.slf4j:slf4j-api:2.0.13", "org.slf4j:slf4j-simple:2.0.13")  # Their versions must match.
+        return {"maven": [itself, *others, *logger]}
 
     def configure(self, node: Node) -> None:
         own, client = node.address("peer"), node.address("client")
