@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from seatrial.inputs.durations import seconds
+from seatrial.inputs.durations import format_ms, seconds
 from seatrial.inputs.files import toml_of
 from seatrial.inputs.structs import parse_struct, parse_struct_json
 from seatrial.inputs.suggestions import invalid_choice_message, nearest, unknown_name_message
@@ -65,6 +65,13 @@ def test_durations_are_read(text: str, expected: float) -> None:
 def test_a_bad_duration_is_refused_with_examples(text: str) -> None:
     with pytest.raises(ValueError, match="write for example 30s"):
         seconds(text)
+
+
+@pytest.mark.parametrize(
+    ("milliseconds", "text"), [(0.5, "0.5 ms"), (5000, "5 s"), (-2_887_590, "-48.1 min"), (3.6e12, "1,000,000 h")]
+)
+def test_durations_are_formatted_without_exponents(milliseconds, text):
+    assert format_ms(milliseconds) == text
 
 
 TEXT = '# α\nname = "é"\r\n[ports]\npeer = 7000\n'

@@ -1,4 +1,4 @@
-"""Parse durations from the command line and from files."""
+"""Parses durations from the command line and from files, and formats them for messages."""
 
 from __future__ import annotations
 
@@ -19,3 +19,11 @@ def seconds(text: str) -> float:
     if not parts or _PART.sub("", written):
         raise ValueError(f"{text!r} is not a duration; write for example 30s, 500ms, 2m or 1m30s")
     return sum(float(number) * _UNITS_S[unit.lower()] for number, unit in parts)
+
+
+def format_ms(milliseconds: float) -> str:
+    """Format a duration in the largest unit that fits, such as "250 ms" or "-48.1 min"."""
+    for unit, size_ms in (("h", 3_600_000), ("min", 60_000), ("s", 1000)):
+        if abs(milliseconds) >= size_ms:
+            return f"{milliseconds / size_ms:,.1f}".removesuffix(".0") + f" {unit}"
+    return f"{milliseconds:g} ms"

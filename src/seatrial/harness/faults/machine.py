@@ -21,6 +21,7 @@ from seatrial.harness.cluster.machine_faults import WRITTEN_BACK_S, CallKind
 from seatrial.harness.faults.base import CENTURY_MS, GIVE_UP_S, Delay, Effect, Fault, Period, node_names
 from seatrial.harness.faults.process import start_again
 from seatrial.harness.faults.targets import Target
+from seatrial.inputs.durations import format_ms
 
 
 class DiskFull(Fault):
@@ -177,7 +178,7 @@ class ClockSkew(Fault):
         return {"offset_ms": rng.integer(-3_600_000, 3_600_000), "drift_ppm": rng.integer(-200, 200)}
 
     async def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
-        off = f"off by {self.offset_ms:g} ms, and {self.drift_ppm} ppm fast"
+        off = f"off by {format_ms(self.offset_ms)} and drifts by {self.drift_ppm} ppm"
         effect = Effect(description=f"the clock of {node_names(nodes)} is {off}")
         async with AsyncExitStack() as stack:
             for node in nodes:
@@ -203,8 +204,8 @@ class ClockJump(Fault):
         return {"offset_ms": rng.choice((100, 5_000, 3_600_000)), "every_ms": rng.integer(20, 500)}
 
     async def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
-        text = f"the clock of {node_names(nodes)} jumps by up to {self.offset_ms:g} ms every {self.every_ms:g} ms"
-        effect = Effect(description=text)
+        jumps = f"jumps by up to {format_ms(self.offset_ms)} every {format_ms(self.every_ms)}"
+        effect = Effect(description=f"the clock of {node_names(nodes)} {jumps}")
         over = asyncio.Event()
 
         async def jump() -> None:

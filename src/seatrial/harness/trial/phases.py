@@ -20,7 +20,7 @@ from seatrial.harness.cluster.driver import NodeAddresses
 from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded, NodeExited
 from seatrial.harness.cluster.status import disagreement
 from seatrial.harness.faults.nemesis import run_plan
-from seatrial.harness.faults.plan import FaultPlan
+from seatrial.harness.faults.plan import FaultPlan, parse_kinds
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.node import Address
 from seatrial.harness.rundir import CannotRecord, RecordWriter, RunDirectory
@@ -55,6 +55,8 @@ STANDSTILL_NS_MIN = 250_000_000
 # A plan can run late on a slow host. A trial is extended by up to this much, or by half its duration if that is
 # more, until every kind of fault has taken effect.
 LATE_S_MAX = 60.0
+# While a kind has not had its turn, the extension may last this many durations. Plans underestimate slow restarts.
+LATE_DURATIONS_MAX = 3
 
 
 class CouldNotRun(Exception):
@@ -284,13 +286,16 @@ async def _time_is_up(trial: Trial, faults: asyncio.Future[None], enough: asynci
     A written plan of ordered faults may use that time to finish.
     """
     await asyncio.sleep(trial.duration_s)
-    kinds = {word.partition(":")[0] for word in trial.faults}
+    kinds = {by_name(choice.kind).name for choice in parse_kinds(",".join(trial.faults))}
     written = {by_name(fault["kind"]).name for fault in trial.plan if fault["at_us"] < trial.duration_s * 1e6}
     is_ordered = any(fault.get("ordered") and fault["at_us"] < trial.duration_s * 1e6 for fault in trial.plan)
     late_s = 0.0
-    while not faults.done() and late_s < max(LATE_S_MAX, trial.duration_s / 2) and not _lost_nodes(collected):
-        bitten = {event.fault for event in collected.faults if event.bit}
-        if kinds <= bitten and written <= {event.fault for event in collected.faults} and not is_ordered:
+    while not faults.done() and not _lost_nodes(collected):
+        effective = {event.fault for event in collected.faults if event.bit}
+        if kinds <= effective and written <= {event.fault for event in collected.faults} and not is_ordered:
+            break
+        had_turns = kinds <= {event.fault for event in collected.faults if event.type != "inject"}
+        if late_s >= max(LATE_S_MAX, trial.duration_s * (0.5 if had_turns else LATE_DURATIONS_MAX)):
             break
         await asyncio.sleep(PROGRESS_INTERVAL_S)
         late_s += PROGRESS_INTERVAL_S
