@@ -59,7 +59,7 @@ def _add_ports(driver: Any, name: str, companion: Driver) -> None:
 
 
 def member_place(name: str, companion: Driver, host: NodePlace) -> NodePlace:
-    """Return the addresses of the companion's member beside this node, under the companion's own port names."""
+    """Return the addresses of the companion process that runs beside this node, keyed by the companion's port names."""
     reached = {port: host.others[companion_port(name, port)] for port in companion.linked_ports}
     listen = {port: host.listen[companion_port(name, port)] for port in companion.ports}
     return replace(host, listen=listen, peers=reached.pop("peer"), others=reached, clients={})

@@ -173,11 +173,12 @@ class EtcdDriver:
     async def _digest(self, place: NodePlace, http: httpx.AsyncClient, applied: int) -> str | None:
         """Return the revision and key hash of the state at `applied`, or None if more was committed meanwhile.
 
-        Uses HashKV on the peer address, as members do to compare their states. The gateway offers only the hash of the
-        whole file, which changes during a compaction. An entry takes effect before it counts as applied.
+        This calls HashKV on the peer address, as etcd's members do to compare their states. The JSON gateway offers
+        only a hash of the whole database file, which changes during a compaction. The commit index is checked
+        afterwards, because an entry changes the state before etcd reports it as applied.
         """
         url = f"http://{place.listen['peer']}/members/hashkv"
-        answer = await get_json(http, url, {"revision": 0})  # 0: the latest
+        answer = await get_json(http, url, {"revision": 0})  # Revision 0 means the latest.
         after = await self._maintenance(place, http, "status")
         if int(after.get("raftIndex", 0)) != applied:
             return None

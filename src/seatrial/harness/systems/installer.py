@@ -1,4 +1,4 @@
-"""Installs the packages of a system into the user's cache, and returns the environment that finds them.
+"""Installs the packages of a system into the user's cache, and returns the environment variables to use them.
 
 Invariant: a directory enters the cache only after its programs have started. It is checked again before each use, and
 fetched again if it is damaged.
@@ -36,7 +36,8 @@ class Packages(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
 
     pip: tuple[str, ...] = ()
     debian: dict[str, str] = {}  # package -> its program; the package is skipped if the program is on the PATH
-    conda: dict[str, str] = {}  # the same for conda-forge; a package with a version (name=1.2) is never skipped
+    # As `debian`, but for conda-forge. A package with a pinned version (name=1.2) is never skipped.
+    conda: dict[str, str] = {}
     maven: tuple[str, ...] = ()  # group:artifact:version
     go: dict[str, str] = {}  # package@version or a module's directory -> the name of its program
 
@@ -51,7 +52,7 @@ def cache_directory() -> Path:
 
 
 def unavailable(packages: Packages) -> str | None:
-    """Name a package manager that is required but missing, or return None. This does not use the network."""
+    """Return an error message if a required package manager is missing, or None. This does not use the network."""
     wanted = (
         ("pip", "pip or uv", packages.pip, managers.pip_command()),
         ("debian", "apt-get", list(_missing(packages.debian)), shutil.which("apt-get")),
@@ -66,7 +67,7 @@ def unavailable(packages: Packages) -> str | None:
 
 
 def environment(packages: Packages, say: Log) -> dict[str, str]:
-    """Install the missing packages, and return the environment variables that find them. Raises CannotInstall."""
+    """Install the missing packages, and return the environment variables needed to use them. Raises CannotInstall."""
     first: dict[str, list[Path]] = {"PATH": [], "PYTHONPATH": [], "LD_LIBRARY_PATH": [], "CLASSPATH": []}
     last: dict[str, list[Path]] = {}
     if packages.pip:
@@ -76,7 +77,7 @@ def environment(packages: Packages, say: Log) -> dict[str, str]:
     if missing := _missing(packages.debian):
         fetch, check = partial(managers.fetch_debian, list(missing)), partial(_check_programs, set(missing.values()))
         place = _install("debian", list(missing), fetch, say, check)
-        # A dependency must not shadow the host's programs, but a requested version must.
+        # Append to the PATH, so that dependencies do not shadow the host's programs. Prepend if a version is pinned.
         side = first if any("=" in name for name in missing) else last
         side.setdefault("PATH", []).extend(_directories(place, PROGRAM_DIRECTORIES))
         first["LD_LIBRARY_PATH"] += _directories(place, LIBRARY_DIRECTORIES)
@@ -96,7 +97,7 @@ def environment(packages: Packages, say: Log) -> dict[str, str]:
 
 
 def install_pip(requirements: Sequence[str], say: Log, check: Callable[[Path], None] | None = None) -> Path:
-    """Return a directory that holds these Python packages. Raises CannotInstall, as `check` may do."""
+    """Install these Python packages into the cache and return their directory. Raises CannotInstall."""
     return _install("pip", requirements, partial(managers.fetch_pip, requirements), say, check)
 
 
@@ -122,7 +123,8 @@ def _directories(place: Path, patterns: Sequence[str]) -> list[Path]:
 
 def _place(manager: str, names: Sequence[str]) -> Path:
     """Return the cache directory of these packages, which may not exist yet."""
-    interpreter = [sys.version, sys.prefix] if manager == "pip" else []  # pip writes its path into scripts
+    # The interpreter is part of the key, because pip writes its path into the installed scripts.
+    interpreter = [sys.version, sys.prefix] if manager == "pip" else []
     key = sha256(" ".join([*names, *interpreter]).encode())
     for directory in (Path(name) for name in names if manager == "go" or os.sep in name):
         for file in sorted(filter(Path.is_file, directory.rglob("*") if manager == "go" else directory.glob("*"))):
@@ -153,7 +155,8 @@ def _install(
             files = [file for file in fresh.rglob("*") if file.is_file() and "__pycache__" not in file.parts]
             sizes = {str(file.relative_to(fresh)): file.lstat().st_size for file in files}
             (fresh / MANIFEST).write_bytes(msgspec.json.encode(sizes))
-            if _damage(place, check) is not None:  # Otherwise a concurrent run installed it, and may be using it.
+            # Keep an intact directory: a concurrent run has installed it and may be using it.
+            if _damage(place, check) is not None:
                 if place.exists():
                     place.rename(Path(scratch, "damaged"))
                 fresh.rename(place)
@@ -190,7 +193,7 @@ def _check_programs(programs: Collection[str], place: Path) -> None:
         try:
             done = managers.run_to_end([found, "--version"], PROBE_S, place, {"LD_LIBRARY_PATH": libraries})
         except subprocess.TimeoutExpired:
-            continue  # It started, and ignores the option.
+            continue  # The program started, but does not exit on --version.
         except OSError as error:
             raise CannotInstall(f"{program} does not start: {error.strerror}") from error
         if done.returncode < 0 or done.returncode == NOT_LOADED or "not found (required by" in done.stderr:

@@ -38,7 +38,7 @@ FLAGS = (
     "http_users",
     "kafka_sasl",
     "kafka_sasl_session_ms",
-    "kafka_tls_ca",  # files; use absolute paths
+    "kafka_tls_ca",  # File options, here and below, need absolute paths.
     "kafka_tls_cert",
     "kafka_tls_key",
     "lease_reads",
@@ -86,9 +86,11 @@ class OwnDriver:
             raise ValueError("--system own does not take a version: it always runs the installed server")
         self.version: str | None = None
         others = dict(options or {})
-        others = {name.replace(".", "_").replace("-", "_"): value for name, value in others.items()}  # Kafka's spelling
+        # Also accept Kafka's spelling of option names, with dots or hyphens.
+        others = {name.replace(".", "_").replace("-", "_"): value for name, value in others.items()}
         self._clients = OwnClients(others)
-        # An earlier release, as in a rolling upgrade, rejects an unknown flag but ignores an unknown variable.
+        # Pass the journal in an environment variable. An earlier release of the server, as used in a rolling upgrade,
+        # would reject an unknown flag.
         journal = others.get("test_journal")
         self._environment = {"SEATRIAL_TEST_JOURNAL": str(journal)} if journal else {}
         self._flags = _flags({name: value for name, value in others.items() if name != "test_journal"})

@@ -1,7 +1,7 @@
 """Derives the built-in server's TLS and SASL flags, and the harness's credentials, from the system's options.
 
-Invariant: passwords are never copied out of the user's file. It is read when a cluster starts, for the harness's
-clients.
+Invariant: passwords are never copied out of the user's file. The harness reads that file when a cluster starts, to get
+the credentials of its own clients.
 """
 
 from __future__ import annotations
@@ -35,7 +35,10 @@ class OwnClients:
     """
 
     def __init__(self, options: dict[str, Any]) -> None:
-        """Remove `tls` and the HTTP token from `options`, and add what `users_file` implies. Raises ValueError."""
+        """Edit `options` in place: remove `tls` and the HTTP token, and add the options that `users_file` implies.
+
+        Raises ValueError.
+        """
         tls = options.pop("tls", False)
         self.is_mutual = tls == MUTUAL
         self.makes_certificates = self.is_mutual or is_on(tls)
@@ -92,7 +95,10 @@ class OwnClients:
 
     @cached_property
     def http_token(self) -> str:
-        """The bearer token of the HTTP API, or "" if it is open. `http_users` alone gets a random one for the nodes."""
+        """The bearer token of the HTTP API, or "" if the API requires no authentication.
+
+        If `http_users` is set without a token, a random token is generated for the nodes.
+        """
         token = self._token
         if self._token_file:
             try:
@@ -105,7 +111,11 @@ class OwnClients:
 
     @cached_property
     def _user(self) -> tuple[str, str]:
-        """The first user in the file, or the first super user if any are named, since the harness needs every right."""
+        """Return the user that the harness logs in as.
+
+        That is the first user in the file. With ACLs and `super_users`, it is the first super user, because the harness
+        needs all permissions.
+        """
         path = self._options.get("users_file")
         if not (path and self._options.get("kafka_sasl")):
             return "", ""
@@ -113,7 +123,7 @@ class OwnClients:
             users = toml_of(Path(path).read_bytes())
         except OSError as error:
             raise ValueError(f"users_file {path}: {error.strerror}") from None
-        except ValueError:  # its message could reveal a line of the file
+        except ValueError:  # Discard the original message, because it could reveal a line of the users file.
             users = {}
         if not all(isinstance(password, str) for password in users.values()) or not users:
             raise ValueError(

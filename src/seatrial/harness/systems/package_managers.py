@@ -22,7 +22,7 @@ INSTALL_S: Final = 600.0
 POM: Final = """<project><modelVersion>4.0.0</modelVersion>
 <groupId>seatrial</groupId><artifactId>zoo</artifactId><version>1</version>
 <dependencies>{}</dependencies></project>"""
-# The host's hooks would run as part of a private `apt-get update`, and they change files of the host.
+# Disable the host's apt hooks. Even a private `apt-get update` would run them, and they change files on the host.
 APT_CONFIGURATION: Final = """#clear APT::Update::Pre-Invoke;
 #clear APT::Update::Post-Invoke;
 #clear APT::Update::Post-Invoke-Success;

@@ -102,7 +102,7 @@ from seatrial.inputs.suggestions import unknown_name_message
 class TemplateDriver:
     """Any other system, described by a TOML file: command template, ports, health and status URLs."""
 
-    status_is_atomic = False  # unknown
+    status_is_atomic = False  # Nothing is known about how the system builds its status.
     gives_digests = False
     test_hooks = False
     clients: Mapping[str, type] = {}
@@ -274,7 +274,10 @@ class TemplateDriver:
         )
 
     def _node_named(self, name: object, place: NodePlace) -> int | None:
-        """Return the node that the system calls `name`, or None for any other value, which is taken as "no leader"."""
+        """Return the id of the node that the system calls `name`.
+
+        An unknown name gives None, which means "no leader".
+        """
         written = self._description["status"].get("leader_format", "{node}")
         for peer in sorted(place.peers):
             if self._fill(written, {"node": str(peer), "peer_address": place.peers[peer]}) == str(name):

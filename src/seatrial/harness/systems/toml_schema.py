@@ -51,7 +51,7 @@ KINDS: Mapping[type, str] = {str: "text in quotes", list: "a list", dict: "a tab
 
 
 def load(file: Path) -> dict[str, Any]:
-    """Read and validate a description. Raises ValueError that names the file, the key and the expected value."""
+    """Read and validate a system's TOML file. Raises ValueError that names the file, the key and the expected value."""
     try:
         description = toml_of(file.read_bytes())
     except OSError as error:
@@ -73,7 +73,10 @@ def load(file: Path) -> dict[str, Any]:
 
 
 def declared_companions(file: Path, description: Mapping[str, Any]) -> dict[str, Companion]:
-    """Return the `[companions]` of a description, with file names resolved beside it. Raises ValueError."""
+    """Return the `[companions]` table of a system's TOML file, with paths resolved relative to it.
+
+    Raises ValueError.
+    """
     companions = {}
     for name, table in description.get("companions", {}).items():
         try:

@@ -17,7 +17,7 @@ CAP_DAC_READ_SEARCH: Final = 2
 
 
 def as_nobody(argv: Sequence[object], directory: Path) -> Sequence[object]:
-    """Give the node's directory to `nobody`, and return a command that runs as that user. Only root is affected.
+    """If the harness is root, chown the node's directory to `nobody` and return a command that runs as that user.
 
     If the directory, the cache or Python is below a private directory such as /root, the node keeps one capability that
     lets it reach them. The permissions of the user's directories are never changed.
@@ -30,7 +30,8 @@ def as_nobody(argv: Sequence[object], directory: Path) -> Sequence[object]:
         os.chown(path, NOBODY, NOBODY, follow_symlinks=False)
     command = ["setpriv", f"--reuid={NOBODY}", f"--regid={NOBODY}", "--clear-groups"]
     if not all(map(_reachable, (directory, cache_directory(), Path(sys.prefix), Path(sys.base_prefix)))):
-        # Containers lack the narrower capability by default. The secure bit makes access(2) honour the capability.
+        # Containers lack CAP_DAC_READ_SEARCH by default, so fall back to the broader CAP_DAC_OVERRIDE. The secure bit
+        # makes access(2) honor the capability.
         capability = "dac_read_search" if _has_capability(CAP_DAC_READ_SEARCH) else "dac_override"
         command += [f"--inh-caps=+{capability}", f"--ambient-caps=+{capability}", "--securebits=+no_setuid_fixup"]
     return [*command, *argv]

@@ -63,30 +63,37 @@ class Driver:
     A node is the process that `start` describes and all of its descendants, including those that daemonize.
     """
 
-    ports: ClassVar[Mapping[str, int]] = {"peer": 7000}  # name -> number; nodes communicate over `peer`
+    # Port name -> port number. Nodes communicate over the port `peer`.
+    ports: ClassVar[Mapping[str, int]] = {"peer": 7000}
     # per_link: each node gets its own list of peer addresses. per_destination: all nodes get the same addresses.
     links: ClassVar[Literal["per_link", "per_destination"]] = "per_link"
     unprivileged: ClassVar[bool] = False  # run the nodes as the user `nobody` if the harness is root
 
     client_ports: ClassVar[Sequence[str]] = ()  # the `ports` that only clients use
     start_timeout: ClassVar[float | None] = None  # seconds for a node to become ready; None means 20
-    critical_processes: ClassVar[Sequence[str]] = ()  # programs besides the first whose exit is a crash of the node
-    # Seconds until a silent leader is replaced. Generated faults last up to three times as long; None: under 2 s.
+    # The names of other programs of the node whose exit also counts as a crash.
+    critical_processes: ClassVar[Sequence[str]] = ()
+    # The seconds until the system replaces an unresponsive leader. Generated faults last up to three times as long.
+    # With None, they last less than 2 s.
     failover_time: float | None = None
-    restart_needs_all_nodes: ClassVar[bool] = False  # a majority may not suffice for a restarted node to become ready
-    leaderless: ClassVar[bool] = False  # no node leads, so `status` reports only the state of each replica
+    # True if a restarted node may need all its peers, and not only a majority, to become ready.
+    restart_needs_all_nodes: ClassVar[bool] = False
+    # True if the system has no leader. `status` then reports only the state of each replica.
+    leaderless: ClassVar[bool] = False
     companions: Mapping[str, Companion] = {}  # name -> a service that runs beside each node; its ports are NAME_PORT
     clients: Mapping[str, type] = {}  # workload -> its client; the first is the default workload
 
-    rolls_back: bool = False  # a running replica may discard entries that it applied, as in asynchronous replication
-    restart_after_disk_errors: bool = False  # a node stays up after an I/O error, but recovers only by a restart
+    # True if a running replica may discard entries that it has applied, as in asynchronous replication.
+    rolls_back: bool = False
+    # True if a node keeps running after an I/O error, but only recovers when it is restarted.
+    restart_after_disk_errors: bool = False
     # Option -> the values from which each seed picks one, unless the user sets the option. None leaves it unset.
     tunables: Mapping[str, Sequence[object]] = {}
     # "snapshot-transfer" and "snapshot-installed" -> a regular expression for the line that the receiving node logs.
     log_events: Mapping[str, str] = {}
 
-    # The fault `maintenance` and `seatrial explore` call `maintain` with these names. `explore` also uses these options
-    # unless the user sets them.
+    # `maintenance` names the operations that `maintain` supports, for the fault `maintenance` and `seatrial explore`.
+    # `explore_options` are the default options under `seatrial explore`.
     maintenance: Sequence[str] = ()
     explore_options: ClassVar[Mapping[str, Any]] = {}
 
@@ -214,7 +221,7 @@ class Driver:
         raise NotImplementedError
 
     def documented(self, anomaly: str, faults: Collection[str]) -> str | None:
-        """Return the system's own statement if it documents this anomaly under these kinds of faults and `options`."""
+        """Return the statement in the system's manual that allows this anomaly under these faults and `options`."""
         return None
 
 
@@ -332,7 +339,8 @@ class UserDriver:
                 leader=leader,
                 term=status.term,
                 last_applied=status.applied,
-                # Until replicas have rolled back, they may have different states at the same position.
+                # In a system that rolls back, replicas may temporarily have different states at the same position. So
+                # report the digest only if the caller asked for it.
                 digest=status.digest if digest or not self.rolls_back else None,
             ),
         )

@@ -1,1 +1,1 @@
-"""The built-in systems. They use only `seatrial.api`, so `examples/` links to them as drivers to copy."""
+"""The drivers of the built-in systems. They use only `seatrial.api`, so `examples/` links to them as models to copy."""

@@ -73,7 +73,10 @@ class Kafka(Driver):
         return ["sh", "-c", f"{formatted} && exec {JAVA} kafka.Kafka {conf}"]
 
     async def status(self, node: Node) -> Status:
-        """Return the active controller and its epoch from this node's KRaft state. The node must also be responding."""
+        """Return the active controller and its epoch from this node's KRaft state.
+
+        Fail if the node does not respond.
+        """
         reader, writer = await asyncio.open_connection(*node.address("peer"))
         try:
             writer.write(API_VERSIONS)

@@ -26,7 +26,7 @@ GUARANTEES = {
 ROLLED_BACK = {
     1020,
     1213,
-}  # Errors at COMMIT: a record has changed, or a deadlock, which includes failed certification.
+}  # The error codes of a failed COMMIT: "record has changed", and deadlock, which includes a failed certification.
 SETTINGS = {
     "loose_innodb_snapshot_isolation": "ON",  # The default since MariaDB 11.6.2.
     "innodb_flush_log_at_trx_commit": 1,
@@ -45,10 +45,12 @@ SETTINGS = {
 TIMEOUTS = "evs.suspect_timeout=PT2S;evs.inactive_timeout=PT4S;evs.keepalive_period=PT0.5S;pc.wait_prim_timeout=P1D"
 TABLES = {"lists": "text", "registers": "bigint", "accounts": "bigint"}
 STATUS = ("wsrep_local_state_comment", "wsrep_last_committed", "wsrep_cluster_status", "wsrep_cluster_size")
-NO_QUORUM_S = 10  # If all nodes are connected but have had no quorum for this long, an operator restores it.
+# If all nodes are connected but have had no quorum for this long, the driver restores it, as an operator would.
+NO_QUORUM_S = 10
 APPEND = "INSERT INTO trial.lists VALUES (%s, %s) ON DUPLICATE KEY UPDATE value = CONCAT(value, ' ', VALUES(value))"
 WRITE = "INSERT INTO trial.registers VALUES (%s, %s) ON DUPLICATE KEY UPDATE value = VALUES(value)"
-# A node writes its last committed position to a file, and waits until `Galera.operate` has written its role.
+# The start script writes the node's last committed position to a file. It then waits until `Galera.operate` has told it
+# to either join or bootstrap.
 START = """set -e; cd "$1"; echo $$ > pid; mkdir -p data
 base=$(dirname "$(dirname "$(readlink -f "$(command -v wsrep_sst_rsync)")")"); PATH=$base/sbin:$base/bin:$PATH
 provider=$(find "$base"/lib*/galera* /usr/lib*/galera* -name libgalera_smm.so 2>/dev/null | head -n 1)
@@ -70,7 +72,8 @@ if [ "$(cat role)" = bootstrap ]; then
 fi
 exec mariadbd "$@" "$provider" ${at:+--wsrep-start-position=$at}
 """
-THREADS = ThreadPoolExecutor(100)  # Queries to a paused node would exhaust asyncio's few threads.
+# A separate thread pool, because queries to a paused node would exhaust asyncio's small default pool.
+THREADS = ThreadPoolExecutor(100)
 
 
 def text_of(file: Path) -> str:
@@ -176,11 +179,12 @@ class Transactions(Connection):
 
 
 class Galera(Driver):
-    """The options are `isolation` and any setting of my.cnf."""
+    """MariaDB with Galera. The options are `isolation` and any setting of my.cnf."""
 
     ports = {"peer": 4567, "ist": 4568, "sst": 4444, "sql": 3306}
-    # State transfers bypass the proxies. A full one listens on the address that it advertises, and the donor of an
-    # incremental one connects only once, before a proxy has noticed the new listener.
+    # State transfers must bypass the proxies. The receiver of a full transfer (SST) listens on the address that it
+    # advertises. The donor of an incremental transfer (IST) connects only once, before a proxy has noticed the new
+    # listener.
     client_ports = ("sql", "sst", "ist")
     links = "per_destination"
     start_timeout = 120
@@ -190,7 +194,7 @@ class Galera(Driver):
     maintenance = ("flush-tables",)
     tunables = {"wsrep_slave_threads": (None, 4)}
     unprivileged = True
-    restart_needs_all_nodes = True  # After a crash of all nodes, any of them may be the most advanced.
+    restart_needs_all_nodes = True  # After all nodes have crashed, any of them may have the newest data.
 
     def __init__(self, version: str | None = None, options: Mapping[str, Any] | None = None) -> None:
         super().__init__(version, options)
@@ -233,7 +237,11 @@ class Galera(Driver):
         return ["sh", "-c", START, "galera", node.directory]
 
     def operate(self, node: Node) -> None:
-        """Do an operator's part: nodes join a running cluster, or else the most advanced of all nodes starts one."""
+        """Tell each starting node whether to join or to bootstrap, as an operator would.
+
+        Nodes join if any server is running. Otherwise, once all nodes have reported their positions, the node with the
+        newest data bootstraps the cluster.
+        """
         places = self.directories.values()
         positions = {place: int(at.rpartition(":")[2]) for place in places if (at := text_of(place / "position"))}
         if any(text_of(Path("/proc", text_of(place / "pid") or "0", "comm")) == "mariadbd" for place in places):

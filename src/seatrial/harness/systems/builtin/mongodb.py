@@ -16,7 +16,8 @@ from pymongo.errors import OperationFailure, PyMongoError
 from seatrial.api import Client, Driver, Failed, Node, Status
 
 ELECTION = {"electionTimeoutMillis": 1500, "heartbeatIntervalMillis": 300, "catchUpTimeoutMillis": 500}
-HEADER, OP_MSG = struct.Struct("<iiiiIB"), 2013  # The length, two ids, the opcode, flags and the kind of section.
+# The header has the message length, the request and response ids, the opcode, the flags and the section kind.
+HEADER, OP_MSG = struct.Struct("<iiiiIB"), 2013
 READ_CONCERNS = ("linearizable", "majority", "local")
 # The consistency level that MongoDB documents for each read concern of a transaction that commits with w=majority.
 GUARANTEES = {"snapshot": "snapshot-isolation", "majority": "read-committed", "local": "read-uncommitted"}
@@ -25,7 +26,10 @@ PARAMETERS = {"diagnosticDataCollectionEnabled": "false", "transactionLifetimeLi
 
 
 def connect(node: Node, **settings: Any) -> Any:
-    """Connect to this node only. The members advertise the addresses of the proxies between them."""
+    """Connect directly to this node.
+
+    Discovery would not work, because members advertise their peer proxies' addresses.
+    """
     host, port = node.address("peer")
     return AsyncMongoClient(
         host,
@@ -39,7 +43,7 @@ def connect(node: Node, **settings: Any) -> Any:
 
 
 async def command(node: Node, name: str, value: Any = 1, database: str = "admin", **fields: Any) -> Any:
-    """Send one OP_MSG on a new connection. This is called often, and a client of the library is expensive to create."""
+    """Send one OP_MSG on a new connection. This avoids PyMongo, whose clients are too slow to create for every poll."""
     body = bson.encode({name: value, **fields, "$db": database})
     reader, writer = await asyncio.open_connection(*node.address("peer"))
     with closing(writer):
@@ -52,7 +56,7 @@ async def command(node: Node, name: str, value: Any = 1, database: str = "admin"
 
 
 class Connection(Client):
-    """A client of a node that reports itself as primary. It looks for another one after an error."""
+    """A client that connects to a node that claims to be primary. After an error, it searches for the primary again."""
 
     any_node = True
     timeout = 4
@@ -98,7 +102,7 @@ class Transactions(Connection):
     async def transaction(self) -> AsyncIterator[Any]:
         """Commit the operations of the block. Raises Failed only if the transaction definitely did not commit."""
         self.served_by = self.primary
-        async with self.mongo.start_session() as session:  # Leaving it aborts an open transaction.
+        async with self.mongo.start_session() as session:  # Leaving the session aborts an open transaction.
             await session.start_transaction()
             try:
                 yield session
@@ -195,7 +199,10 @@ class MongoDb(Driver):
                 await mongo.trial[collection].delete_one({"_id": ""})
 
     async def status(self, node: Node) -> Status:
-        """Return the status without the term, which a member persists only when it votes or applies an entry."""
+        """Return the node's status.
+
+        The term is omitted, because a member persists it only when it votes or applies an entry.
+        """
         state = await command(node, "hello")
         leader = next((id for id, address in node.peers.items() if str(address) == state.get("primary")), None)
         applied = state["lastWrite"]["opTime"]["ts"] if "lastWrite" in state else None

@@ -14,7 +14,7 @@ from seatrial.api import Companion, Node, NotReady
 from seatrial.harness.systems.builtin.postgres import ENTER, LOSSES, SETTINGS, Postgres
 
 VERSION = "3.1.2"  # The last release that accepts a leader lease (`ttl`) under 20 s, which keeps runs short.
-# Patroni ignores a setting that PostgreSQL does not have, so the names are checked first.
+# Patroni silently ignores unknown PostgreSQL settings, so the start script checks their names first.
 START = f"""{ENTER}
 for name; do
     postgres --describe-config | cut -f1 | grep -qixF -- "$name" || {{ echo "unknown option: $name" >&2; exit 64; }}
@@ -29,7 +29,7 @@ async def request(node: Node, method: str, path: str, **arguments: Any) -> httpx
 
 
 class Patroni(Postgres):
-    """The version is Patroni's own.
+    """PostgreSQL under Patroni. The version is that of Patroni.
 
     The options are `synchronous_mode` (strict, on or off), `ttl` in seconds, `postgres_version`, and those of the
     system `postgres`.
@@ -48,7 +48,8 @@ class Patroni(Postgres):
         if not ttl.isdecimal() or int(ttl) < shortest:
             raise ValueError(f"ttl={ttl} is not valid; this version of Patroni requires at least {shortest} seconds")
         self.ttl = int(ttl)
-        self.failover_time = self.ttl + 3  # The lease expires, and the standbys then query each other.
+        # A failover waits for the leader lease to expire, and then for the standbys to query each other.
+        self.failover_time = self.ttl + 3
 
     def packages(self) -> dict[str, Any]:
         patroni = [f"patroni[etcd3]=={self.version}", "psycopg[binary]"] if self.version else []
@@ -96,7 +97,10 @@ class Patroni(Postgres):
             raise NotReady(f"Patroni has not started PostgreSQL: {error}") from error
 
     async def form(self, nodes: Sequence[Node]) -> None:
-        """Also wait until a failover is possible, which in synchronous mode requires a synchronous standby."""
+        """Form the cluster and wait until a failover is possible.
+
+        In synchronous mode, that requires a synchronous standby.
+        """
         await super().form(nodes)
         if self.synchronous != "off" and len(nodes) > 1:
             members = (await request(nodes[0], "GET", "/cluster")).json()["members"]

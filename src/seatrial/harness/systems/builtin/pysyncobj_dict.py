@@ -85,7 +85,11 @@ async def command(node: Node, name: str) -> Any:
 
 
 def serve(options: str, data: str, address: str, bound: str, known_as: str, *others: str) -> None:
-    """Serve requests of one line each: [key] or [key, value], which the cluster commits first, or a command's name."""
+    """Serve requests of one line each.
+
+    A request is `[key]` (a read), `[key, value]` (a write) or the name of a command. Reads and writes are committed
+    through Raft before the response is sent.
+    """
     registers = ReplDict()
     settings = {name: json.loads(str(value).lower()) for name, value in json.loads(options).items()}
     journal = f"{data}.journal" if settings.pop("journal", True) else None

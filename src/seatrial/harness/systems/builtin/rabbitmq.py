@@ -70,7 +70,7 @@ class Queue(Client):
         return int(message.body)
 
     async def drain(self, key: str) -> Any:
-        """Take messages until the queue has been empty for longer than a lost client can hold one."""
+        """Take messages until the queue stays empty for longer than a disconnected client can hold on to a message."""
         taken, last, loop = [], None, asyncio.get_running_loop()
         quiet_since = loop.time()
         while loop.time() < quiet_since + 2.5 * HEARTBEAT_S:
@@ -85,7 +85,10 @@ class Queue(Client):
         return taken
 
     async def get(self) -> Any:
-        """Take a message without acknowledging it. After an error, closing the connection returns it to the queue."""
+        """Take a message without acknowledging it.
+
+        After an error, the connection is closed, which requeues the message.
+        """
         try:
             return await self.queue.get(fail=False, timeout=2)
         except Exception as error:
@@ -128,7 +131,8 @@ class RabbitMq(Driver):
             "log.file": "false",
             "cluster_formation.peer_discovery_backend": "classic_config",
             **{f"cluster_formation.classic_config.nodes.{id}": f"rabbit@n{id}" for id in node.peers},
-            # The first node holds the discovery lock that the others wait for, so it must stop retrying soon.
+            # The first node holds the discovery lock while it retries, and the other nodes wait for that lock. Keep the
+            # retries few.
             "cluster_formation.discovery_retry_limit": 3,
             "cluster_formation.discovery_retry_interval": 200,
             **{name: value for name, value in self.options.items() if name not in ("queue_type", "wal_sync_method")},
@@ -161,13 +165,17 @@ class RabbitMq(Driver):
             *("-kernel", "inetrc", f'"{node.directory / "hosts"}"', "inet_dist_use_interface", f"{{{comma(peer)}}}"),
             *("inet_dist_listen_min", peer.port, "inet_dist_listen_max", peer.port),
             *("net_ticktime", 4, "prevent_overlapping_partitions", "false", "-aten", "poll_interval", 1000),
-            *("-ra", "wal_sync_method", self.options.get("wal_sync_method", "datasync")),  # or none
+            # The option can also be "none".
+            *("-ra", "wal_sync_method", self.options.get("wal_sync_method", "datasync")),
             *("-syslog", "logger", "[]", "-syslog", "syslog_error_logger", "false", "-s", "rabbit", "boot"),
             *("-eval", TELL_LEADER.replace("PORT", str(leader.port)).replace("IP", comma(leader))),
         ]
 
     async def ready(self, node: Node) -> None:
-        """Check the ports. A node opens its peer port first, and its client port after it has caught up."""
+        """Check that the node's ports are open.
+
+        It opens its peer port first, and its client port once it has caught up.
+        """
         await connected(node.address("peer"))
         try:
             await connected(node.address("client"))
@@ -194,7 +202,8 @@ class RabbitMq(Driver):
             return Status(leader=1)
         reader, writer = await asyncio.open_connection(*node.address("leader"))
         with closing(writer):
-            applied, _, leader = (await reader.read()).decode().partition(" ")  # 17 {'%2F_main',rabbit@n2}
+            # Example response: 17 {'%2F_main',rabbit@n2}
+            applied, _, leader = (await reader.read()).decode().partition(" ")
         if not leader:
             raise ConnectionError("its replica of the queue is down")
         return Status(leader=int(leader.split("@n")[1].rstrip("}")) if "@n" in leader else None, applied=int(applied))

@@ -27,7 +27,7 @@ def connected(address: Address) -> Any:
 
 
 class Registers(Client):
-    """Each key is a register. The client asks the sentinels for the primary."""
+    """The client for `kv`. Each key is a register, and the client asks the sentinels for the primary."""
 
     any_node = True
 
@@ -131,7 +131,10 @@ class Redis(Driver):
         return ["sh", "-c", f"redis-server {of}/redis.conf & exec redis-server {of}/sentinel.conf --sentinel"]
 
     async def form(self, nodes: Sequence[Node]) -> None:
-        """Start monitoring only after all replicas have connected, because sentinels discover them every 10 s."""
+        """Make the sentinels monitor the primary once all replicas have connected to it.
+
+        A sentinel discovers a replica that connects later only at its next poll, up to 10 s afterwards.
+        """
         first, *others = nodes
         async with connected(first.address("peer")) as redis:
             while (await redis.info("replication"))["connected_slaves"] < len(others):

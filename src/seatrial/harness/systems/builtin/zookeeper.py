@@ -15,7 +15,7 @@ from kazoo.client import KazooClient
 from seatrial.api import Client, Driver, Failed, Node, Status
 
 JAVA = ("java", "-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Dorg.slf4j.simpleLogger.showDateTime=true")
-REFUSED = (  # A server returns these errors before it proposes a change.
+REFUSED = (  # A server returns these errors before it proposes a change, so the request definitely failed.
     exceptions.BadArgumentsError,
     exceptions.BadVersionError,
     exceptions.InvalidACLError,
@@ -35,7 +35,7 @@ def refused() -> Iterator[None]:
 
 
 class Registers(Client):
-    """The data of a znode is a register."""
+    """The client for `kv`. The data of each znode is a register."""
 
     def open(self) -> None:  # type: ignore[override]  # blocking methods run in a thread
         once = {"max_tries": 0}  # A request without a response must not be sent again.
@@ -98,7 +98,7 @@ class ZooKeeper(Driver):
     clients = {"kv": Registers}
     start_timeout = 60
     explore_options = {"snapCount": 20, "preAllocSize": 64}  # The size is in kB.
-    # The last two decide whether a follower is sent a difference from memory, one from the log, or a snapshot.
+    # The last two settings decide how a follower catches up: from a diff in memory, from the log, or from a snapshot.
     tunables = {
         "snapCount": (None, None, 200, 2000),
         "commitLogCount": (None, 5000, 50_000),
@@ -126,7 +126,7 @@ class ZooKeeper(Driver):
             "clientPortAddress": client.host,
             "clientPort": client.port,
             "admin.enableServer": "false",
-            "tickTime": 250,  # ms; the two limits are in ticks
+            "tickTime": 250,  # In milliseconds. initLimit and syncLimit are in ticks.
             "initLimit": 10,
             "syncLimit": 8,
             "fastleader.maxNotificationInterval": 1000,
@@ -136,8 +136,9 @@ class ZooKeeper(Driver):
             host = f"node{node.id}" if other == node.id else at.host
             settings[f"server.{other}"] = f"{host}:{at.port}:{node.peer(other, 'election').port}"
         (node.directory / "zoo.cfg").write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
-        # A node announces its listening address, which the others would use to bypass the proxies. An address that they
-        # cannot use makes them fall back to their own zoo.cfg.
+        # A node announces its listening address, and its peers would connect to that address and bypass the proxies. So
+        # each node announces a host name that its peers resolve to 0.0.0.0, which makes them use the address in their
+        # zoo.cfg.
         known = {other: own.host if other == node.id else "0.0.0.0" for other in node.peers}
         (node.directory / "hosts").write_text("".join(f"{host} node{other}\n" for other, host in known.items()))
 
@@ -150,7 +151,10 @@ class ZooKeeper(Driver):
         writer.close()
 
     async def status(self, node: Node) -> Status:
-        """Return the node's epoch with its leader. A follower reports only the epoch, not its leader."""
+        """Return the node's epoch and the leader of that epoch.
+
+        A follower does not report its leader, so the driver remembers which node led each epoch.
+        """
         file = node.directory / "version-2" / "currentEpoch"
         before = file.read_text() if file.exists() else ""
         server = await server_details(node)
@@ -161,7 +165,8 @@ class ZooKeeper(Driver):
         epoch = int(before)
         if server["Mode"] == "leader":
             self.led[epoch] = node.id
-        # A new leader reports the first zxid of its epoch, and its followers do so only after the next write.
+        # A new leader reports the first zxid of its epoch at once, but its followers only after the next write. Round
+        # up, so that idle replicas report the same position.
         return Status(leader=self.led.get(epoch), term=epoch, applied=max(int(server["Zxid"], 16), epoch << 32))
 
     async def digest(self, node: Node) -> str:
