@@ -1,4 +1,4 @@
-"""The actions that single nodes and clusters share: the set-up, the probe of a store, and maintenance operations."""
+"""Actions shared by single-node and cluster experiments: set-up, feature detection and maintenance operations."""
 
 from __future__ import annotations
 
@@ -26,7 +26,8 @@ async def set_up(cluster: ProcessCluster, talk: Conversation, timeout: float, *,
     async def form() -> bool:
         if not isinstance(driver, UserDriver) or await _attempt(talk, driver.form(cluster.places)):
             return True
-        # The call may fail only because it took effect before the crash. The node then serves reads.
+        # After a crash, `form` may fail because it already succeeded before the crash. If the node serves a read, treat
+        # the cluster as formed.
         reads = talk.workload.final(talk.endpoints) if recovering else ()
         return bool(reads) and (await talk.perform(reads[0], scripted=False)).type is OpType.OK
 
@@ -48,7 +49,7 @@ async def maintain(
     *,
     excused: Callable[[], Awaitable[bool]],
 ) -> None:
-    """Repeat a maintenance operation until it succeeds or a failure is `excused`. Raises Refused."""
+    """Retry a maintenance operation until it succeeds or `excused()` returns True. Raises Refused on timeout."""
     call, place = cluster.driver.maintain, cluster.places[node - 1]  # type: ignore[attr-defined]
     async with http_client(timeout) as http:
 

@@ -1,4 +1,4 @@
-"""The base class of benches. A bench is a local cluster on which one experiment runs after another."""
+"""The base class of benches. A bench is a local cluster that is reused for one experiment after another."""
 
 from __future__ import annotations
 
@@ -18,8 +18,9 @@ from seatrial.harness.local.cluster import ProcessCluster
 from seatrial.harness.local.linux.disk_faults import Recording
 from seatrial.harness.local.persistence import Operation, Tree
 
-SETTLE_S: Final = 0.05  # Maintenance may continue in the background after its response.
-WRITES_AFTER: Final = 3  # The number of requests after a maintenance operation or an injected error.
+# The time to wait after a maintenance operation, which may continue in the background after it has responded.
+SETTLE_S: Final = 0.05
+WRITES_AFTER: Final = 3  # The number of requests to send after a maintenance operation or an injected error.
 NEW_WRITES: Final = 2
 LOG_BYTES: Final = 32_000
 WATCH_S: Final = 0.02
@@ -30,7 +31,10 @@ class WorkloadFailed(Exception):
 
 
 class Bench(ABC):
-    """A cluster whose nodes are down between calls. Their directories stay as they were left."""
+    """A reusable cluster for experiments.
+
+    Between calls, its nodes are down and their directories are left unchanged.
+    """
 
     def __init__(self, target: Target, cluster: ProcessCluster) -> None:
         self.target = target
@@ -40,11 +44,14 @@ class Bench(ABC):
 
     @abstractmethod
     async def probe(self) -> Target:
-        """Run the system once, and return the target with the abilities that it showed. Raises WorkloadFailed."""
+        """Run the system once, and return the target updated with the features that it supports.
+
+        Raises WorkloadFailed.
+        """
 
     @abstractmethod
     async def record(self) -> Sequence[Incarnation]:
-        """Run the workload without faults, and return the record of each node. Raises WorkloadFailed."""
+        """Run the workload without faults, and return each node's recorded file operations. Raises WorkloadFailed."""
 
     @abstractmethod
     async def run(self, experiment: Experiment, timeout: float) -> Outcome:
@@ -63,7 +70,10 @@ class Bench(ABC):
         return [word.replace(str(self.cluster.data_directory(node)), "$DATA") for word in (program, *command.argv[1:])]
 
     def lay_out(self, node: int, state: State | None) -> None:
-        """Replace a node's directory with a crash state, or remove it for a first boot."""
+        """Replace a node's directory with the given post-crash state.
+
+        With None, remove the directory for a first boot.
+        """
         directory = self.cluster.data_directory(node)
         if directory.exists():
             shutil.rmtree(directory)
@@ -76,7 +86,7 @@ class Bench(ABC):
                 path.write_bytes(content)
 
     def _take_log(self, node: int) -> str:
-        """Return the end of the output of a node that is down, and delete it."""
+        """Return the last lines of a stopped node's log, and delete the log."""
         text = b""
         for name in ("stdout.log", "stderr.log"):
             if (log := self.cluster.run.node(node) / name).exists():
@@ -94,14 +104,15 @@ class Bench(ABC):
     async def finish(
         self, node: int, recording: Recording, record: Incarnation, history: Sequence[Operation] = ()
     ) -> None:
-        """End the recording of a node that is down, and store its operations and its log in the record."""
+        """Stop recording a stopped node, and store its file operations and its log in `record`."""
         record.problems = await recording.problems()
-        own = (await recording.finish())[len(history) :]  # The records of all recoveries share one history.
+        # Reuse the operation objects of `history`, so that all recoveries share them in memory.
+        own = (await recording.finish())[len(history) :]
         record.operations = [*history, *random_names.masked(own, self.target.random_names)]
         record.log = self._take_log(node)
 
     def accept(self, recordings: Sequence[Incarnation]) -> Sequence[Incarnation]:
-        """Verify the run without faults, and learn its random file names. Raises WorkloadFailed."""
+        """Validate the recordings of the fault-free run, and mask random file names in them. Raises WorkloadFailed."""
         patterns = random_names.learn([operation for recorded in recordings for operation in recorded.operations])
         self.target = msgspec.structs.replace(self.target, random_names=patterns)
         for node, recorded in zip(self.cluster.nodes, recordings, strict=True):
@@ -119,7 +130,10 @@ class Bench(ABC):
 
 
 def symptom_of(kind: str, error: Exception, exited: NodeExited | None) -> Symptom:
-    """Return the symptom for the exit of a node, or else for a wait that timed out, without the node's log."""
+    """Build a symptom of this kind from the node's exit or, if it did not exit, from the timeout.
+
+    The log is omitted.
+    """
     reason = f"{exited.who} {exited.how}" if exited else " ".join(str(error).partition("\n  | ")[0].split())
     return Symptom(kind, (reason,), timed_out=exited is None)
 

@@ -1,11 +1,14 @@
-"""The bench for a cluster, on which each experiment is a short live trial with a syscall trigger.
+"""Runs experiments on a multi-node cluster. Each experiment is a short live run with a syscall trigger.
 
-The trial passes through the `PHASES`. Each node's file operations are labelled with the phase and the node's role, so a
-trigger that is armed on all nodes fires only on the node that has its role, whichever node wins the elections.
+The run passes through the `PHASES`. Each node's file operations are labeled with the phase and the node's role. The
+trigger is armed on all nodes, but fires only on the node that has the requested role, whichever node wins the
+elections. That node is the victim.
 
-After the fault, the faulty node must first form a majority with the nodes that lag most, while the best-informed nodes
-are down. A node that has lost acknowledged data would spread its loss there. Invariant: only one node suffers a fault,
-and the others are only killed and restarted, which a replicated system must survive without losing data.
+After the fault, the most up-to-date nodes (the witnesses) stay down, and the victim must form a majority with the nodes
+that lag most. If the victim has lost acknowledged data, that majority exposes the loss.
+
+Invariant: the fault is injected into only one node. The others are only killed and restarted, which a replicated system
+must survive without losing data.
 """
 
 from __future__ import annotations
@@ -68,7 +71,7 @@ REACTION_SHARE: Final = 0.5  # A node gets this share of the timeout to react to
 
 
 class _PhaseOver(Exception):
-    """The phase of the fault has ended."""
+    """The phase in which the trigger should have fired has ended."""
 
 
 class ClusterBench(Bench):
@@ -119,7 +122,7 @@ class _Trial:
         self._armed: dict[int, int] = {}
         self._steps: list[Step] = []
         self._talk = self._converse()
-        self._stage = NO_START  # The symptom that a failure at this moment would be.
+        self._stage = NO_START  # The kind of symptom to report if the current step fails.
         self._set_up = False
         self._order = list(self._cluster.nodes)  # The leader is first, and the nodes that lag are last.
         self._minority = (len(self._order) - 1) // 2
@@ -165,7 +168,7 @@ class _Trial:
         return await self.victim() is not None
 
     async def watch(self, script: Coroutine[Any, Any, None], reaction_s: float = 0) -> None:
-        """Run a script until it ends, a node exits, or the trigger has taken effect. A failure becomes a symptom."""
+        """Run the coroutine until it ends, a node exits, or the trigger has fired. Record a failure as a symptom."""
         task = asyncio.ensure_future(script)
         try:
             while not (await asyncio.wait([task], timeout=WATCH_S))[0]:
@@ -187,7 +190,11 @@ class _Trial:
             await cancellation.cancel_or_abandon([task])
 
     async def _await_reaction(self, task: asyncio.Future[None], victim: int, seconds: float) -> None:
-        """Let responses overtake a blocked operation, or let the node serve a few requests after an error."""
+        """Give the victim time to react to the fault.
+
+        If a file operation is blocked, wait briefly for responses that do not depend on it. If it failed with an error,
+        let the node serve a few more requests.
+        """
         assert self._fault is not None
         deadline = time.monotonic() + (seconds if self._fault.is_error else SETTLE_S)
         enough = len(self._steps) + WRITES_AFTER
@@ -220,7 +227,7 @@ class _Trial:
             self.target = msgspec.structs.replace(self.target, failover=False)
 
     async def workload(self) -> None:
-        """Pass through all phases."""
+        """Run the workload through all the `PHASES`."""
         share = max(NEW_WRITES, self.target.operations // 8)
         await self._enter(FIRST_BOOT, {self._order[0]: "first node"})
         await self._boot()
@@ -267,7 +274,7 @@ class _Trial:
         return {self._order[0]: LEADER if self._cluster.driver.tells_leader else "first node", self._order[1]: FOLLOWER}
 
     async def _enter(self, phase: str, roles: dict[int, str]) -> None:
-        """Label the operations of the nodes that have a role. The operations of the others are not sites."""
+        """Start a phase, and label each node's file operations with its role. Nodes without a role get no faults."""
         fault = self._fault
         if fault is not None and PHASES.index(phase) > PHASES.index(fault.at.phase.partition(", ")[0]):
             await asyncio.sleep(SETTLE_S)
@@ -312,7 +319,10 @@ class _Trial:
         await self._talk.write(max(NEW_WRITES, count), self._timeout)
 
     async def _find_leader(self) -> None:
-        """Move the leader to the front of the order. The group of the workload counts if the system has several."""
+        """Move the leader to the front of `_order`.
+
+        With several Raft groups, use the leader of the workload's group.
+        """
         cluster, name = self._cluster, self.target.workload_name()
         if cluster.driver.tells_leader:
             groups = {status.group for statuses in (await cluster.statuses()).values() for status in statuses}
@@ -322,14 +332,18 @@ class _Trial:
     # -- the recovery
 
     async def crash(self, victim: int, *, auto_da_alloc: bool) -> State | None:
-        """Kill the victim and apply the fault's loss to its directory. Return None if the mode does not apply."""
+        """Kill the victim and remove from its directory what the fault loses.
+
+        Return the resulting state, or None if the fault mode does not apply at this point.
+        """
         assert self._fault is not None
         mode = "power" if self._fault.mode == SYNC_THEN_POWER else "kill" if self._fault.is_error else self._fault.mode
         # The witnesses stop too, so that they cannot repair the victim before the check.
         await self._kill([victim, *self._witnesses(victim)] if self.target.failover and self._set_up else [victim])
         self._armed.clear()
         exits = self._cluster.unexpected_exits
-        exits[:] = [exited for exited in exits if exited.who != f"node {victim}"]  # It may stop after an error.
+        # Ignore the victim's own exit, because a node may legitimately stop after an I/O error.
+        exits[:] = [exited for exited in exits if exited.who != f"node {victim}"]
         self._suspect = victim
         record = await self._finish(victim)
         self.logs.append((f"node {victim} until {self._fault.describe()}", record.log))
@@ -342,15 +356,16 @@ class _Trial:
         return state
 
     def _witnesses(self, victim: int) -> list[int]:
-        """Return the largest minority of other nodes that know most."""
+        """Return the most up-to-date nodes other than the victim, as many as form the largest minority."""
         return [node for node in self._order if node != victim][: self._minority]
 
     async def recovery(self, victim: int, timeout: float) -> None:
-        """Check that the victim does not spread a loss, and that the cluster heals it."""
+        """Check that the victim does not spread data loss to other nodes, and that the cluster repairs the victim."""
         self._timeout, witnesses = timeout, self._witnesses(victim)
         decisive, has_voted = self.target.failover and self._set_up, False
         if decisive:
-            # A node that knows of its loss may rightly refuse to vote until the others have repaired it.
+            # Unavailability is not a symptom here: a node that detects its data loss may refuse to vote until it is
+            # repaired.
             with suppress(Refused, DeadlineExceeded):
                 await self._start([node for node in self._order if node not in witnesses])
                 await self._serve()
@@ -400,7 +415,7 @@ class _Trial:
 
 
 def _triggers(fault: Fault) -> list[Trigger]:
-    """Return the trigger of a fault, and any further trigger that keeps a later sync from saving the data."""
+    """Return the triggers of a fault. A failed sync has a second one, which stops the node before it can sync again."""
     phase, label, nth = fault.at
     if fault.mode == SYNC_THEN_POWER:
         return [Trigger(action, label=label, phase=phase, nth=nth + n) for n, action in enumerate(("EIO", "stop"))]

@@ -39,7 +39,7 @@ from seatrial.inputs.suggestions import unknown_name_message
 DETAILS_SHOWN = 2
 OPERATIONS_RANGE = range(3, 10_001)
 JOBS_RANGE = range(1, 65)
-JOBS_DEFAULT_MAX = 8  # One harness process cannot keep more benches busy.
+JOBS_DEFAULT_MAX = 8  # One harness process cannot drive more parallel experiments than this.
 CLUSTER_SIZES = range(3, 10)
 
 
@@ -70,7 +70,7 @@ def explore_command(target: Target, limits: Limits, *, out: Path | None, json: b
 
 
 def replay_command(directory: Path, *, json: bool, junit_file: Path | None) -> int:
-    """Repeat a finding on the program as it is now. Raises BadTrial if the directory holds no finding."""
+    """Replay a stored finding against the current program. Raises BadTrial if the directory holds no finding."""
     try:
         recipe = msgspec.json.decode((directory / RECIPE).read_bytes(), type=Recipe)
     except (OSError, msgspec.DecodeError) as error:

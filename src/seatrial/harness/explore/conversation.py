@@ -1,4 +1,4 @@
-"""The clients of a workload, which take turns. Their history continues across the incarnations of a node."""
+"""Sends a workload's requests one at a time, and keeps one history across the restarts of a node."""
 
 from __future__ import annotations
 
@@ -31,9 +31,9 @@ async def _no_position() -> int:
 
 
 class Conversation:
-    """Sends the workload's requests and appends them to `steps`, which may hold those of earlier incarnations.
+    """Sends the workload's requests and appends them to `steps`, which may already hold requests from before a restart.
 
-    `position` returns the number of file operations that the node has done.
+    The callback `position` returns the number of file operations that the node has performed so far.
     """
 
     def __init__(
@@ -54,10 +54,11 @@ class Conversation:
         self._clients: dict[int, tuple[Client, int]] = {}  # Each client has a session number in the history.
         self._sessions = max((step.session for step in steps), default=0)
         self._reads: list[Step] = []
-        # The clients of a built-in workload have different roles. Those of a user's workload may wait for each other.
+        # The clients of a built-in workload have different roles, so they take turns. A user-defined workload gets a
+        # single client, because its clients might wait for each other.
         self._turns, self._turn = 1 if isinstance(workload, UserWorkload) else workload.clients, 0
         self._generator = workload.generator(self._rng.child("generator"))
-        for step in steps:  # Generators are deterministic, so this restores the state after the earlier steps.
+        for step in steps:  # Replay the earlier steps to restore the generator's state. Generators are deterministic.
             if step.scripted and (request := self._generator.next(step.client)) is not None:
                 self._generator.completed(request, step.completion)
 
@@ -96,7 +97,8 @@ class Conversation:
             rng = self._rng.child(f"client {number} after {len(self._steps)} in session {self._sessions}")
             self._clients[number] = self.workload.client(self.endpoints, number, rng), self._sessions
         connection, session = self._clients[number]
-        # The reads of a check are judged once. In a later incarnation they would look like stale final reads.
+        # Keep the reads of a check out of the lasting history. After the next restart, they would look like stale final
+        # reads.
         kept = scripted or not _only_reads(request)
         steps, sent = (self._steps, await self._position()) if kept else (self._reads, 0)
         steps.append(step := Step(request, _NO_RESPONSE, sent, sent, scripted, number, session))
@@ -149,8 +151,8 @@ class Conversation:
         for verdict in verdicts:
             for anomaly in verdict.anomalies:
                 by_name.setdefault(anomaly.name, []).append(anomaly)
-        # Before the first acknowledgement there is nothing to lose, and checkers report that as UNKNOWN. A checker
-        # that has statistics examined the history, and only found it too short, for example to show a compaction.
+        # An UNKNOWN verdict is harmless in two cases. Before the first acknowledged write, there is nothing to lose.
+        # And a verdict with statistics means that the checker examined the history and only found it too short.
         if not by_name and any(step.scripted and step.completion.type is OpType.OK for step in self._steps):
             for verdict in verdicts:
                 if verdict.validity is Validity.UNKNOWN and not verdict.stats:

@@ -1,4 +1,4 @@
-"""Opens benches and runs experiments on them. A failure of the harness becomes the error of an outcome."""
+"""Opens benches and runs experiments on them. A failure of the harness itself is stored in `Outcome.error`."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ async def open_bench(target: Target) -> AsyncIterator[Bench]:
 
 
 async def run_experiment(bench: Bench, experiment: Experiment, timeout: float) -> Outcome:
-    """Return the outcome. `timeout` limits each wait for a node."""
+    """Run one experiment and return its outcome. `timeout` limits each wait for a node."""
     began = time.monotonic()
     try:
         outcome = await bench.run(experiment, timeout)

@@ -1,4 +1,4 @@
-"""An exploration from the recording to the confirmed findings."""
+"""Runs an exploration: records the workload, runs the planned experiments, and confirms the findings."""
 
 from __future__ import annotations
 
@@ -34,7 +34,8 @@ from seatrial.harness.trial.dask_runner import on_workers
 T = TypeVar("T")
 TIMEOUT_MIN_S = 2.0
 TIMEOUT_FACTOR = 4  # An experiment may take this many times as long as the baseline recovery.
-CONFIRMATION_FACTOR = 5  # A confirmation waits this many times longer again, so that a slow start is not a finding.
+# The timeout is multiplied by this when a failure is confirmed, so that a slow start is not reported as a bug.
+CONFIRMATION_FACTOR = 5
 CONFIRMATION_GRACE_S = 60.0
 BATCH = 8  # Experiments per Dask task.
 
@@ -51,7 +52,7 @@ class Limits:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Confirmation:
-    """The second observation of a failure."""
+    """The result of reproducing a failure."""
 
     how: str
     outcome: Outcome
@@ -70,7 +71,7 @@ class Exploration:
     findings: list[Finding] = field(default_factory=list)
     confirmations: dict[tuple[Entry, str], Confirmation] = field(default_factory=dict)
     notes: list[str] = field(default_factory=list)
-    routine: frozenset[str] = frozenset()  # The patterns of the error lines that a healthy node logs.
+    routine: frozenset[str] = frozenset()  # The patterns of error lines that a healthy node also logs.
     seconds: float = 0.0
 
     def confirmation(self, finding: Finding) -> Confirmation | None:
@@ -109,7 +110,7 @@ async def replay(target: Target, experiment: Experiment) -> Outcome:
 
 
 def _notes(target: Target, recorded: Sequence[Incarnation]) -> list[str]:
-    """Return the limits of an exploration that its recording shows."""
+    """Return notes on what the exploration cannot cover, judging by the recording."""
     notes = [problem for run in recorded for problem in run.problems]
     if not target.failover:
         notes.append(
@@ -141,7 +142,10 @@ class _Explorer:
         self._timeout = self._long_timeout = benches[0].full_timeout
 
     async def run_baseline(self) -> bool:
-        """Recover once to calibrate the timeouts, and return whether crash states also work on other benches."""
+        """Run the baseline experiment to calibrate the timeouts.
+
+        Return whether a node's directory also works on another bench, which parallel experiments require.
+        """
         baseline = self._plan.baseline
         outcome = await run_experiment(self._benches[0], baseline.experiment, self._timeout)
         self._result.routine = routine_patterns("\n".join(run.log for run in self._result.recorded))
@@ -154,7 +158,8 @@ class _Explorer:
         if len(self._benches) == 1 or baseline.experiment.state is None:
             return True
         home = self._benches[0]
-        home.lay_out(1, None)  # Files that contain absolute paths must not find the original directory.
+        # Remove the original directory, so that absolute paths in the node's files cannot lead back to it.
+        home.lay_out(1, None)
         moved = await run_experiment(self._benches[1], baseline.experiment, self._timeout)
         portable = not moved.error and _kinds(moved) <= _kinds(outcome) and not home.cluster.data_directory(1).exists()
         if not portable:
@@ -173,7 +178,8 @@ class _Explorer:
     async def run_queue(self, benches: Sequence[Bench]) -> None:
         async def run(bench: Bench, entry: Entry) -> None:
             outcome = await run_experiment(bench, entry.experiment, self._timeout)
-            if outcome.error or not outcome.reached:  # A busy machine can cause either, so it gets a second attempt.
+            # An overloaded host can cause an error or a missed trigger, so retry once with a longer timeout.
+            if outcome.error or not outcome.reached:
                 outcome = await run_experiment(bench, entry.experiment, self._long_timeout)
             self._complete(entry, outcome)
 
@@ -183,11 +189,11 @@ class _Explorer:
         try:
             await asyncio.to_thread(self._feed_workers, scheduler)
         except asyncio.CancelledError:
-            self._deadline = 0  # The thread ends when the running batches do.
+            self._deadline = 0  # Stop submitting batches. The thread exits when the running ones have finished.
             raise
 
     def _feed_workers(self, scheduler: str) -> None:
-        """Run the queue on Dask. The outer loop continues with the sites that the last batches revealed."""
+        """Run the queue on Dask. Repeat until the finished batches reveal no new sites."""
         function = partial(run_batch, self._result.target.with_absolute_paths(), self._long_timeout)
         waiting: dict[int, Entry] = {}
 
@@ -202,7 +208,7 @@ class _Explorer:
                     self._complete(waiting.pop(id(experiment)), outcome)
 
     async def confirm_findings(self, benches: Sequence[Bench]) -> None:
-        """Repeat the first failure of each group. If it does not recur, regroup and try the next one."""
+        """Reproduce the first failure of each finding. If it does not recur, regroup the rest and try the next one."""
         result = self._result
         deadline = max(self._deadline, time.monotonic()) + CONFIRMATION_GRACE_S
         while True:
@@ -232,7 +238,8 @@ class _Explorer:
             self._result.confirmations[entry, kind] = Confirmation(how=how, outcome=outcome, file_systems=file_systems)
             return
         assert entry.outcome is not None
-        if clustered and kind not in UNAVAILABLE:  # The history is evidence, even if the timing does not recur.
+        # An anomaly in the history proves a bug, even if a live run cannot reproduce the timing.
+        if clustered and kind not in UNAVAILABLE:
             how, systems = "in one of three live trials", MODES[experiment.mode].file_systems
             self._result.confirmations[entry, kind] = Confirmation(how=how, outcome=entry.outcome, file_systems=systems)
             return
@@ -260,7 +267,7 @@ def _kinds(outcome: Outcome) -> set[str]:
 async def _share(
     benches: Sequence[Bench], take: Callable[[], T | None], run: Callable[[Bench, T], Awaitable[None]]
 ) -> None:
-    """Distribute the items over the idle test clusters until none is left. A running item may add more."""
+    """Run each item from `take` on an idle bench until none is left. A running item may queue further items."""
     idle = list(benches)
     running: dict[asyncio.Future[None], Bench] = {}
     try:

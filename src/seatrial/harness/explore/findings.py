@@ -72,7 +72,7 @@ class Failure:
 
 @dataclass(eq=False)
 class Finding:
-    """Failures with one probable cause. The first has the weakest fault at the earliest site."""
+    """A group of failures with one probable cause. The first failure has the weakest fault at the earliest site."""
 
     failures: list[Failure] = field(default_factory=list)
 
@@ -86,7 +86,7 @@ class Finding:
         return f"{CONSEQUENCES.get(kind, f'the history shows the anomaly {kind}').capitalize()} after {faults}."
 
     def explains(self, failure: Failure) -> bool:
-        """Return whether a failure under the same or a stronger fault probably has this finding's cause."""
+        """Return whether this finding's cause probably also explains `failure`, whose fault is at least as strong."""
         first, symptom = self.first, failure.symptom
         # One dropped or failed operation can lose a write at one site and a deletion at another.
         both_data = first.fault.mode != "kill" and {symptom.kind, first.symptom.kind} <= {LOST, RESURRECTED}
@@ -108,7 +108,7 @@ class Finding:
         kills = [one for one in self.failures if one.fault.mode == "kill" and one.symptom.kind == failure.symptom.kind]
         known = frozenset(fact for one in kills for fact in one.symptom.facts)
         phases = {one.fault.at.phase for one in kills}
-        # A bug that a kill shows in steady state also shows after any other fault, with a loss of the same size.
+        # If a plain kill in steady state loses data, the same bug causes a loss of the same size after any other fault.
         steady = any(phase.startswith(STEADY) for phase in (*phases, fault.at.phase if fault.mode == "kill" else ""))
         if steady and facts and any(abs(len(facts) - len(one.symptom.facts)) <= 1 for one in kills):
             return True
@@ -122,7 +122,7 @@ class Finding:
 
 
 def group(entries: Iterable[Entry], routine: Collection[str]) -> list[Finding]:
-    """Return the findings, and then the remarks. `routine` holds the log patterns of a healthy node."""
+    """Group the failures into findings, with mere remarks last. `routine` holds the log patterns of a healthy node."""
     failures = [
         Failure(entry, symptom, pattern_of(complaint_in(entry.outcome.logs[-1][1], routine)))
         for entry in entries
@@ -131,7 +131,8 @@ def group(entries: Iterable[Entry], routine: Collection[str]) -> list[Finding]:
     ]
     failures.sort(key=_strength)
     findings: list[Finding] = []
-    by_entry: dict[Entry, Finding] = {}  # A side effect that nothing else explains joins its main symptom.
+    # A secondary symptom that no other finding explains joins the finding of its experiment's main symptom.
+    by_entry: dict[Entry, Finding] = {}
     for failure in failures:
         finding = next((one for one in findings if one.explains(failure)), None) or by_entry.get(failure.entry)
         if finding is None:

@@ -21,6 +21,6 @@ def routine_patterns(log: str) -> frozenset[str]:
 
 
 def complaint_in(log: str, routine: Collection[str] = ()) -> str:
-    """Return the last error line whose pattern is not routine, or an empty string."""
+    """Return the last error line of the log that matches no `routine` pattern, or an empty string."""
     lines = (line for line in reversed(log.splitlines()) if COMPLAINT.search(line))
     return next((line.strip()[:LINE_MAX] for line in lines if pattern_of(line) not in routine), "")

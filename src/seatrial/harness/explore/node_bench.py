@@ -1,4 +1,4 @@
-"""The bench for one node, which runs one recorded incarnation after another: the workload, or a checked recovery."""
+"""Runs experiments on a single node. Each start of the node is recorded, and runs the workload or checks a recovery."""
 
 from __future__ import annotations
 
@@ -49,15 +49,17 @@ from seatrial.history import OpType
 from seatrial.inputs import cancellation
 
 NODE: Final = 1
-HOLD_S: Final = 0.002  # A response that does not wait for a file operation overtakes it within this time.
+# Each file operation is delayed by this much, so that a response that does not wait for it arrives first.
+HOLD_S: Final = 0.002
 REJECTIONS: Final = 5
-QUIET_SHARE: Final = 0.25  # This share of the timeout is at least the duration of a whole healthy recovery.
-# Recovery may skip damage without removing it. The writes that follow are then lost at the next start.
+QUIET_SHARE: Final = 0.25  # Even this fraction of the timeout is at least as long as a complete healthy recovery.
+# These modes get a second restart. Recovery may skip damaged data without removing it, and later writes are then lost
+# at the next start.
 RESTARTED_TWICE: Final = ("short", "torn", "hole")
 
 
 class NodeBench(Bench):
-    """A bench that builds crash states from a recording, so that most experiments cost one start."""
+    """A bench that computes post-crash directories from one recording, so that most experiments need only one start."""
 
     async def probe(self) -> Target:
         target = self.target
@@ -90,7 +92,8 @@ class NodeBench(Bench):
             state = _state_after(faulty, fault, auto_da_alloc=experiment.auto_da_alloc)
             if state is None:
                 return Outcome(reached=False)
-            if not state.unsynced_remain:  # After a kill, the node restarts on the real directory and not on a model.
+            # After a kill, the real directory is already correct. Other modes need the computed one.
+            if not state.unsynced_remain:
                 self.lay_out(NODE, state)
             logs.append((f"the run with {fault.describe()}", faulty.log))
             remarks = [one for one in faulty.symptoms if fault.is_error and one.facts - experiment.inherited]
@@ -125,7 +128,10 @@ class NodeBench(Bench):
         *,
         reads: bool,
     ) -> Incarnation:
-        """Run a script on the directory, which must hold `state`. Recording `reads` intercepts sockets too."""
+        """Start the node, run `script` against it, and return the recording. The directory must already hold `state`.
+
+        With `reads`, read syscalls are recorded too, which also intercepts reads from sockets.
+        """
         history = state.operations if state is not None and state.unsynced_remain else ()
         steps = [] if state is None else list(state.steps)
         incarnation = Incarnation(configuration=self.configuration[NODE], first=len(history), steps=steps)
@@ -146,7 +152,7 @@ class NodeBench(Bench):
 
 
 class _Run:
-    """One incarnation in progress."""
+    """One run of the node, from its start to its exit."""
 
     def __init__(self, bench: Bench, recording: Recording, record: Incarnation, armed: Any, timeout: float) -> None:
         self.recording = recording
@@ -156,7 +162,7 @@ class _Run:
         self._target = bench.target
         self._record = record
         self._armed = armed
-        self._stage = NO_START  # The symptom that a failure at this moment would be.
+        self._stage = NO_START  # The kind of symptom to report if the current step fails.
         self._progress, self._progress_at, self._failures = (-1, 0), 0.0, 0
         endpoints, workload = endpoints_of(self._cluster), self._target.new_workload()
         self.conversation = Conversation(workload, endpoints, record.steps, self._target.seed, recording.position)
@@ -165,7 +171,10 @@ class _Run:
         return self._armed is not None and await self.recording.fired(self._armed)
 
     async def supervise(self, script: Coroutine[Any, Any, None], *, stops: bool) -> None:
-        """Run a script until it ends, the node exits, or a trigger has had its effect. A failure becomes a symptom."""
+        """Run the coroutine until it ends, the node exits, or a trigger has taken effect.
+
+        Record a failure as a symptom.
+        """
         self._cluster.unexpected_exits.clear()
         task = asyncio.ensure_future(script)
         try:
@@ -189,7 +198,7 @@ class _Run:
         return rejects and time.monotonic() - self._progress_at > QUIET_SHARE * self.timeout
 
     async def start(self, *, recovering: bool = False) -> None:
-        """Start the node. The set-up runs only until it has been acknowledged once, because it could hide a loss."""
+        """Start the node. Skip the set-up if it was acknowledged before, because repeating it could hide data loss."""
         await self._cluster.start(NODE, self.timeout)
         self._stage = NO_SERVICE
         if self._record.set_up_at is None:
@@ -243,7 +252,8 @@ class _Run:
         await self.recording.set_phase(RECOVERED)
         await self.conversation.write(NEW_WRITES, self.timeout)
         if self._record.symptoms and await self.fired():
-            # The node serves without the data that it could not read. A snapshot would make that loss permanent.
+            # If the node skipped data that it could not read, a snapshot makes that loss permanent. So run the
+            # maintenance operations.
             for operation in actions.maintenance_of(self._cluster):
                 await self._maintain(operation)
                 await asyncio.sleep(SETTLE_S)
@@ -265,7 +275,8 @@ def _state_after(run: Incarnation, fault: Fault, *, auto_da_alloc: bool) -> Stat
     if _trigger(fault) is not None and not run.fired:
         return None
     if fault.mode == SYNC_THEN_POWER:
-        # The model lets a later sync save the data, so the power fails at the first acknowledgement after the error.
+        # In the persistence model, a later sync would save the data. So cut the power at the first acknowledgement
+        # after the failed sync.
         failed = next(index for index in range(run.first, end) if run.operations[index].error)
         answers = (step.answered for step in run.steps if step.completion.type is OpType.OK and step.answered > failed)
         return run.crash(next(answers, end), "power", auto_da_alloc=auto_da_alloc)

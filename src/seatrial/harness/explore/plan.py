@@ -1,4 +1,4 @@
-"""Turns recorded incarnations into sites, and sites into a queue of experiments without duplicates."""
+"""Derives fault sites from recorded file operations, and queues an experiment for each distinct site and mode."""
 
 from __future__ import annotations
 
@@ -33,23 +33,27 @@ from seatrial.harness.explore.records import (
 from seatrial.harness.local.persistence import NAMES, Operation, Tree, pages_of
 from seatrial.history import OpType
 
-DEPTH = 2  # A trail has at most one fault in the workload and one in the recovery from it.
-ERROR_NTH_MAX = 8  # A later occurrence has more data at risk, but takes longer to reach.
-OCCURRENCES_MAX = 30  # A mode is tried at this many of a site's last occurrences until it applies.
+DEPTH = 2  # The maximum number of faults in one experiment: one in the workload, and one in the recovery from it.
+# The latest occurrence of an operation that is failed. Later ones risk more data, but take longer to reach.
+ERROR_NTH_MAX = 8
+OCCURRENCES_MAX = 30  # How many of a site's last occurrences are searched for one at which a crash mode applies.
 LARGE_OPERATIONS, LARGE_BYTES = 3000, 8 << 20
-POSIX_FAILURES_MAX = 5  # One unsynced directory fails at every site, and each failure may cost a timeout.
+# Skip the mode "posix" after this many failures. One missing directory fsync fails at every site, and each failure may
+# cost a timeout.
+POSIX_FAILURES_MAX = 5
 
 
 @dataclass(slots=True, eq=False)
 class Entry:
-    """An experiment, the cells of the coverage map that it decides, and its outcome once it has run."""
+    """An experiment, the (site, mode) cells of the coverage map that it covers, and its outcome once it has run."""
 
     experiment: Experiment
     position: int
     cells: list[tuple[Site, str]] = field(default_factory=list)
     outcome: Outcome | None = None
     skipped: bool = False
-    expand: Callable[[], None] | None = None  # If this is set, the entry stands for the crashes that it will queue.
+    # If set, this entry is a placeholder. Calling `expand` queues the real crash experiments.
+    expand: Callable[[], None] | None = None
     number: int = 0  # The position in the order of completion, from 1.
 
 
@@ -80,7 +84,7 @@ class Plan:
         return None
 
     def complete(self, entry: Entry, outcome: Outcome) -> None:
-        """Store an outcome. A passed experiment does not keep its records, because there may be thousands."""
+        """Store an outcome. Drop the recordings of a passed experiment, because there may be thousands of those."""
         entry.number = self._completed = self._completed + 1
         self._posix_failures += entry.experiment.mode == "posix" and bool(outcome.symptoms)
         entry.outcome = (
@@ -116,7 +120,10 @@ class NodePlan(Plan):
             self._add(recovery, parent, known)
 
     def _baseline(self, recorded: Incarnation) -> Entry:
-        """Return a kill at the end of the workload. Its recovery reads the most data, so it runs first."""
+        """Return the baseline: a kill at the end of the workload.
+
+        It runs first, because its recovery reads the most data.
+        """
         points = _crash_points(recorded)
         index = max((index for index, point in points.items() if point.phase != SHUTDOWN), default=max(points))
         state = recorded.crash(index + 1, "kill")
@@ -136,7 +143,7 @@ class NodePlan(Plan):
             site_of[index] = site = Site(point.phase, previous, point.label)
             previous = point.label
             occurrences.setdefault((site, *_context(run, index)), []).append(index)
-        # The earliest site names a state that several share.
+        # Sort by position, so that a state that several sites share is reported under the earliest site.
         new = sorted((indexes for key, indexes in occurrences.items() if key not in self._crashed), key=max)
         self._crashed.update(occurrences)
         self.sites.update(dict.fromkeys(site_of.values()))
@@ -166,7 +173,7 @@ class NodePlan(Plan):
             self.sites[site] = None
             start = None if parent is None else parent.state
             experiment = Experiment(trail=(*trail, fault), state=start, pending=(fault,), inherited=inherited)
-            # Every operation fails once before any fails again in another way or another phase.
+            # Fail each operation once before failing any of them in a second way or a second phase.
             has_data = fault.at.phase != FIRST_BOOT and (start is None or _has_data(start))
             way = "errno" if fault.mode.isupper() else fault.mode
             key = (fault.at.label, start is None, way)
@@ -205,10 +212,10 @@ class NodePlan(Plan):
 
 
 class ClusterPlan(Plan):
-    """The experiments on a cluster. A row of the map is an operation of one role in one phase.
+    """The experiments on a cluster. A site is one file operation of one role in one phase.
 
-    The order of operations varies between live runs, so a row names no predecessor. It gets one experiment for each
-    predecessor in the recording, at the first occurrence that has it.
+    The order of operations varies between live runs, so a site does not include the preceding operation. Instead, the
+    site gets one experiment for each distinct predecessor in the recording, at the first such occurrence.
     """
 
     def __init__(self, recordings: Sequence[Incarnation], modes: Collection[str]) -> None:
@@ -216,7 +223,7 @@ class ClusterPlan(Plan):
         found = [(run, index, point) for run in recordings for index, point in _first_occurrences(run).items()]
         large = any(map(_is_large, recordings))
         found.sort(key=lambda one: (PHASES.index(one[2].phase.partition(", ")[0]), one[2].phase, one[1]))
-        # A budget may end the queue early, so operations that are new for a role come first.
+        # The time budget may end the run early, so queue first the operations that are not yet covered for a role.
         repeats: Counter[tuple[str, str, bool]] = Counter()
         for position, (run, index, point) in enumerate(found):
             (phase, role), kind = point.phase.split(", "), run.operations[index].kind
@@ -233,7 +240,10 @@ class ClusterPlan(Plan):
         self.entries.append(self.baseline)
 
     def _modes_at(self, run: Incarnation, index: int, point: Point, *, large: bool) -> Iterator[str]:
-        """Yield the modes that apply to an operation, without those that leave the same directory as a weaker one."""
+        """Yield the fault modes that apply to an operation.
+
+        Skip a mode that leaves the same directory as a weaker one.
+        """
         kind, seen = run.operations[index].kind, set()
         for mode in self.modes:
             if MODES[mode].fails:
@@ -254,7 +264,8 @@ def _first_occurrences(run: Incarnation) -> dict[int, Point]:
     first: dict[Site, tuple[int, Point]] = {}
     previous = ""
     for index, point in run.points().items():
-        if run.operations[index].mapped:  # No trigger can stop a node there.
+        # A store to mapped memory makes no syscall, so no trigger can stop the node there.
+        if run.operations[index].mapped:
             continue
         changes = run.operations[index].kind not in NOT_SITES
         first.setdefault(Site(point.phase, previous if changes else "", point.label), (index, point))
@@ -265,8 +276,8 @@ def _first_occurrences(run: Incarnation) -> dict[int, Point]:
 def _crash_points(run: Incarnation) -> dict[int, Point]:
     """Return the operations after which a crash can leave a different state.
 
-    The stores that one comparison of a mapping found are logged in the order of their offsets. The program may have
-    made them in any order, so there is no crash point between them.
+    Stores to mapped memory are detected in batches, by comparing the file, and are logged in the order of their
+    offsets. Their real order is unknown, so there is no crash point within a batch.
     """
     inner = {
         index
@@ -293,7 +304,7 @@ def _context(run: Incarnation, index: int) -> tuple[str, bool]:
 
 
 def _changes_names(site: Site) -> bool:
-    """Return whether a site is next to a change of names, where most findings are."""
+    """Return whether the site or its predecessor changes a file other than by a write. Most bugs are found there."""
     return any(label.split()[0] in CHANGES - {"write"} for label in (site.previous, site.label))
 
 
@@ -314,6 +325,6 @@ def _has_data(state: State) -> bool:
 
 
 def _identity(state: State) -> tuple[object, ...]:
-    """Return a key that is equal for equal directories with equal expectations."""
+    """Return a key that is equal for states with the same directory content and the same client outcomes."""
     outcomes = "".join(step.completion.type.value[0] for step in state.steps)
     return Tree(state.operations).fingerprint(), state.set_up, outcomes

@@ -18,10 +18,14 @@ NAMES_MAX: Final = 40
 
 
 def learn(operations: Sequence[Operation]) -> tuple[str, ...]:
-    """Return patterns for the files that were created once, removed again, and differ only in a run of letters."""
+    """Return patterns for the names of temporary files.
+
+    These are files that were created once and removed again, and whose names differ only in a run of letters.
+    """
     created = Counter(one.path for one in operations if one.kind in ("create", "mkdir") and not one.external)
     removed = {one.path: one for one in operations if one.kind in ("rename", "unlink") and created[one.path] == 1}
-    by_label = {Operation("", path).label: path.rpartition("/")[2] for path in removed}  # Labels ignore counters.
+    # A label masks the numbers in a path, so names that differ only in a counter count once.
+    by_label = {Operation("", path).label: path.rpartition("/")[2] for path in removed}
     patterns: Counter[str] = Counter()
     for pair in combinations(islice(by_label.values(), NAMES_MAX), 2):
         prefix = commonprefix(pair)  # noqa: RUF071
@@ -29,12 +33,15 @@ def learn(operations: Sequence[Operation]) -> tuple[str, ...]:
         first, second = (name[len(prefix) : len(name) - len(suffix)] for name in pair)
         if len(first) == len(second) and all(map(RANDOM_PART.fullmatch, (first, second))) and prefix + suffix:
             patterns[rf"({re.escape(prefix)})(\w{{{len(first)}}})({re.escape(suffix)})"] += 1
-    # Two random parts can begin alike by chance, so the pattern that fits most pairs takes precedence.
+    # Two random names can share a prefix by chance, so put the pattern that fits the most pairs first.
     return tuple(pattern for pattern, _ in patterns.most_common())
 
 
 def masked(operations: Iterable[Operation], patterns: Sequence[str]) -> list[Operation]:
-    """Return the operations with `*` in place of the random parts of their paths. The model does not use paths."""
+    """Return the operations with `*` in place of the random parts of their paths.
+
+    This does not affect the persistence model, which identifies files by number.
+    """
     expressions = [re.compile(pattern) for pattern in (*patterns, *KNOWN)]
     cache: dict[str, str] = {}
 

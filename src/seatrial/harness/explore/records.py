@@ -31,7 +31,10 @@ NOT_SITES: Final = frozenset({"open", "read", "close"})
 
 
 class FaultMode(NamedTuple):
-    """A column of the coverage map. An error mode lists the kinds of operation that it fails."""
+    """A kind of crash or I/O error, and a column of the coverage map.
+
+    `fails` lists the operations that an error hits.
+    """
 
     event: str
     certainty: str
@@ -57,7 +60,7 @@ RANK: Final = {mode: rank for rank, mode in enumerate(MODES)}
 
 
 class Site(NamedTuple):
-    """A row of the coverage map: the label of a file operation, with the label of the operation before it."""
+    """A place to inject faults, and a row of the coverage map: a file operation's label and that of its predecessor."""
 
     phase: str
     previous: str
@@ -73,7 +76,10 @@ class Point(NamedTuple):
 
 
 class Fault(msgspec.Struct, frozen=True):
-    """A crash after the operation `at`, or a failure of that operation. A live kill stops the node at `following`."""
+    """A crash after the operation `at`, or a failure of that operation.
+
+    To reproduce a kill on a live node, the node is stopped at the next operation, `following`.
+    """
 
     mode: str
     at: Point
@@ -88,7 +94,7 @@ class Fault(msgspec.Struct, frozen=True):
 
 
 class Step(NamedTuple):
-    """A client operation, with the number of file operations that were done when it was sent and answered."""
+    """A client operation. `sent` and `answered` count the file operations before its request and its response."""
 
     request: Request
     completion: Completion
@@ -122,7 +128,7 @@ class State:
 
 @dataclass(slots=True, kw_only=True)
 class Incarnation:
-    """The record of one run of the node. Its own operations start at the index `first`."""
+    """The recording of one run of a node. The operations before the index `first` come from earlier runs."""
 
     configuration: Mapping[str, bytes]
     operations: Sequence[Operation] = ()
@@ -156,7 +162,10 @@ class Incarnation:
         )
 
     def points(self) -> dict[int, Point]:
-        """Return the fault points by operation index: the node's own file operations within a named phase."""
+        """Return the points at which a fault can be injected, by index.
+
+        These are this run's operations that have a phase.
+        """
         counts: dict[tuple[str, str], int] = {}
         points = {}
         for index in range(self.first, len(self.operations)):
@@ -169,7 +178,9 @@ class Incarnation:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Experiment:
-    """A start on `state` (None is an empty directory), one run for each fault in `pending`, and then a check.
+    """The steps of one test: start from `state`, inject each fault in `pending` in its own run, and check the recovery.
+
+    A `state` of None is an empty directory.
 
     `trail` lists all faults since the first boot, including those that led to `state`.
     """
@@ -177,7 +188,8 @@ class Experiment:
     trail: tuple[Fault, ...]
     state: State | None = None
     pending: tuple[Fault, ...] = ()
-    inherited: frozenset[tuple[object, ...]] = frozenset()  # Facts that an earlier fault of the trail explains.
+    # The `Symptom.facts` that an earlier fault in `trail` already explains.
+    inherited: frozenset[tuple[object, ...]] = frozenset()
     auto_da_alloc: bool = False
     records_reads: bool = False  # Whether the opens and reads of the recovery become sites for errors.
 
@@ -198,7 +210,7 @@ class Outcome:
     error: str = ""
     symptoms: Sequence[Symptom] = ()
     state: State | None = None  # The state that was checked.
-    node: int = 1  # The node that suffered the fault.
+    node: int = 1  # The node into which the fault was injected.
     recovery: Incarnation | None = None
     logs: Sequence[tuple[str, str]] = ()  # A title and the log of each incarnation.
     seconds: float = 0.0

@@ -144,7 +144,7 @@ class _PaddingClient:
 
 
 class Durability:
-    """A checker for a sequential history: a read returns the last acknowledged write, or an unacknowledged one.
+    """Checks that each read of a sequential history returns the last acknowledged write or an unacknowledged one.
 
     A rejected write counts as unacknowledged, because a store may report a disk error after the data was written.
     """

@@ -133,13 +133,13 @@ def _write_finding(result: Exploration, finding: Finding, directory: Path) -> di
 
 
 def _last_operations(outcome: Outcome) -> list[str]:
-    """Return the last file operations before the crash, or the injected error and the node's reaction."""
+    """Return the last file operations before the crash, or those around the injected error."""
     assert outcome.state is not None
     shown = [one for one in outcome.state.before if one.error or not (one.external or one.kind in NOT_SITES)]
     failed = next((index for index in reversed(range(len(shown))) if shown[index].error), None)
     if failed is None:
         return [one.describe() for one in shown[-OPERATIONS_SHOWN:]]
-    # A reaction to an error that destroys data is most often a removal or a truncation.
+    # When a node destroys data in reaction to an error, it usually removes or truncates a file.
     later = shown[failed + 1 :]
     reaction = [one for one in later if one.kind in ("unlink", "rename", "truncate")] or later
     return [one.describe() for one in (shown[failed], *reaction)[:OPERATIONS_SHOWN]]

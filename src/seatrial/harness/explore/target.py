@@ -33,7 +33,7 @@ SMALL_WORKLOADS: Mapping[str, Callable[[], Workload]] = {
 
 
 class Target(msgspec.Struct, frozen=True, kw_only=True):
-    """A system, its options and its workload. The last three fields hold what its first runs showed."""
+    """The system to explore, with its options and workload. The last three fields are learned from the first runs."""
 
     system: str = "own"
     version: str | None = None
