@@ -37,7 +37,7 @@ from seatrial.inputs.cancellation import run_shielded
 LEADER_TIMEOUT_S = 2.0
 BEGIN_TIMEOUT_S = 300.0  # a fault may start several nodes in turn
 UNDO_TIMEOUT_S = 60.0  # longer than any wait within an undo
-GIVE_UP_S = 0.25  # how long after a fault that a node may exit for, an exit still counts as caused by it
+GIVE_UP_S = 0.25  # A node that exits this soon after a `may_exit` fault has ended is still excused.
 
 # Bounds of settings, which plans and the control API enforce.
 CENTURY_MS = 100 * 365 * 86_400_000  # clocks count nanoseconds in 64 bits
@@ -50,7 +50,7 @@ class NothingToHit(ClusterError):
 
 
 class FaultFailed(ClusterError):
-    """The fault's own code failed, which says nothing about the cluster."""
+    """The fault's own code raised an error. This is not evidence of a bug in the cluster."""
 
 
 @dataclass(slots=True)
@@ -80,9 +80,9 @@ class Injection:
     bit: bool | None = None
 
     def complete(self, effect: Effect | None) -> None:
-        """Record the effect of the undone fault.
+        """Record the evidence after the fault has been undone.
 
-        Without an effect, it counts as effective because nothing was raised.
+        A fault that yielded no `Effect` counts as effective, because it raised no error.
         """
         self.bit = True
         if effect is not None:
@@ -96,16 +96,20 @@ class Fault(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     The class attributes below control where and when the fault can be injected.
     """
 
-    name: ClassVar[str] = ""  # in options, plans and reports; defaults to the hyphenated class name
-    targets: ClassVar[tuple[Target, ...]] = (Target.LEADER, Target.ONE)  # a plan chooses among these uniformly
+    name: ClassVar[str] = ""  # The name in options, plans and reports. The default is the hyphenated class name.
+    # The targets from which a generated plan picks one at random.
+    targets: ClassVar[tuple[Target, ...]] = (Target.LEADER, Target.ONE)
     nodes_min: ClassVar[int] = 1  # the minimum cluster size
     needs: ClassVar[str] = ""  # a required capability, as named in `Cluster.lacks`
     takes_out: ClassVar[bool] = True  # whether its targets count as unavailable while it is active
-    over_budget: ClassVar[bool] = False  # it inherently takes out more than a minority
-    crash: ClassVar[bool] = False  # it only ends processes, so many fit into a run
-    by_name: ClassVar[bool] = False  # it breaks a reasonable assumption, so `all` excludes it
-    may_exit: ClassVar[bool] = False  # a target's exit during the fault is not a crash, and it is restarted
-    on_us: ClassVar[tuple[int, int] | None] = None  # its (minimum, maximum) duration, overriding the plan's pace
+    over_budget: ClassVar[bool] = False  # True if the fault always makes more than a minority of the nodes unavailable.
+    crash: ClassVar[bool] = False  # True if the fault only kills processes, so that many injections fit into a run.
+    # True if `--faults all` excludes the fault, for example because it breaks a reasonable assumption.
+    by_name: ClassVar[bool] = False
+    # True if a target may exit during the fault. It is then restarted, and the exit is not a crash.
+    may_exit: ClassVar[bool] = False
+    # The minimum and maximum duration of the fault. None lets the plan choose.
+    on_us: ClassVar[tuple[int, int] | None] = None
 
     def __init_subclass__(cls, **settings: Any) -> None:
         super().__init_subclass__(**settings)
@@ -183,7 +187,8 @@ async def injected(fault: Fault, cluster: Cluster, nodes: Sequence[int], rng: Rn
             async for _ in steps:
                 raise TypeError(f"{type(fault).__name__}.inject must yield exactly once")
         except Exception as error:
-            if effect is not None and any(effect.counted.values()):  # This may explain why a node did not restart.
+            # Keep the evidence, because it may explain why a node did not restart.
+            if effect is not None and any(effect.counted.values()):
                 injection.complete(effect)
             raise _as_told(fault, error) from error
         if fault.may_exit:
@@ -214,7 +219,7 @@ async def injected(fault: Fault, cluster: Cluster, nodes: Sequence[int], rng: Rn
     finally:
         over.set()
         if begun.done():
-            begun.exception()  # retrieve it even after a cancellation
+            begun.exception()  # Retrieve the exception even after a cancellation, so that asyncio does not log it.
         try:
             if not given_up:
                 await run_shielded(reached(life, "undone", UNDO_TIMEOUT_S + starting_s))
@@ -231,7 +236,10 @@ def _as_told(fault: Fault, error: Exception) -> Exception:
 
 
 async def _start_who_gave_up(cluster: Cluster, exits: dict[int, int]) -> None:
-    """Excuse and restart the nodes that have exited since they had the given numbers of exits."""
+    """Restart the nodes that exited during the fault, and mark those exits as expected.
+
+    `exits` holds each node's number of exits before the fault.
+    """
     await asyncio.sleep(GIVE_UP_S)
     for node, before in exits.items():
         if cluster.exits_of(node) > before:

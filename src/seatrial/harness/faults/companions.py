@@ -13,7 +13,7 @@ from seatrial.inputs.suggestions import unknown_name_message
 
 
 class OnCompanion(Fault):
-    """The base class of faults that apply another fault to the companion's members beside the target nodes."""
+    """The base class of faults that affect the companion processes beside the target nodes."""
 
     needs: ClassVar[str] = "companions"
     applies: ClassVar[type[Fault]]

@@ -1,11 +1,11 @@
 """Generates plans from episodes: short sequences of faults that are scaled to the system's failover time.
 
-Every requested fault has an episode of its own. The remaining time is filled with more of these and with compound
-episodes, which combine the requested outages in the ways that expose recovery bugs. All faults are `ordered`, so an
-episode keeps its shape however long restarts and elections take.
+Every requested fault gets one episode of its own. The remaining time is filled with more single-fault episodes and with
+compound episodes, which combine outages in ways that expose recovery bugs. All faults are `ordered`, so their order and
+gaps hold even if restarts and elections are slow.
 
-Invariant: the same choices, settings and seed give the same plan, and it contains only kinds that were requested.
-A fault that was requested with a target always has that target.
+Invariant: the same choices, settings and seed give the same plan, and it contains only kinds that were requested. A
+fault that was requested with a target always has that target.
 """
 
 from __future__ import annotations
@@ -33,15 +33,17 @@ from seatrial.harness.faults.targets import Target, budget_of
 from seatrial.harness.faults.triggers import Trigger
 
 FAILOVERS: Final = 3  # The longest fault lasts this many failover times.
-CRASHES: Final = ("kill", "power-failure", "terminate")  # These stop a node and restart it.
-OUTAGES: Final = (*CRASHES, "pause", "partition", "isolate", "timeout")  # These silence a node completely.
+CRASHES: Final = ("kill", "power-failure", "terminate")  # The faults that stop a node and restart it.
+# The faults that make a node completely unreachable.
+OUTAGES: Final = (*CRASHES, "pause", "partition", "isolate", "timeout")
 COMPOUND_CHANCE: Final = 0.75
-RESTART_US_MAX: Final = 4 * SECOND_US  # An estimate, which is used only to fit the plan into the run.
-WITHOUT_MAJORITY_US: Final = 3 * SECOND_US  # This must be well below the time that a node has to become ready.
+RESTART_US_MAX: Final = 4 * SECOND_US  # The estimated time of a restart. It is used only to fit the plan into the run.
+# How long a cluster may be left without a majority. This must be well below a node's start timeout.
+WITHOUT_MAJORITY_US: Final = 3 * SECOND_US
 TRIGGER_US_MIN: Final = 5 * SECOND_US
 ARMED_US: Final = 1000  # A trigger is armed this long before the step that is expected to cause its event.
 MISFITS_MAX: Final = 12
-# The system calls at which a node is crashed, each with the highest number of the call that is tried.
+# The syscalls at which a node may be crashed, each with the highest `nth` occurrence that is tried.
 CRASH_POINTS: Final[dict[FileCall, int]] = {"rename": 2, "create": 4, "sync": 16, "write": 64, "any": 32}
 
 
@@ -66,7 +68,7 @@ class Setting:
 
 @dataclass(frozen=True, slots=True)
 class _Episode:
-    """Faults whose times start at zero, the calm period after them, and an estimate of the real time for both."""
+    """A sequence of faults that starts at time zero, the quiet period after it, and its estimated real duration."""
 
     faults: Sequence[PlannedFault]
     calm_us: int
@@ -74,7 +76,7 @@ class _Episode:
 
 
 def generate_episodes(choices: Sequence[Choice], setting: Setting, *, duration_us: int, seed: int) -> FaultPlan:
-    """Return a plan that has every choice at least once, even if that exceeds the duration. Raises ValueError."""
+    """Return a plan that includes every requested fault, even if that exceeds the duration. Raises ValueError."""
     episodes = _required(choices, setting, seed)
     rng = Rng(seed).child("episodes")
     at_us = rng.integer(*FIRST_AT_US)
@@ -98,7 +100,7 @@ def generate_episodes(choices: Sequence[Choice], setting: Setting, *, duration_u
 
 
 def required_us(choices: Sequence[Choice], setting: Setting, seed: int) -> int:
-    """Estimate the time that it takes to inject every choice once. Raises ValueError."""
+    """Estimate the time that it takes to inject every requested fault once. Raises ValueError."""
     return sum(episode.cost_us for episode in _required(choices, setting, seed))
 
 
@@ -113,7 +115,7 @@ def _end_us(faults: Sequence[PlannedFault]) -> int:
 
 
 class _Composer:
-    """Composes episodes from its own random stream."""
+    """Generates random episodes from the requested faults."""
 
     def __init__(self, choices: Sequence[Choice], setting: Setting, rng: Rng) -> None:
         self._choices = choices
@@ -127,7 +129,10 @@ class _Composer:
         self._crashes = [kind for kind in CRASHES if kind in self._outages]
 
     def first_episode(self, choice: Choice) -> _Episode:
-        """Return the episode that shows a choice's effect. With few choices, an outage outlasts a failover."""
+        """Return an episode that injects one requested fault on its own.
+
+        If only a few kinds were requested, an outage lasts longer than a failover.
+        """
         fault = self._single(choice, until_chance=1)
         if by_name(fault.kind).on_us is None and fault.until is None:
             is_long = fault.kind in OUTAGES and len(self._choices) <= len(OUTAGES)
@@ -136,7 +141,9 @@ class _Composer:
         return self.episode([fault])
 
     def compounds(self) -> list[Callable[[], list[PlannedFault]]]:
-        """Return a function for each kind of compound episode that the choices and the cluster allow."""
+        """Return a generator function for each kind of compound episode that the requested faults and the cluster
+        allow.
+        """
         compounds: list[Callable[[], list[PlannedFault]]] = []
         if self._crashes:
             compounds += [self._crash_storm, self._interrupted_recovery]
@@ -158,7 +165,7 @@ class _Composer:
             calm_us += self._rng.integer(0, self._failover // 2)
         cost_us = _end_us(faults) + calm_us
         for fault in faults:
-            if fault.until is not None:  # It usually ends after one failover.
+            if fault.until is not None:  # A fault with an `until` trigger usually ends after one failover.
                 cost_us -= max(0, fault.duration_us - self._failover * 5 // 4 - fault.until.delay_us)
             if fault.when is not None:
                 cost_us += fault.when.within_us // 4
@@ -205,7 +212,7 @@ class _Composer:
     def _staged_restart(self) -> list[PlannedFault]:
         """Crash a majority or all nodes, and restart them in a random order.
 
-        Once a majority is up, it runs alone for a while. It may then lose its leader as the next node returns.
+        The first majority to restart runs alone for a while. Its leader may be crashed as the next node returns.
         """
         count, majority = len(self._nodes), majority_of(len(self._nodes))
         down = self._rng.sample(self._nodes, count if self._rng.chance(0.7) else majority)
@@ -222,7 +229,10 @@ class _Composer:
         return [replace(fault, over_budget=True) for fault in faults]
 
     def _rolling_outage(self) -> list[PlannedFault]:
-        """Take out one node after another. If the cluster can spare two nodes, one is out from start to end."""
+        """Make one node after another unavailable.
+
+        If the cluster tolerates two failures, one node stays down throughout.
+        """
         order = self._rng.sample(self._nodes, len(self._nodes))
         kind = self._rng.choice(self._crashes or self._outages) if self._rng.chance(0.5) else None
         lagging = order.pop() if budget_of(len(self._nodes)) > 1 and self._rng.chance(0.75) else None
@@ -236,7 +246,7 @@ class _Composer:
         return faults
 
     def _repeated_failover(self) -> list[PlannedFault]:
-        """Take out the leader, and then its successor right after the election."""
+        """Make the leader unavailable, and then its successor right after the election."""
         first = self._until_failover(self._fault(self._rng.choice(self._outages), Target.LEADER, ARMED_US, 0))
         delay_us = self._rng.integer(0, self._failover // 4) if self._rng.chance(0.5) else 0
         when = Trigger(leader_change=True, delay_us=delay_us, within_us=self._longest, otherwise="inject")
@@ -245,7 +255,10 @@ class _Composer:
         return [replace(second, when=when, over_budget=True), first]
 
     def _weakened_node(self) -> list[PlannedFault]:
-        """Crash a node during a fault that leaves its targets working. Slow writes expose early acknowledgements."""
+        """Crash a node while a milder fault, such as a slow disk, is active.
+
+        Slow writes expose early acknowledgements.
+        """
         first = self._single(self._rng.choice(self._degradations()), until_chance=0)
         first = replace(first, duration_us=self._log_uniform(STEADY.on_us[0], self._longest // 2))
         at_us = self._rng.integer(first.duration_us // 4, first.duration_us)
@@ -259,7 +272,7 @@ class _Composer:
         return PlannedFault(at_us=at_us, duration_us=duration_us, kind=kind, target=target, settings=settings)
 
     def _until_failover(self, fault: PlannedFault) -> PlannedFault:
-        """Return the fault with an end some time after the next election, so that the new leader takes writes."""
+        """Make the fault end shortly after the next election, so that the new leader has accepted writes."""
         until = Trigger(leader_change=True, delay_us=self._log_uniform(self._failover // 8, self._failover))
         return replace(fault, duration_us=self._longest, until=until)
 
@@ -267,7 +280,10 @@ class _Composer:
         return [choice for choice in self._choices if not by_name(choice.kind).takes_out]
 
     def _crash_kind(self) -> str:
-        """Return the fastest crash. A triggered power failure would require tracking every write of the run."""
+        """Return the cheapest requested kind of crash.
+
+        A triggered power failure requires tracking every write of the run.
+        """
         return self._crashes[0]
 
     def _crash_point(self, calls: Sequence[FileCall], node: int, within_us: int) -> Trigger:

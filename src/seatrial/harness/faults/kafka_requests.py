@@ -19,7 +19,8 @@ from seatrial.inputs.suggestions import unknown_name_message
 
 Count = Annotated[int, msgspec.Meta(ge=1)]
 
-# The clients that feed and check an application must not use up a fault that is meant for the application.
+# The ids of the harness's own clients in an application test. They must not use up a fault that is meant for the
+# application.
 SPARED: Final = ("seatrial-feed", "seatrial-judge")
 _COORDINATOR: Final = ("NOT_COORDINATOR", "COORDINATOR_NOT_AVAILABLE", "COORDINATOR_LOAD_IN_PROGRESS")
 _TRANSACTION: Final = (*_COORDINATOR, "CONCURRENT_TRANSACTIONS")
@@ -49,11 +50,12 @@ _DRAWN: Final = (
     ("OffsetCommit", "OffsetCommit", "OffsetFetch", "Heartbeat", "JoinGroup", "SyncGroup", "ConsumerGroupHeartbeat"),
     ("EndTxn", "EndTxn", "AddPartitionsToTxn", "AddOffsetsToTxn", "TxnOffsetCommit", "InitProducerId"),
 )
-_WRITES: Final = "Produce,OffsetCommit,EndTxn"  # a client cannot know whether these were applied without a response
+# Without a response, a client cannot know whether a request of these APIs was applied.
+_WRITES: Final = "Produce,OffsetCommit,EndTxn"
 
 
 class _RequestFault(Fault):
-    """Attaches rules to the nodes. `client_id` restricts it to one client."""
+    """The base class of faults that install request rules on the nodes. `client_id` restricts them to one client."""
 
     needs: ClassVar[str] = "messages"
     targets: ClassVar[tuple[Target, ...]] = (Target.ALL,)
@@ -88,7 +90,7 @@ class _RequestFault(Fault):
 
 
 class _OfApi(_RequestFault):
-    """`api` names one API, or several separated by commas. `count` applies to each."""
+    """The base class of faults on the next `count` requests of each API in the comma-separated list `api`."""
 
     api: str = "Produce"
     count: Count = 1
@@ -165,7 +167,7 @@ class DelayResponse(_OfApi):
 
 
 class _OnCoordinator(_RequestFault):
-    """Attaches to every running node whatever the target, because any of them may be the coordinator."""
+    """The base class of coordinator faults. They apply to all running nodes, because any may be the coordinator."""
 
     def reach(self, cluster: Cluster, nodes: tuple[int, ...]) -> tuple[int, ...]:
         return cluster.running()

@@ -245,7 +245,8 @@ class PowerFailure(Fault):
 
     needs: ClassVar[str] = "power"
     crash: ClassVar[bool] = True
-    written_back_s: Annotated[float, msgspec.Meta(ge=0)] = WRITTEN_BACK_S  # applies to real processes
+    # Writes older than this count as written back to the disk. This applies only to real processes.
+    written_back_s: Annotated[float, msgspec.Meta(ge=0)] = WRITTEN_BACK_S
 
     async def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
         before = {node: cluster.node_state(node).incarnation for node in nodes}
@@ -264,7 +265,8 @@ class Ext4PowerFailure(Fault):
     name: ClassVar[str] = "ext4-power-failure"
     needs: ClassVar[str] = "images"
     crash: ClassVar[bool] = True
-    by_name: ClassVar[bool] = True  # so that `all` means the same for root as for other users
+    # Excluded from `all`, so that `all` means the same faults for root as for other users.
+    by_name: ClassVar[bool] = True
 
     async def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
         effect = Effect()
@@ -305,7 +307,7 @@ class BitFlip(Fault):
         except ClusterError:
             if damage is None:
                 raise
-            if cluster.node_state(node).state != "down":  # It hangs, or only one of its processes has exited.
+            if cluster.node_state(node).state != "down":  # The node hangs, or only one of its processes has exited.
                 await cluster.kill(node)
         if cluster.node_state(node).state == "down" and damage is not None:
             effect.counted["damages_refused"] += damage.repair()

@@ -59,7 +59,7 @@ class Messages(Fault):
         sides = {"out": ["send"], "in": ["receive"], "both": ["send", "receive"]}[self.direction]
         seed = rng.integer(0, 1 << 30)
         requests = [{"rule": self.rule, "value": self.value, "side": side, "seed": seed} for side in sides]
-        # For the connected majority, the targets count as cut off.
+        # Register the targets' links as cut, so that the targets do not count toward the connected majority.
         links = cluster.links_between(*([node] for node in nodes)) if cluster.has_links else ()
         what = {"out": "sent by", "in": "sent to", "both": "from and to"}[self.direction]
         effect = Effect(description=f"{self.rule} {self.value:g} on messages {what} {node_names(nodes)}")

@@ -33,16 +33,16 @@ from seatrial.inputs.cancellation import cancel_and_wait, run_shielded
 HEAL_TIMEOUT_S = 30.0
 # How long a fault waits for earlier ones to heal. On a slow host, a plan runs late instead of skipping faults.
 PATIENCE_S = 15.0
-# The minimum pause between one fault's heal and the next fault that had to wait for it.
+# The minimum pause between healing one fault and starting a fault that was waiting for it.
 CALM_S = 0.3
 POLL_S = 0.01
 AGAIN_S = 0.2  # retry interval for a fault that could not start
 CHANCES = 3  # extra attempts for a kind that was injected but never took effect
-# A process cannot stop or exit gracefully while one of its calls is held. So unless the fault is a crash, the call is
-# released this long after the injection has started.
+# A process cannot be paused or exit gracefully while one of its syscalls is blocked by a trigger. So unless the fault
+# is a crash, the syscall is released this long after the injection has started.
 HOLD_S = 0.5
-# An ordered step that waits for the budget, or for a node that has no majority, stops blocking the later steps after
-# this long, because these may provide what it waits for.
+# An ordered fault may wait for other nodes to come back, or for a majority. After this long, the later faults proceed
+# without it, because they may be what it is waiting for.
 BLOCKED_S = 2.0
 
 
@@ -76,7 +76,7 @@ async def run_plan(
     try:
         await asyncio.gather(*tasks)
         for _ in range(CHANCES):
-            # Retry them one at a time, because a fault that had no effect among others may have one alone.
+            # Retry the faults that had no effect one at a time, because other active faults may have masked them.
             for planned in nemesis.missed(plan):
                 tasks.append(asyncio.ensure_future(nemesis.carry_out(len(tasks), planned, planned.build())))
                 await tasks[-1]
@@ -107,14 +107,15 @@ class _Turn:
     number: int
     planned: PlannedFault
     fault: Fault
-    late_ns: asyncio.Future[int]  # It receives the delay of the fault when that starts.
+    late_ns: asyncio.Future[int]  # Resolves to the time by which the fault started late.
     target: Target | Role | tuple[int, ...]
     evidence: dict[str, Any] = field(default_factory=dict)  # The events that started and ended the fault.
-    trigger: AsyncExitStack = field(default_factory=AsyncExitStack)  # Closing it releases a held call.
+    # Closing this stack disarms the trigger and releases a blocked syscall.
+    trigger: AsyncExitStack = field(default_factory=AsyncExitStack)
 
 
 class _Nemesis:
-    """One execution of a plan. It tracks which nodes are out and emits the events."""
+    """One execution of a plan. It tracks which nodes are unavailable, and emits the fault events."""
 
     def __init__(
         self,
@@ -133,16 +134,19 @@ class _Nemesis:
         self._stop = stop
         self._patience_s = patience_s
         self._steps = Steps(plan.faults, now_ns)
-        self._out: dict[int, tuple[int, ...]] = {}  # fault number -> the nodes that it takes out, until healed
-        self._aiming = asyncio.Lock()  # allocates the budget to one fault at a time, in arrival order
-        self._overlapped: set[int] = set()  # The faults that took out a node together with another fault.
+        self._out: dict[int, tuple[int, ...]] = {}  # fault number -> the nodes that it makes unavailable
+        self._aiming = asyncio.Lock()  # Faults choose their targets one at a time, in arrival order.
+        self._overlapped: set[int] = set()  # The faults that shared a target node with another active fault.
         self._healed_ns = 0
         self._planned_end_ns: dict[int, int] = {}  # by fault number
-        self._bit: dict[str, bool] = {}  # by injected kind: whether any took effect
+        self._bit: dict[str, bool] = {}  # fault kind -> whether any injection took effect
         self._late_ns: dict[int, asyncio.Future[int]] = {}  # by node: the delay of the last fault that names it
 
     def missed(self, plan: FaultPlan) -> list[PlannedFault]:
-        """Return a retry of each kind that never took effect, except faults with named nodes or a trigger."""
+        """Return a new planned fault for each kind that never took effect.
+
+        Skip faults with named nodes or a trigger.
+        """
         now_us = self._now_ns() // 1000
         found = {
             planned.kind: replace(planned, at_us=now_us, ordered=False)
@@ -219,7 +223,7 @@ class _Nemesis:
         return event
 
     async def _try(self, turn: _Turn) -> None:
-        """Retry the fault until it is executed or skipped."""
+        """Try to inject the fault until it succeeds or is skipped."""
         number, fault = turn.number, turn.fault
         rng = self._rng.child(f"fault/{number}")
         deadline_ns = self._now_ns() + int(self._patience_s * 1e9)
@@ -251,7 +255,7 @@ class _Nemesis:
             self._event("skip", number, fault.name, **skipped)
 
     async def _aim(self, turn: _Turn, rng: Rng, deadline_ns: int) -> tuple[int, ...]:
-        """Choose the targets, after the faults that are already waiting for the budget."""
+        """Choose the fault's targets, after the faults that are already waiting for nodes have chosen theirs."""
         if turn.planned.over_budget and (turn.planned.when or turn.planned.ordered):
             return await self._choose(turn, rng, deadline_ns)
         async with AsyncExitStack() as stack:
@@ -314,9 +318,9 @@ class _Nemesis:
             await self._until_ns(await self._steps.due_ns(end_of(turn.number, planned)))
 
     def _unblock(self, turn: _Turn) -> None:
-        """Unblock the faults that wait for this one to end, if the cluster has no majority.
+        """If the cluster has no majority, let the ordered faults that wait for this one to end proceed.
 
-        Without a majority, a restarted node may never become ready, so they would wait forever.
+        A restarted node may never become ready without a majority, so they would otherwise wait forever.
         """
         if self._cluster.connected_majority() is None:
             self._steps.reach(end_of(turn.number, turn.planned))
@@ -340,8 +344,12 @@ class _Nemesis:
         )
 
     def _halt_evidence(self, number: int, fault: Fault, before: Sequence[NodeState]) -> dict[str, Any]:
-        """Record which targets have been dead or paused since the injection, for the check against the history."""
-        # Another fault on the same node may have resumed it for a while, and `cpu` does so itself.
+        """Return the targets that have stayed dead or paused since the injection.
+
+        `cross_check` compares the history.
+        """
+        # A paused node counts only if it was paused throughout. An overlapping fault, or the fault `cpu`, resumes it at
+        # times.
         halts = {"down", "paused"} if isinstance(fault, Pause) and number not in self._overlapped else {"down"}
         nodes = [was.node for was in before if was.state in halts and self._cluster.node_state(was.node) == was]
         if not nodes:
@@ -352,13 +360,14 @@ class _Nemesis:
         return evidence
 
     async def _choose(self, turn: _Turn, rng: Rng, deadline_ns: int) -> tuple[int, ...]:
-        """Choose targets within the budget, waiting for it if necessary. Raises NothingToHit with the reason."""
+        """Choose targets so that at most a minority is unavailable, waiting if necessary. Raises NothingToHit."""
         number, planned, fault = turn.number, replace(turn.planned, target=turn.target), turn.fault
         if not fault.takes_out or planned.over_budget:
             if fault.takes_out and not planned.ordered and planned.when is None:
                 await self._others_healed(planned)
             targets = await choose_nodes(planned.target, self._cluster, rng)
-            # A fault on a node that is already out has no effect. Explicitly named nodes are used regardless.
+            # Avoid nodes that are already unavailable, because the fault would have no effect. Explicitly named nodes
+            # are always used.
             while isinstance(planned.target, str) and not fault.takes_out and self._lost().issuperset(targets):
                 if self._stop.is_set():
                     raise _Stopped
@@ -395,9 +404,10 @@ class _Nemesis:
         return targets
 
     async def _others_healed(self, planned: PlannedFault) -> None:
-        """Wait for the faults that should already be over, so that a recovering node is not hit. Raises _Stopped.
+        """Wait until all overdue faults have healed, so that this fault does not hit a recovering node. Raises
+        _Stopped.
 
-        A fault that names its nodes overlaps with others exactly as planned, however late they are.
+        A fault with explicitly named nodes waits only for the faults that were planned to end before its start.
         """
         deadline_ns = self._now_ns() + int(self._patience_s * 1e9)
         while self._now_ns() < deadline_ns:
@@ -409,7 +419,10 @@ class _Nemesis:
             await asyncio.sleep(POLL_S)
 
     async def _room(self, needed: int, deadline_ns: int, calm_s: float) -> int:
-        """Wait for enough budget and a calm period, and return the budget. Raises NothingToHit or _Stopped."""
+        """Wait until `needed` more nodes may become unavailable and `calm_s` has passed since the last heal.
+
+        Return the number of nodes that may become unavailable. Raises NothingToHit or _Stopped.
+        """
         budget = budget_of(len(self._cluster.nodes))
         while (room := budget - len(self._lost())) < needed or self._now_ns() < self._healed_ns + int(calm_s * 1e9):
             if self._stop.is_set():
@@ -420,7 +433,7 @@ class _Nemesis:
         return room
 
     def _lost(self) -> set[int]:
-        """Return the nodes that are out, because of an unhealed fault or because they are not running."""
+        """Return the nodes that are not running or are made unavailable by an active fault."""
         return self._hit() | (set(self._cluster.nodes) - set(self._cluster.running()))
 
     def _hit(self) -> set[int]:

@@ -195,7 +195,7 @@ class Flapping(NetworkFault):
         """Flap in the background, and collect the evidence of all cuts."""
         total = LinkFault("hold", cluster.links_between(targets))
         cuts: list[LinkFault] = []
-        # For the connected majority, the links count as cut the whole time.
+        # Register the links as cut for the whole fault, so that the targets do not count toward the connected majority.
         cluster.links.cuts.add(total.links)
         flapping = asyncio.ensure_future(self._flap(cluster, targets, cuts))
         try:

@@ -22,7 +22,8 @@ from seatrial.inputs.cancellation import cancel_and_wait
 from seatrial.inputs.suggestions import unknown_name_message
 
 OPERATION_S = 10.0
-MEMBERSHIP_S = 40.0  # A system may reject a change of its members until it has been healthy for a while.
+# The timeout of a membership change. A system may reject one until it has been healthy for a while.
+MEMBERSHIP_S = 40.0
 RETRY_S = 0.2
 TRANSFER_S = 5.0
 

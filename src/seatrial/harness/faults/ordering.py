@@ -1,4 +1,4 @@
-"""Keeps the order and the gaps between the starts and ends of a plan's `ordered` faults, however long each one takes.
+"""Preserves the planned order and spacing of `ordered` faults, even if some of them start or end late.
 
 Invariant: a step waits only for steps that are planned earlier, so the steps cannot wait for each other in a cycle.
 """
@@ -41,7 +41,7 @@ class Steps:
         }
 
     def reach(self, step: Step) -> None:
-        """Record that a step has been taken or will never be. Steps of faults that are not ordered are ignored."""
+        """Record that a step has happened or was skipped. Steps of faults that are not `ordered` are ignored."""
         if step in self._reached_ns and not self._reached_ns[step].done():
             self._reached_ns[step].set_result(self._now_ns())
 

@@ -129,9 +129,9 @@ class FaultPlan:
 class Pace:
     """The ranges of fault durations and of the pauses between faults, in microseconds.
 
-    A wide pace is meant for a system that needs seconds to fail over. Its outages are either long (in the upper half
-    of the range) or log-uniform over the whole range, and a pause grows with the outage before it. Outages overlap if
-    the cluster has a node to spare, and some crashes take down every node.
+    `wide` is for a system that needs seconds to fail over. The duration of an outage is then either in the upper half
+    of the range or log-uniform over the whole range, and longer outages are followed by longer pauses. Outages overlap
+    if the cluster tolerates two failures, and some crashes take down every node.
     """
 
     on_us: tuple[int, int]
@@ -139,7 +139,7 @@ class Pace:
     wide: bool = False
 
     def quickened(self, share: float) -> Pace:
-        """Return the pace with its times scaled by this share. A wide pace stays within its range."""
+        """Return a copy with its times multiplied by `share`. A wide pace keeps its minimum duration and its pauses."""
         if self.wide:
             return replace(self, on_us=(self.on_us[0], max(self.on_us[0], int(self.on_us[1] * share))))
         on, calm = self.on_us, self.calm_us
@@ -149,11 +149,11 @@ class Pace:
 
 
 STEADY = Pace(on_us=(1_200_000, 1_800_000), calm_us=(600_000, 1_000_000))
-# The pace for crashes only, about one per second, which is needed to hit a bug between two disk writes.
+# The pace of a plan with only crashes: about one per second. It takes that many to hit a bug between two disk writes.
 RAPID = Pace(on_us=(200_000, 500_000), calm_us=(500_000, 800_000))
 FIRST_AT_US = (500_000, 1_000_000)
 LONG_FIRST_KINDS_MAX = 4  # with at most this many kinds, the first outage of each kind is a long one
-QUICKEST = 40  # the minimum percentage of a pace's times; shorter faults rarely have an effect
+QUICKEST = 40  # Durations shrink to no less than this percentage, because shorter faults rarely have an effect.
 
 
 @dataclass(frozen=True, slots=True)
@@ -232,7 +232,7 @@ def generate(
         plan = _generate(choices, crashes, nodes, duration_us, seed, pace.quickened(percent / 100), tells_leader)
         if kinds <= {fault.kind for fault in plan.faults}:
             return plan
-    # Overlapping crashes take time too, and fitting every kind has priority.
+    # The overlapping crashes take time too. Drop them if that lets every requested kind fit.
     plain = _generate(choices, (), nodes, duration_us, seed, pace.quickened(QUICKEST / 100), tells_leader)
     return plain if kinds <= {fault.kind for fault in plain.faults} else plan
 
@@ -288,7 +288,7 @@ def _generate(
 def _widen(
     fault: PlannedFault, before: Sequence[PlannedFault], choices: Sequence[Choice], nodes: int, pace: Pace, rng: Rng
 ) -> list[PlannedFault]:
-    """Return the fault with a duration of the wide pace, followed by an outage that overlaps it, if there is one."""
+    """Return the fault with a duration from a wide pace, possibly followed by a second outage that overlaps it."""
     kind = by_name(fault.kind)
     if kind.on_us is not None:
         return [fault]

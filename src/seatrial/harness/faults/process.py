@@ -41,7 +41,7 @@ class Kill(Fault):
         return report.exit_status == -signal.SIGKILL
 
     async def come_back(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> list[ExitReport]:
-        """Run any steps that precede the restart of all stopped nodes, and return the exits that they caused."""
+        """Hook that runs before the stopped nodes are restarted. Return any further exits that it caused."""
         return []
 
     async def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
@@ -152,8 +152,8 @@ class Cpu(Fault):
 
     async def _take_turns(self, cluster: Cluster, node: int, over: asyncio.Event, effect: Effect) -> None:
         now = asyncio.get_running_loop().time
-        # The time that the node must still be stopped. It stops first, or a short fault with a long period would do
-        # nothing. Delays of a busy harness are made up in the next period.
+        # The time for which the node still has to be stopped. Each period starts with the stop, or a short fault with a
+        # long period would do nothing. If the harness runs late, the next period makes up for it.
         owed_s = (1 - self.share) * self.period_ms / 1000
         while not over.is_set():
             if owed_s > 0 and cluster.node_state(node).state == "running":
@@ -171,7 +171,7 @@ class Cpu(Fault):
 
 
 async def _leader(cluster: Cluster, among: Sequence[int]) -> int | None:
-    """Return the leader, or None if there is none or the system reports none. That may itself be a finding."""
+    """Return the leader among these nodes, or None if none is elected in time or the system reports no leader."""
     if not cluster.driver.tells_leader:
         return None
     try:
@@ -202,7 +202,7 @@ async def start_again(cluster: Cluster, targets: Sequence[int]) -> None:
 
 
 async def _start(cluster: Cluster, node: int) -> None:
-    """Start a node. If another fault kills it during its recovery, that fault starts it again."""
+    """Start a node. If another fault kills it during its recovery, leave the restart to that fault."""
     exits = cluster.exits_of(node)
     try:
         await cluster.start(node)

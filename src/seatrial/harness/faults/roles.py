@@ -10,7 +10,7 @@ from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.status import agreed_leader, of_group
 from seatrial.harness.faults.targets import Role
 
-TIMEOUT_S: Final = 5.0  # covers an election
+TIMEOUT_S: Final = 5.0  # long enough for an election
 RETRY_S: Final = 0.1
 
 

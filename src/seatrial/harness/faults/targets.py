@@ -54,7 +54,7 @@ NEED_LEADER = frozenset({Target.LEADER, Target.FOLLOWER, Target.FOLLOWERS})
 class View:
     """The cluster state from which targets are chosen. `leader` is None if unknown.
 
-    `room` is the maximum number of nodes that the budget allows, or None for no limit.
+    `room` is the maximum number of nodes to choose, or None for no limit.
     """
 
     nodes: tuple[int, ...]
@@ -64,7 +64,7 @@ class View:
 
 
 def budget_of(nodes: int) -> int:
-    """Return how many nodes may be out at once: a minority, but at least one."""
+    """Return how many nodes may be unavailable at once: a minority, but at least one."""
     return max(1, (nodes - 1) // 2)
 
 

@@ -27,9 +27,9 @@ from seatrial.harness.faults.targets import Target
 from seatrial.inputs.structs import parse_struct
 
 LOG_POLL_S = 0.005
-CALL_POLL_S = 0.02  # The call is held, so polling late does not make the trigger less exact.
+CALL_POLL_S = 0.02  # A matching syscall stays blocked, so the polling interval does not make the trigger less exact.
 LEADER_POLL_S = 0.05
-LINE_BYTES_MAX = 1 << 16  # The start of a longer line is ignored.
+LINE_BYTES_MAX = 1 << 16  # If a log line is longer than this, its start is ignored.
 SHOWN_CHARACTERS = 200
 
 _Microseconds = Annotated[int, msgspec.Meta(ge=0, le=CENTURY_MS * 1000)]
@@ -196,7 +196,7 @@ class _Leaders:
         self._term: int | None = None
 
     async def start(self) -> None:
-        """Record the leader that most nodes name. It may already be down."""
+        """Record the current leader according to most nodes, even if that leader is already down."""
         statuses = of_group(await self._cluster.statuses(), self._cluster.driver.group).values()
         for (leader, term), _ in Counter((one.leader, one.term) for one in statuses if one.leader).most_common(1):
             self._leader, self._term = leader, term
