@@ -164,7 +164,7 @@ def _as_in_run(
 
 
 def _combined(verdicts: Sequence[Verdict]) -> Verdict:
-    """Return the worst verdict, with the anomalies and the counts of all."""
+    """Merge verdicts into one that has the worst validity, and the anomalies and counts of all of them."""
     worst = max(verdicts, key=lambda one: (one.validity, not one.not_checked))
     if len(verdicts) == 1:
         return worst

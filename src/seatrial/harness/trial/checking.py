@@ -1,6 +1,6 @@
 """Checks what a run recorded, either when it ends or from the files of a run that was cut short.
 
-Invariant: what the host did to the nodes (a full disk, an external signal) is never reported as their violation.
+Invariant: a failure that the host caused, such as a full disk or an external signal, is never reported as a violation.
 """
 
 from __future__ import annotations
@@ -33,8 +33,9 @@ from seatrial.history import Json, StatusSample
 from seatrial.inputs import plugins
 
 FULL = tuple(os.strerror(number).lower() for number in (errno.ENOSPC, errno.EDQUOT, errno.EFBIG))
-ROOM_MIN = 64 << 20  # with less, the built-in server rejects records
-FROM_OUTSIDE = (signal.SIGKILL, signal.SIGTERM, signal.SIGINT, signal.SIGHUP)  # a process does not send these to itself
+ROOM_MIN = 64 << 20  # With less free space than this, the built-in server rejects records.
+# An exit by one of these signals was caused from outside the process.
+FROM_OUTSIDE = (signal.SIGKILL, signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
 
 
 def judge(
@@ -79,19 +80,19 @@ def cluster_checkers(trial: Trial, driver: Driver | None, statuses: Sequence[Sta
         has_digests = driver.gives_digests or any(sample.digest is not None for sample in statuses)
         checkers += status_checkers(driver)
         checkers += [ReplicaEquality()] if has_indexes and has_digests else []
-        # The built-in server reports every group's digest in every status, so the previous checker covers it.
+        # The built-in server needs no CatchUp. Its statuses always include digests, so ReplicaEquality covers it.
         checkers += [CatchUp()] if (has_indexes or has_digests) and trial.nodes > 1 and trial.system != "own" else []
     return [*checkers, Availability(gap_max_s=trial.unavailability_max_s)]
 
 
 def status_checkers(driver: Driver) -> list[Checker]:
-    """Return the checkers of the nodes' statuses that can also run before the end of a trial."""
+    """Return the checkers of node statuses that can also run while a trial is in progress."""
     rolls_back = getattr(driver, "rolls_back", False)
     return [RaftInvariants(atomic=driver.status_is_atomic, rolls_back=rolls_back)] if driver.tells_leader else []
 
 
 def _documented(driver: Driver, verdicts: Sequence[Verdict], evidence: Evidence) -> list[dict[str, Json]]:
-    """Return the system's own statements on the anomalies that were found."""
+    """Return the statements in the system's documentation that allow the anomalies that were found."""
     explain = getattr(driver, "documented", None)
     faults = {event.fault for event in evidence.faults if event.type == "inject"}
     names = dict.fromkeys(one.name for v in verdicts if v.validity is Validity.INVALID for one in v.anomalies)

@@ -43,11 +43,11 @@ def load_crashes(run: RunDirectory) -> list[NodeExited]:
 
 
 class CrashWatch:
-    """Watches one cluster. `notify` is passed the description of each exit, with the end of the log."""
+    """Watches one cluster for unexpected exits. `notify` is called with a description and the log tail of each."""
 
     def __init__(self, cluster: Cluster, run: RunDirectory, notify: Callable[[str], None]) -> None:
         self.crashes: list[NodeExited] = []
-        self.written_off: set[int] = set()  # The nodes that run but never became ready.
+        self.written_off: set[int] = set()  # The nodes that are running but never became ready.
         self._overdue: dict[int, str] = {}
         self._cluster = cluster
         self._run = run
@@ -81,7 +81,7 @@ class CrashWatch:
                 write_whole(self._run.crashes, msgspec.json.encode(stored).decode() + "\n")
 
     def lost_nodes(self) -> list[int]:
-        """Return the nodes that have crashed and are still down, and those that were written off."""
+        """Return the nodes that have crashed and are still down, and those that never became ready."""
         self.scan()
         return sorted({self._node_of(crash) for crash in self._last_exits()} | self.written_off)
 

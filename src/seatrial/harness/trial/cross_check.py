@@ -16,8 +16,9 @@ WRITES = frozenset({"write", "cas", "append", "add", "enqueue"})
 def find_contradictions(evidence: Evidence) -> list[str]:
     """Describe each fault during which a supposedly dead or paused node completed operations.
 
-    The node that the history names is not proof by itself, because a client may follow a redirect or fail over. An
-    operation counts if no node at all should have been running, or if a server was seen at the halted node's address.
+    The node recorded in the history proves nothing by itself, because a client may follow a redirect or fail over. So
+    an operation is reported only if all nodes were halted, or if a server was seen listening at the halted node's
+    address.
     """
     found = []
     injected = {event.id: event.time_ns for event in evidence.faults if event.type == "inject"}

@@ -52,7 +52,8 @@ def on_workers(
     ended: queue.SimpleQueue[Any] = queue.SimpleQueue()
     try:
         with dask.Client(scheduler, timeout=CONNECT_S) as client:
-            if client.run_on_scheduler(find_spec, "seatrial") is None:  # it unpickles each task
+            # The scheduler needs the package too, because it unpickles each task.
+            if client.run_on_scheduler(find_spec, "seatrial") is None:
                 raise NoWorkers(f"the scheduler {scheduler} lacks Seatrial: install it there and on every worker")
             for threads in _threads(client, scheduler):
                 for item in islice(waiting, max(0, ahead * threads - len(running))):
@@ -71,7 +72,10 @@ def on_workers(
 
 
 def _threads(client: Any, scheduler: str) -> Iterator[int]:
-    """Repeatedly yield the number of worker threads, or the last nonzero count. Raises NoWorkers."""
+    """Yield the current number of worker threads forever, or the last nonzero number while there are none.
+
+    Raises NoWorkers if the scheduler is lost or has no workers for too long.
+    """
     threads, counted, seen = 0, -math.inf, -math.inf
     while True:
         if (now := time.monotonic()) - counted >= COUNT_EVERY_S:

@@ -21,10 +21,10 @@ from seatrial.inputs import plugins
 T = TypeVar("T")
 LOOK_S: Final = 1.0
 LOOKS_UNTIL_TOLD: Final = 10
-LOOKS_UNTIL_GIVEN_UP: Final = 300  # the longest that the injection of a fault may take
+LOOKS_UNTIL_GIVEN_UP: Final = 300  # Equal to the longest time that injecting a fault may take.
 LOOKS_WHEN_INTERRUPTED: Final = 3
 ADVICE: Final = "move blocking calls to asyncio.to_thread, or write the client's method as a plain `def`"
-_SIGNAL: Final = signal.SIGURG  # ignored if there is no handler
+_SIGNAL: Final = signal.SIGURG  # This signal is harmless if no handler is installed.
 
 
 class Blocked(KeyboardInterrupt):
@@ -42,7 +42,8 @@ async def watched(work: Coroutine[Any, Any, T]) -> T:
     before = signal.signal(_SIGNAL, watch.interrupt)
     watch.start()
     try:
-        return await asyncio.create_task(work)  # so that a timeout in it does not look like an interrupt of this task
+        # Use a separate task, so that a timeout inside `work` does not look like an interrupt of this task.
+        return await asyncio.create_task(work)
     finally:
         watch.over.set()
         watch.join(LOOK_S)
@@ -57,7 +58,7 @@ class _Watch(threading.Thread):
         self.over = threading.Event()
         self._task = task
         self._main = threading.get_ident()
-        self._looks = 0  # since the loop last ran
+        self._looks = 0  # watchdog checks since the loop last ran
         self._reason = ""  # the first reason is kept, because the cleanup may block too
 
     def run(self) -> None:

@@ -118,10 +118,11 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     clients: int | None = None  # for each workload; None uses the workload's own number
     rate: float | None = None  # operations per second of each workload; 0 means no limit
     value_size: int | None = None  # in bytes
-    load_shape: Literal["steady", "varied"] | None = None  # None is steady
+    load_shape: Literal["steady", "varied"] | None = None  # None means steady.
     read_from: Literal["leader", "followers"] = "leader"
     client: str | None = None
-    consistency: str | None = None  # the level at which transactions are checked; None uses the client's
+    # The consistency level for checking transactions. None uses the level that the client declares.
+    consistency: str | None = None
     checkers: tuple[str, ...] = ()
     options: dict[str, str] = {}
     plan: tuple[dict[str, Any], ...] = ()

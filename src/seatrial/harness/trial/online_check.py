@@ -39,14 +39,17 @@ NICENESS: Final = 10
 
 @contextlib.asynccontextmanager
 async def looked_for(run: RunDirectory) -> AsyncIterator[asyncio.Future[str]]:
-    """Yield a future for the run's first violation. Its result is empty if the checking process fails."""
+    """Start the checking process, and yield a future for the first violation.
+
+    The result is "" if that process fails.
+    """
     with run.client_log.open("ab") as log:
         process = await asyncio.create_subprocess_exec(
             *(sys.executable, "-m", __name__, str(run.root.absolute()), str(os.getpid())),
             stdin=asyncio.subprocess.DEVNULL,
             stdout=asyncio.subprocess.PIPE,
             stderr=log,
-            start_new_session=True,  # this process handles Ctrl-C
+            start_new_session=True,  # Ctrl-C must reach only the harness, which then stops the child.
         )
     assert process.stdout is not None
     told = asyncio.ensure_future(_told(process.stdout))

@@ -46,7 +46,7 @@ LAST_LOOKS_MAX = 10
 FINAL_TIMEOUT_S = 60.0
 # The timeout for final reads and status after a violation. The verdict is known, and the cluster may never respond.
 AFTER_VIOLATION_S = 10.0
-OVERDUE_NODE_S = 8.0  # The last chance of a node that has already exceeded its start timeout.
+OVERDUE_NODE_S = 8.0  # The extra time that a node gets after it has already exceeded its start timeout.
 WITHOUT_NODE_S = 4.0  # The time for all final reads if a node has crashed and cannot be restarted.
 PROGRESS_INTERVAL_S = 0.5
 MESSAGES_INTERVAL_S = 0.5
@@ -79,8 +79,9 @@ class Sinks:
     faults: Callable[[FaultEvent], None]
     status: Callable[[StatusSample], None]
     messages: Callable[[MessageSeen], None]
-    standstills: Callable[[Standstill], None] | None = None  # there are none in virtual time
-    are_only_copy: bool = False  # the history and the statuses are not kept in memory
+    # Receives the stalls of the harness, which cannot occur in virtual time.
+    standstills: Callable[[Standstill], None] | None = None
+    are_only_copy: bool = False  # If True, the history and the statuses are not also kept in memory.
 
 
 @contextmanager
@@ -278,10 +279,10 @@ async def _until(
 
 
 async def _time_is_up(trial: Trial, faults: asyncio.Future[None], enough: asyncio.Event, collected: Collected) -> None:
-    """Set `enough` after the trial's duration.
+    """Set `enough` when the trial's duration has passed.
 
-    Waits longer if a kind of fault has not taken effect, or a fault of a written plan has not started.
-    A written plan of ordered faults may use that time to finish.
+    The trial is extended, up to a limit, while a requested kind of fault has not taken effect, a fault of a handwritten
+    plan has not started, or a handwritten plan of ordered faults is still running.
     """
     await asyncio.sleep(trial.duration_s)
     kinds = {word.partition(":")[0] for word in trial.faults}
@@ -331,7 +332,10 @@ async def _heal_result(faults: asyncio.Future[None], collected: Collected) -> No
 
 
 async def _unless_node_lost(finish: Coroutine[Any, Any, None], collected: Collected) -> None:
-    """Run the final phase, but cut it short if a node has crashed for good, since it would wait for that node."""
+    """Run the final phase.
+
+    Cut it short if a node has crashed permanently, because the phase would wait for that node.
+    """
     if collected.watch is None:
         await finish
         return
@@ -362,7 +366,7 @@ async def _finish(
     audience.phase("waiting for consensus")
     overdue = cluster.overdue_nodes()
     timeout = OVERDUE_NODE_S if overdue else max(CONSENSUS_TIMEOUT_S, cluster.driver.start_timeout or 0)
-    try:  # also after a violation, because reading a replica too early would produce false anomalies
+    try:  # Wait even after a violation, because reading a replica too early would produce false anomalies.
         if not _lost_nodes(collected):
             await cluster.wait_for_consensus(timeout)
     except DeadlineExceeded as error:
@@ -418,7 +422,8 @@ async def _look_last(cluster: Cluster, poll: StatusPoll, timeout: float) -> None
 
 
 async def _show_progress(trial: Trial, audience: Audience, collected: Collected, poll: StatusPoll) -> None:
-    from seatrial.harness.report.console import Progress  # already imported if there is a console
+    # This import is free, because the console has already loaded the module.
+    from seatrial.harness.report.console import Progress
 
     recorder = collected.recorder
     while True:

@@ -83,7 +83,7 @@ class _Pool(ProcessPoolExecutor):
 
 
 def begin_below(parent: int) -> None:
-    """Leave interrupts to the parent, and die with it."""
+    """Initialize a worker process: ignore interrupts, which the parent handles, and exit when the parent does."""
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     die_with_parent(parent)
 

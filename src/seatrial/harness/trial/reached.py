@@ -1,4 +1,4 @@
-"""Summarizes what a run reached: elections, snapshots, restarts, outages, and the system's reaction to each fault.
+"""Summarizes what a run exercised: elections, snapshots, restarts, outages, and the system's reaction to each fault.
 
 Invariant: every figure is observed. A figure that the system does not report is None, and never zero.
 """
@@ -37,8 +37,9 @@ def reached(evidence: Evidence, verdicts: Sequence[Verdict]) -> dict[str, Json]:
 def election_times(statuses: Sequence[StatusSample]) -> list[int]:
     """Return the times at which a group got a new leader, except for its first one.
 
-    With terms, a leader is new if its term is. Without them, it is new if the node did not lead in its previous status
-    and is not the group's last leader, so a deposed leader that still claims to lead is not counted again.
+    If the system reports terms, a leader with a new term is new. Otherwise a leader is new if it did not lead in its
+    previous status and is not the group's last known leader. A deposed leader that still claims to lead is therefore
+    not counted again.
     """
     times: list[int] = []
     last: dict[str, StatusSample] = {}
@@ -75,7 +76,8 @@ def _reactions(evidence: Evidence, elections: Sequence[int]) -> list[dict[str, J
     rows: list[dict[str, Json]] = []
     previous_ns = 0
     for event in injected:
-        # The event is recorded when the fault has begun, and a graceful stop causes an election before that.
+        # Look back before the `inject` event. It is recorded once the fault has begun, and a graceful stop causes an
+        # election earlier.
         previous_ns = max([previous_ns, *(at_ns for at_ns in healed_ns.values() if at_ns < event.time_ns)])
         start_ns = max(previous_ns, event.time_ns - REACTION_NS)
         end_ns = healed_ns.get(event.id, evidence.duration_ns) + REACTION_NS

@@ -37,7 +37,7 @@ from seatrial.harness.trial.verdict import write
 from seatrial.inputs.terminal import printable
 
 OVERTIME_S: Final = 3600.0  # the time beyond its duration that a run has to download its system, start, read and check
-TRIES: Final = 3  # if this many runs all fail before they can be checked, the others would too
+TRIES: Final = 3  # Give up after this many runs if all of them failed before they could be checked.
 
 Verdict = dict[str, Any]
 Files = dict[str, bytes]
@@ -45,7 +45,7 @@ Files = dict[str, bytes]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Repeats:
-    """The limits on the number of runs and their start time, and where they run: `jobs` locally or `on` a scheduler."""
+    """The limits of a repeated run, and where it runs: in `jobs` local processes, or `on` a Dask scheduler."""
 
     runs: int | None = None
     budget_s: float | None = None
@@ -149,7 +149,8 @@ def _run(root: Path, options: list[str], seed: int) -> Verdict:
             timeout=seconds,
             preexec_fn=partial(begin_below, os.getpid()),
         )
-        verdict: Verdict = json_library.loads(done.stdout.splitlines()[-1])  # a user's client may have printed too
+        # Ignore earlier output, which a user's client may have printed.
+        verdict: Verdict = json_library.loads(done.stdout.splitlines()[-1])
     except subprocess.TimeoutExpired:
         return _unknown(f"it did not end within {seconds:g} s")
     except (IndexError, ValueError):

@@ -138,7 +138,8 @@ def plan_of(
         set_load(
             workloads, clients=trial.clients, rate=trial.rate, value_size=trial.value_size, open_fast_http=fast_http
         )
-        if not any(plugins.is_reference(fault.kind) for fault in plan.faults):  # which may add nodes
+        # A user-defined fault may add nodes, so the node numbers cannot be checked if the plan has one.
+        if not any(plugins.is_reference(fault.kind) for fault in plan.faults):
             plan.require_nodes(trial.nodes)
         return workloads, plan
     except ValueError as error:
@@ -174,7 +175,7 @@ def options_of(trial: Trial, plan: FaultPlan) -> dict[str, str]:
 
 def _spec(trial: Trial, run: RunDirectory, plan: FaultPlan) -> ClusterSpec:
     needs = {need for fault in plan.faults for need in fault.needs}
-    # A triggered power failure strikes at once, so the unsynced writes must have been tracked before the event.
+    # A triggered power failure cannot wait for tracking to start, so unsynced writes are tracked from the start.
     tracked = {"power" for fault in plan.faults if fault.when and "power" in fault.needs}
     return ClusterSpec(
         system=trial.system,

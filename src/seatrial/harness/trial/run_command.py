@@ -69,7 +69,8 @@ def run_command(
         raise
     except KeyboardInterrupt as interrupt:  # `loop_watchdog.Blocked` carries the reason
         verdict, problem = {}, str(interrupt) or INTERRUPTED
-    except Exception as error:  # not evidence about the cluster, so never INVALID
+    # A failure of the harness is not evidence about the cluster, so the result is never INVALID.
+    except Exception as error:
         verdict, problem = {}, explain(error)
     finally:
         console.close()
@@ -120,7 +121,8 @@ def carried_out(
 ) -> dict[str, Json]:
     """Run the trial in its environment and return the verdict. Raises CouldNotRun, CannotRecord or BadTrial."""
     if trial.environment == "sim":
-        from seatrial.harness.trial.simulated import run_simulated  # large, and not needed for real processes
+        # Imported here, because the simulator is large and real processes do not need it.
+        from seatrial.harness.trial.simulated import run_simulated
 
         return run_simulated(trial, run, quiet=quiet)
     return run_trial(trial, run, console=console, keep_going=keep_going)
@@ -140,7 +142,7 @@ def _without_verdict(trial: Trial, run: RunDirectory, reason: str, *, json: bool
 
 
 def build_trial(base: Trial | None, changes: dict[str, Json]) -> Trial:
-    """Return a trial with some fields replaced. The system determines the default workload and the faults in "all".
+    """Return a trial with some fields replaced. The default workload and the meaning of "all" depend on the system.
 
     Raises BadTrial.
     """

@@ -66,9 +66,10 @@ def smaller_trials(trial: Trial, attempt: Attempt) -> Iterator[Trial]:
 
 
 def most_useful(steps: Sequence[Trial], attempt: Attempt, runs: int) -> tuple[Trial, int]:
-    """Return the last step that fails in a majority of `runs`, and its failure count. A step may have failed by chance.
+    """Return the smallest of `steps` that fails in a majority of `runs`, and the number of runs in which it failed.
 
-    If the bug is rare in all of them, returns the best of the last few steps.
+    The smallest step may have failed only by chance, so larger ones are tried too. If none of the last few fails in a
+    majority, return the one that failed most often.
     """
     best = steps[-1], 0
     for back, trial in enumerate(reversed(steps)):

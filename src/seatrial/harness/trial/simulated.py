@@ -39,7 +39,8 @@ from seatrial.sim.zygote import Died, run_forked
 
 SLICE_US = 500_000  # virtual time between two progress updates
 REAL_S_MAX = 24 * 3600.0
-VIRTUAL_S_BESIDE_FAULTS = 600.0  # for setup, healing and final reads, each of which has its own shorter limit
+# The virtual time allowed for set-up, healing and final reads together. Each also has a shorter limit of its own.
+VIRTUAL_S_BESIDE_FAULTS = 600.0
 
 
 class Order(msgspec.Struct, frozen=True, kw_only=True):
@@ -191,9 +192,7 @@ def _unfinished(task: Any) -> str:
 
 
 def _verdict_of(hosts: TrialHosts) -> Verdict:
-    """Return the verdict on the nodes' internal state, which the simulator checks at every step and clients cannot
-    see.
-    """
+    """Return the verdict on the invariants of the nodes' internal state, which the simulator checks at every step."""
     anomalies = tuple(
         Anomaly(name=found.name, message=found.message, detail={"at_us": found.at_us, **found.detail})
         for found in hosts.observer.violations.values()

@@ -14,7 +14,8 @@ from seatrial.harness.trial.model import Trial, option_text
 
 SHORTEST_S = 0.2
 DEFAULT_RANGE_S = (SHORTEST_S, 3.0)  # for episodes on a system that declares no failover time
-# Besides the time to inject each fault once, a run has this many failover times for compound episodes, within limits.
+# The time reserved for compound episodes, in failover times. It is clamped to COMPOUND_S, and added to the time that it
+# takes to inject each fault once.
 COMPOUND_FAILOVERS = 25
 COMPOUND_S = (20.0, 120.0)
 STEP_S = 10.0

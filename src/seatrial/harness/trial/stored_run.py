@@ -141,7 +141,7 @@ def _history_checkers(trial: Trial, driver: Driver | None) -> tuple[list[Checker
 
 
 def _workload_checkers(name: str, trial: Trial, driver: Driver | None) -> Sequence[Checker]:
-    # Only a transactional or user-defined workload takes anything that its checkers use from the client.
+    # Only the checkers of transactional, queue, stream and user-defined workloads depend on the client.
     read_from = trial.read_from if name == "log" else "leader"
     needs_client = name in ("txn", "queue", "stream") or plugins.is_reference(name)
     if needs_client and driver is None and trial.client is None and not trial.system.endswith(".toml"):

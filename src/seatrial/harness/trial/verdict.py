@@ -26,7 +26,7 @@ from seatrial.harness.trial.reached import reached
 from seatrial.history import FaultEvent, Json, OpType
 
 ASSUMPTIONS = "assumptions"
-MANY_KINDS = 12  # with at least this many kinds, a quarter may have no effect
+MANY_KINDS = 12  # If at least this many kinds of faults are requested, up to a quarter of them may have no effect.
 
 
 def check_assumptions(trial: Trial, evidence: Evidence, unfinished: Sequence[str]) -> Verdict:
@@ -53,7 +53,7 @@ def check_assumptions(trial: Trial, evidence: Evidence, unfinished: Sequence[str
             notes = [detail["note"] for detail in details if "note" in detail]
             missing.append(f"no {kind} had an observable effect" + (f": {notes[0]}" if notes else ""))
     if unfinished and evidence.duration_ns < trial.duration_s * 1e9:
-        missing = []  # the run ended before they were due, for a reason that is already listed
+        missing = []  # The run ended before these faults were due, and the reason for that is already reported.
     excused = len(kinds) >= MANY_KINDS and len(missing) <= len(kinds) // 4
     return Verdict(
         checker=ASSUMPTIONS,
