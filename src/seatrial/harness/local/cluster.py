@@ -34,7 +34,7 @@ from seatrial.inputs import cancellation
 from seatrial.inputs.cancellation import run_shielded
 
 LATE_EXIT_S = 10.0  # PostgreSQL, for example, exits about 4 s after its disk was full.
-ANSWER_S = 120.0  # callers set their own timeouts
+ANSWER_S = 120.0  # A generous limit, because callers set their own timeouts.
 
 
 class ProcessCluster(Nodes, Cluster):
@@ -55,13 +55,15 @@ class ProcessCluster(Nodes, Cluster):
         self._local.configuration = self.configuration.paths
         self.machines = self._local
         self.record_files = self._local.record_files
-        # Set if the cluster has links. It creates those of a node that is added later.
+        # Allocates the addresses and links of a node that is added later. It is None if the cluster has no links.
         self.make_place: Callable[[int], Awaitable[NodePlace]] | None = None
         self._proxies: Links | None = None
         self._network: Network | None = None
         self._filters: list[NodeFilters] = []  # filters of the active faults
-        self._refusing: dict[int, asyncio.Task[None]] = {}  # For each node, the request that reported its last exit.
-        self._grace: dict[tuple[int, int], tuple[float, str]] = {}  # By node and incarnation: its end, and the fault.
+        # For each node, the task that tells the proxies of its last exit.
+        self._refusing: dict[int, asyncio.Task[None]] = {}
+        # (node, incarnation) -> the time until which an exit is excused, and the fault that excuses it.
+        self._grace: dict[tuple[int, int], tuple[float, str]] = {}
         self._restarts: dict[int, asyncio.Task[None]] = {}
         self._closing = False
 
@@ -84,7 +86,7 @@ class ProcessCluster(Nodes, Cluster):
                 await self._local.images.close()
 
     def crashes(self) -> list[NodeExited]:
-        """Return the crashes up to that of the seccomp supervisor. Later exits are caused by its absence."""
+        """Return the crashes. If the seccomp supervisor crashed, omit the later ones, which its absence caused."""
         found = super().crashes()
         return found[: 1 + next((n for n, exited in enumerate(found) if exited.who == disk_faults.NAME), len(found))]
 
@@ -155,7 +157,8 @@ class ProcessCluster(Nodes, Cluster):
 
     def still_serving(self, node: int) -> bool:
         state = self.node_state(node)
-        if self._network is not None and state.state == "down":  # No process is left to show us its namespace.
+        # A stopped node has no process through which its namespace could be inspected.
+        if self._network is not None and state.state == "down":
             return False
         pids = family(self._pid(node))
         listen, foreign = self._node(node).place.listen, companion_ports(self.driver)
@@ -244,7 +247,8 @@ class ProcessCluster(Nodes, Cluster):
 
     async def _restart_after_exit(self, node: int) -> None:
         try:
-            with suppress(NodeExited, DeadlineExceeded):  # These appear in `crashes` and in `overdue_nodes`.
+            # These errors are reported through `crashes` and `overdue_nodes`.
+            with suppress(NodeExited, DeadlineExceeded):
                 await self._start(node, None)
         except ClusterError as error:
             self._node(node).overdue = f"node {node} could not be restarted: {error}"

@@ -24,7 +24,7 @@ from seatrial.harness.cluster.errors import NodeExited
 EINTR_TEXT: Final = re.compile(r"interrupted system call|\bEINTR\b|\b(?:errno|os error)[ =:]*4\b", re.IGNORECASE)
 LOG_LINES: Final = 20
 EXIT_S: Final = 1.0  # A node that gives up on an error exits within this time.
-NAMED_EXIT_S: Final = 10.0  # The same, if its log names the error.
+NAMED_EXIT_S: Final = 10.0  # The longer limit that applies if the node's log mentions EINTR.
 TIMER_SIGNALS: Final = frozenset({signal.SIGALRM, signal.SIGVTALRM, signal.SIGPROF, *range(34, 65)})
 BY_FILTER: Final = "the seccomp filter for disk faults can cause EINTR, and a local disk does not"
 BY_STOP: Final = "a fault had just stopped it with SIGSTOP or ptrace, after which Linux fails some waits with EINTR"
@@ -40,22 +40,23 @@ class Interruption:
 
 @dataclass(slots=True)
 class Exposure:
-    """The mechanisms that were applied to one node."""
+    """The mechanisms that may have caused an EINTR in one node: the seccomp filter and process stops."""
 
     filtered: bool = False
-    signals: set[int] | None = None  # The signals that it catches without SA_RESTART, or None if that is unknown.
+    # The signals that the node catches without SA_RESTART, or None if they are unknown.
+    signals: set[int] | None = None
     inspected: set[int] = field(default_factory=set)  # The processes that `signals` covers.
     _stopping: int = 0
     _stopped_at: float = -math.inf
 
     def restart(self, *, filtered: bool) -> None:
-        """Begin a new incarnation. It runs the same program, so it is assumed to catch the same signals."""
+        """Reset the state for a restarted node. It runs the same program, so its known signal handlers are kept."""
         self.filtered, self._stopped_at = filtered, -math.inf
         self.inspected.clear()
 
     @contextmanager
     def stopping(self) -> Iterator[None]:
-        """Record that the body may stop and continue the node's processes."""
+        """Record that the node's processes may be stopped and continued during the `with` block."""
         self._stopping += 1
         try:
             yield
@@ -81,7 +82,8 @@ class Exposure:
             return None
         if since_s < EXIT_S and not interruption.continued:
             return f"{exited.who} exited after a signal interrupted a system call; {BY_FILTER}"
-        # The supervisor notices an interruption only at the next call, and the error message can be interrupted too.
+        # The checks above can miss an interruption: the supervisor notices one only at the next syscall, and the write
+        # of the error message can be interrupted too.
         if exited.exit_status == errno.EINTR:
             return f"{exited.who} exited with status {errno.EINTR}, which is the number of EINTR; {BY_FILTER}"
         if TIMER_SIGNALS.intersection(self.signals or ()) and quiet_s >= EXIT_S:

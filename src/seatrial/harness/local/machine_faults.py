@@ -1,4 +1,4 @@
-"""Host-level faults for individual local nodes, although they share one host.
+"""Injects disk, clock, resource and power faults into single nodes, although all nodes share one host.
 
 Invariant: only ext4 images need root, and no fault touches anything that does not belong to the node.
 """
@@ -38,7 +38,7 @@ from seatrial.harness.local.process import Processes
 from seatrial.harness.local.process_tree import family
 from seatrial.inputs.cancellation import run_shielded
 
-WATCHED: Final = {"disks", "calls", "power"}  # These need the seccomp supervisor.
+WATCHED: Final = {"disks", "calls", "power"}  # The capabilities that need the seccomp supervisor.
 ATTACH_ROUNDS: Final = 3  # A process can fork between being listed and being attached.
 
 # The requirements of each capability, for the documentation, which is independent of the host.
@@ -65,7 +65,7 @@ _UNAVAILABLE: Final[Mapping[str, Callable[[], str | None]]] = {
 
 
 def machine_lacks(need: str) -> str | None:
-    """Return why no local cluster can have this capability, or None if one that is started for it can."""
+    """Return why this host cannot provide a capability, or None if a cluster that is started with it can."""
     reason = _UNAVAILABLE[need]()
     if reason is None:
         return None
@@ -76,7 +76,7 @@ def machine_lacks(need: str) -> str | None:
 
 
 def needed_at_start(needs: Collection[str]) -> set[str]:
-    """Return the needs that must be set up when a cluster starts. The others can be set up when a fault begins."""
+    """Return the capabilities that must be set up when a cluster starts. The others are set up when a fault begins."""
     found = set(needs) & NEEDS.keys()
     return found - WATCHED if found & WATCHED and disk_faults.cannot_attach() is None else found
 

@@ -130,7 +130,8 @@ class NodeTree(NodeProcess):
         """Send a signal to every process. The exit that follows is not a crash."""
         if not self.alive:
             raise ClusterError(f"{self.name} (pid {self.pid}) is not running: {self.how_it_ended()}")
-        self._read_reports(finish=False)  # A crash that has already happened must not pass for the requested exit.
+        # Process pending exits first, so that an earlier crash is not mistaken for the requested exit.
+        self._read_reports(finish=False)
         self.end_requested = not self._crashed
         pids = [member.pid for member in self.members()]
         self.signalled = max(self.signalled, len(pids))
@@ -140,18 +141,19 @@ class NodeTree(NodeProcess):
             process_tree.send(pids, number)
 
     def _kill(self, pids: Sequence[int]) -> None:
-        with contextlib.suppress(ClusterError):  # The wait for the exit reports a process that cannot be killed.
-            if len(pids) > 1:  # No process may react to the death of another.
+        # A process that cannot be killed is reported later, by the wait for its exit.
+        with contextlib.suppress(ClusterError):
+            if len(pids) > 1:  # Stop all processes first, so that none can react to the death of another.
                 process_tree.send(pids, signal.SIGSTOP)
         with contextlib.suppress(ClusterError):
             process_tree.send(pids, signal.SIGKILL)
-        os.kill(self.child, signal.SIGTERM)  # It kills the processes that were forked in the meantime.
+        os.kill(self.child, signal.SIGTERM)  # The subreaper kills any processes that were forked in the meantime.
 
     def watch_critical(self, names: Sequence[str]) -> list[str]:
-        """Treat the exit of the processes that now have these names as a crash.
+        """Treat the exit of any running process with one of these names as a crash.
 
-        A worker that was forked from a process of the same name may come and go. Return the names that match no
-        process; nothing is watched unless there are none.
+        Workers that were forked from a process of the same name are not watched, because they may come and go. Return
+        the names that match no process. If there are any, nothing is watched.
         """
         members = self.members() if names else []
         found: list[ProcessInfo] = []
@@ -170,7 +172,8 @@ class NodeTree(NodeProcess):
         for member in list(self._critical):
             now = process_tree.inspect(member.pid)
             if now is None or now.started != member.started:
-                if member.parent != self.child:  # Otherwise the subreaper is about to report the status.
+                # The subreaper reports the exits of its own children, with their status.
+                if member.parent != self.child:
                     self._critical_exited(member, None)
             elif now.state == "gone":
                 self._critical_exited(member, now.exit_status)
@@ -217,7 +220,7 @@ class NodeTree(NodeProcess):
             if pid == self.pid:
                 self._main_status = status
         elif pid == self.pid or self.main_exited:
-            # If the main process has exited without a successor, the successor exited before it could be listed.
+            # The main process has exited. Or it daemonized earlier, and its successor exited before it could be listed.
             heirs = [member for member in self.members() if member.parent == self.child]
             if status != 0:
                 self._crash(status)

@@ -36,8 +36,9 @@ READY_POLL_S = 0.02  # polling takes CPU time from a starting node
 READY_TIMEOUT_S = 1.0
 SIGNAL_POLL_S = 0.001
 SIGNAL_TIMEOUT_S = 5.0
-ONE_TRY_TIMEOUTS = 5  # a driver's method may do its own waiting, up to this many start timeouts
-# All settings must come from the spec, so that a trial can be replayed elsewhere.
+ONE_TRY_TIMEOUTS = 5  # One call of a driver method may wait internally, for up to this many start timeouts.
+# Variables with these prefixes are not passed on. All settings must come from the spec, so that a trial can be replayed
+# elsewhere.
 ENVIRONMENT_DROPPED = ("SEATRIAL_", "ETCD_")
 
 
@@ -53,7 +54,7 @@ def http_client(timeout: float, headers: Mapping[str, str] | None = None) -> htt
 
 
 class _Node:
-    """One node's place and its current incarnation."""
+    """One node's directory, addresses and current process."""
 
     def __init__(self, place: NodePlace) -> None:
         self.place = place
@@ -220,7 +221,7 @@ class Nodes(NodeGroup):
         logs = self.run.node(node)
         this.place.directory.mkdir(parents=True, exist_ok=True)
         await self._configured(node)
-        with suppress(OSError):  # only the report reads it
+        with suppress(OSError):  # A failure is harmless, because only the report reads this file.
             self.run.command_line(node).write_text(shlex.join(map(str, command.argv)) + "\n", errors="replace")
         argv, inherited = self._wrapped(node, command.argv)
         process = spawn_tree(
@@ -240,7 +241,7 @@ class Nodes(NodeGroup):
         this.starting = False
 
     async def _check_ready(self, this: _Node, process: NodeTree, timeout: float) -> None:
-        """Ask the driver once. Raises NoAnswer, or NodeExited without waiting for the driver."""
+        """Ask the driver once whether the node is ready. Raises NoAnswer, or NodeExited as soon as the node exits."""
         asking = asyncio.ensure_future(one_try(self.driver.check_ready(this.place, self._http), "ready", timeout))
         exiting = asyncio.ensure_future(process.wait())
         try:

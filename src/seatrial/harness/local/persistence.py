@@ -4,8 +4,8 @@
 exploration use them.
 
 Invariant: if it is uncertain whether a file system can lose an operation, the model keeps it. For example, any sync
-commits all earlier names and truncations, as the journals of ext4 and XFS do, and a page is never torn inside. The
-seccomp supervisor imports this module, so it uses only the standard library.
+commits all earlier directory changes and truncations, as the journals of ext4 and XFS do, and a write is torn only at
+page boundaries. The seccomp supervisor imports this module, so it uses only the standard library.
 """
 
 from __future__ import annotations
@@ -36,11 +36,13 @@ class Mode(StrEnum):
     """A kind of crash."""
 
     KILL = "kill"  # The process dies, and everything that it wrote is kept.
-    POWER = "power"  # Names and truncations are kept, and unsynced data is lost.
-    ROLLBACK = "rollback"  # As POWER, and names and truncations since the last sync of any file are lost too.
+    POWER = "power"  # Unsynced data is lost. Directory changes and truncations are kept.
+    # As POWER, but directory changes and truncations since the last sync of any file are lost too.
+    ROLLBACK = "rollback"
     TORN = "torn"  # Everything is kept, but the last write ends at a page boundary.
-    HOLE = "hole"  # Everything is kept except the first of several unsynced pages of the file written last.
-    POSIX = "posix"  # As POWER, and a name is kept only if its own directory was synced afterwards.
+    # Everything is kept, except that the last written file loses the first of its several unsynced pages.
+    HOLE = "hole"
+    POSIX = "posix"  # As POWER, but a directory entry is kept only if its own directory was synced afterwards.
 
 
 class Operation(NamedTuple):

@@ -90,7 +90,8 @@ class NodeProcess:
         if not self.alive:
             raise ClusterError(f"{self.name} (pid {self.pid}) is not running: {self.how_it_ended()}")
         self.end_requested = True
-        with contextlib.suppress(ProcessLookupError):  # It has just exited, which the watch reports.
+        # The process has just exited, and the exit watcher will report that.
+        with contextlib.suppress(ProcessLookupError):
             os.killpg(self.pid, number)
 
     async def wait(self) -> int:
@@ -170,7 +171,7 @@ class NodeProcess:
 
 
 class Processes:
-    """A starter of processes that ensures none outlives the harness. `on_exit` is called for each exit."""
+    """Starts processes and ensures that none outlives the harness. `on_exit` is called for each exit."""
 
     def __init__(self, on_exit: Callable[[NodeProcess], None]) -> None:
         self._on_exit = on_exit

@@ -21,7 +21,7 @@ PF_FORKNOEXEC = 0x40
 COMM_BYTES = 15
 
 subreapers: set[int] = set()  # The pids of the running subreapers, one for each node that is up.
-_paused: set[int] = set()  # The pids that a pause holds. No other fault may continue them.
+_paused: set[int] = set()  # The pids that a pause fault has stopped. No other fault may resume them.
 _pausing = threading.Lock()
 
 
@@ -34,8 +34,8 @@ class ProcessInfo:
     name: str
     state: str  # A value of STATES, or "gone" for a zombie.
     started: int  # In clock ticks since boot. It distinguishes two processes that had the same pid.
-    forked: bool  # It still runs the program of the process that forked it.
-    exit_status: int  # Only a zombie has one.
+    forked: bool  # True if the process has not called `exec` since it was forked.
+    exit_status: int  # Meaningful only for a zombie.
 
     def has_name(self, name: str) -> bool:
         """Return whether this is the name of its program, or of the script that its program interprets."""
@@ -50,7 +50,7 @@ def inspect(pid: int) -> ProcessInfo | None:
     if not (fields := rest.split()):
         return None
     letters = [fields[0]]
-    if fields[0] == "Z":  # The other threads may outlive the first one.
+    if fields[0] == "Z":  # The main thread is a zombie, but other threads may still be running.
         stats = [read_proc(f"{pid}/task/{thread}/stat") for thread in list_proc(f"{pid}/task")]
         letters = [stat.rpartition(b")")[2].split()[0].decode() for stat in stats if stat]
     status = int(fields[49])
@@ -113,7 +113,7 @@ def release(pids: Collection[int], *, resume: bool = True) -> None:
 
 @contextmanager
 def briefly_stopped(pid: int) -> Iterator[None]:
-    """Send SIGSTOP on entry and SIGCONT on exit, unless a pause holds the process by then. Raises OSError."""
+    """Send SIGSTOP on entry and SIGCONT on exit. Leave the process stopped if a pause fault began. Raises OSError."""
     os.kill(pid, signal.SIGSTOP)
     try:
         yield

@@ -1,4 +1,4 @@
-"""Outlives the harness by a moment to stop its children and remove its temporary directories.
+"""A helper process that kills the harness's children and removes its temporary directories after the harness exits.
 
 It runs as a separate process with a pipe as its standard input. The harness writes one line per item: `+ PID` for a
 child, `- PID` when it has exited, `d PATH` for a directory to remove, and `k PATH` to keep it after all. However the
@@ -41,7 +41,7 @@ def listen(descriptor: int, parent: int) -> tuple[set[int], set[str]]:
     groups: set[int] = set()
     directories: set[str] = set()
     pending = b""
-    # A child that the harness forked by other means may hold the pipe open, so its parent's death counts too.
+    # Also check that the parent is alive, because another child of the harness may hold the pipe open.
     while os.getppid() == parent:
         if not select.select([descriptor], [], [], PARENT_POLL_S)[0]:
             continue

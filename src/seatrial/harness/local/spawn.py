@@ -41,14 +41,14 @@ from seatrial.harness.systems import registry
 from seatrial.harness.systems.user_driver import UserDriver
 from seatrial.inputs.cancellation import run_shielded
 
-# Slots of the leased network: node i has slot i, its peer proxies 100 + i, its client proxies 150 + i, and the proxy
-# API 250.
+# The last byte of each address in the cluster's subnet: i for node i, 100 + i for its peer proxies, 150 + i for its
+# client proxies, and 250 for the proxy API.
 PROXY_SLOT = 100
 CLIENT_SLOT = 150
 FURTHER_PORTS = 20_000
 API_SLOT = 250
 API_PORT = 8474
-PROXY_START_TIMEOUT_S = 30.0  # it normally starts within a second, but the host may be busy
+PROXY_START_TIMEOUT_S = 30.0  # The proxy normally starts within a second, but the host may be busy.
 
 
 @asynccontextmanager

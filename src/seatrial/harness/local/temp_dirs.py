@@ -48,6 +48,6 @@ def sweep(parent: Path | None = None) -> list[Path]:
                 fcntl.flock(marker, fcntl.LOCK_EX | fcntl.LOCK_NB)
                 shutil.rmtree(root, ignore_errors=True)
                 swept.append(root)
-        except OSError:  # in use, another user's, already gone, or not a cluster's
+        except OSError:  # The directory is in use, belongs to another user, is already gone, or is not a cluster's.
             continue
     return swept

@@ -5,7 +5,8 @@ mapping gives the process a private copy, in which the functions jump to `CODE` 
 process needs no privileges and is not traced. Its only slowdown is one system call per clock read.
 
 The evidence comes from the process itself: each time that it reads the wall clock, `CODE` stores the offset that it
-returns. The vDSO is read-only, so it uses the last word of the initial stack, which the kernel reserves and never uses.
+returns. The vDSO is read-only, so the offset is stored in the last word of the initial stack, which the kernel reserves
+and never uses.
 
 Invariant: nothing is changed while a thread is running or is stopped inside the bytes that change.
 """
@@ -52,7 +53,8 @@ JUMP_BYTES = 5
 STOP_S = 5.0
 PROBE: Final = "import time; print(flush=True); input(); print(time.time(), flush=True); input()"
 PROBE_OFFSET_NS: Final = 10**15
-_LOCKS: Final = [threading.Lock() for _ in range(64)]  # One fault must not continue a process that another is changing.
+# These locks keep one fault from resuming a process while another is patching it.
+_LOCKS: Final = [threading.Lock() for _ in range(64)]
 
 
 @cache
@@ -135,7 +137,10 @@ class ClockPatch:
             time.sleep(0.001)
 
     def _written(self, changes: dict[int, bytes]) -> bool:
-        """Stop the process, write the changes and resume it. Return False if it did not stop at a safe place."""
+        """Stop the process, write the changes and resume it.
+
+        Return False, without writing, if it did not stop or a thread stopped inside the bytes that would change.
+        """
         with _LOCKS[self.pid % len(_LOCKS)], briefly_stopped(self.pid):
             for _ in range(1000):  # on a busy host, each thread must first be scheduled
                 if self._is_stopped():
@@ -237,7 +242,7 @@ class _Skew:
         """Return whether any process was still patched. A forked child inherits the patch of its parent."""
         found = False
         for process in filter(self._controls, family(self._pid())):
-            with contextlib.suppress(OSError, StopIteration):  # It has exited, or it could not be patched either.
+            with contextlib.suppress(OSError, StopIteration):  # The process has exited, or it was never patched.
                 if (clock := ClockPatch(process)).is_in_force():
                     found = True
                     clock.undo()
@@ -246,7 +251,8 @@ class _Skew:
 
     def end(self, counted: Counter[str]) -> None:
         """Restore every clock and add the evidence. Raises ClusterError."""
-        # This comes first: the restoration interrupts each wait, and a thread that is runnable shows no system call.
+        # Look for distorted waits first. Restoring the clock interrupts every wait, and /proc shows no syscall for a
+        # runnable thread.
         self._find_distorted_waits()
         deadline = time.monotonic() + STOP_S
         try:

@@ -17,7 +17,7 @@ FUTEX, CLOCK_NANOSLEEP, RESTART_SYSCALL = 202, 230, 219
 FUTEX_WAIT_BITSET_REALTIME, FUTEX_PRIVATE = 9 | 256, 128
 TIMER_ABSTIME = 1
 TIMESPEC = struct.Struct("<qq")
-OFFSET_S_MIN = 1.0  # A shorter distortion cannot be told from an ordinary wait.
+OFFSET_S_MIN = 1.0  # A smaller clock offset cannot be distinguished from an ordinary timeout.
 
 
 def pending(pids: Iterable[int]) -> set[tuple[int, float]]:
@@ -31,7 +31,7 @@ def pending(pids: Iterable[int]) -> set[tuple[int, float]]:
                         memory.seek(address)
                         seconds, nanoseconds = TIMESPEC.unpack(memory.read(TIMESPEC.size))
                     found.add((thread, seconds + nanoseconds / 1e9))
-            except (OSError, ValueError, OverflowError, struct.error):  # The thread has moved on.
+            except (OSError, ValueError, OverflowError, struct.error):  # The thread has left the syscall or exited.
                 continue
     return found
 

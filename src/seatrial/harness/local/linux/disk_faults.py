@@ -40,7 +40,7 @@ ANSWER_S = 30.0  # The supervisor normally responds within a millisecond, but th
 NAME = "the seccomp supervisor"
 POLL_S: Final = 0.01
 ACTIONS: Final = ("short", "stop", "stop-after")
-# The probe's second write must fail, and its first must be lost in a power failure.
+# A self-test program. Its second write must fail, and its first write must be lost in a power failure.
 PROBE: Final = """
 import os, sys
 file = os.open(sys.argv[1], os.O_WRONLY | os.O_CREAT, 0o600)
@@ -131,7 +131,8 @@ def _filtered_command(
 def asynchronous_io(processes: Sequence[int]) -> str | None:
     """Return the asynchronous I/O interface that one of these processes has set up. Its I/O bypasses the filter."""
     for pid in processes:
-        with suppress(FileNotFoundError, ProcessLookupError, PermissionError):  # Attaching reports the last of these.
+        # A PermissionError is reported later, when the filter is attached.
+        with suppress(FileNotFoundError, ProcessLookupError, PermissionError):
             mappings = Path(f"/proc/{pid}/maps").read_bytes()
             if b"/[aio]" in mappings:
                 return "Linux AIO"
@@ -219,7 +220,8 @@ class DiskCalls:
         """Install the filter in the running processes of a node. Raises ClusterError."""
         registration = _registration(node, directory, lasting=False, starts=False).encode()
 
-        def attach(process: int) -> None:  # The handover must not be cancelled, or the node's calls would fail.
+        # Passing the listener to the supervisor must not be cancelled, or the node's syscalls would fail.
+        def attach(process: int) -> None:
             listener = seccomp_attach.attach(process)
             try:
                 socket.send_fds(self._socket, [registration], [listener])
@@ -230,7 +232,8 @@ class DiskCalls:
             try:
                 await run_shielded(asyncio.to_thread(attach, process))
             except OSError as error:
-                if error.errno not in (errno.ESRCH, errno.EBUSY):  # It has exited, or it already has the filter.
+                # The process has exited, or it already has the filter.
+                if error.errno not in (errno.ESRCH, errno.EBUSY):
                     raise ClusterError(f"cannot intercept the calls of node {node}: {error.strerror}") from error
         if lasting:
             await self.track(node, directory)
@@ -284,9 +287,10 @@ class DiskCalls:
 
     @asynccontextmanager
     async def hit(self, node: int, on: CallKind, **how: float | str) -> AsyncIterator[Counter[str]]:
-        """Apply a `seccomp_supervisor.Rule` with these fields. Raises ClusterError.
+        """Apply a `seccomp_supervisor.Rule` with these fields during the block. Raises ClusterError.
 
-        After the context, the counter holds the numbers of calls that were "hit" and "unexamined".
+        After the block, the yielded counter holds the number of syscalls that the rule affected ("hit") and the number
+        that could not be inspected ("unexamined").
         """
         number = next(self._numbers)
         found: Counter[str] = Counter()

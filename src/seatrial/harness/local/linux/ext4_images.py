@@ -1,6 +1,6 @@
 """An ext4 image per node directory, so that a real kernel decides what a power failure loses. This needs root.
 
-It covers what no system call filter sees: writes to mapped memory, and new names that were not synced. On a clean
+Unlike the seccomp filter, this also loses unsynced writes to mapped memory and unsynced directory entries. On a clean
 shutdown, the images' files are copied to the directories that they were mounted on.
 
 Invariant: images are anonymous files, mounted in a mount namespace that only this thread and its children are in, so
@@ -68,17 +68,21 @@ def unavailable() -> str | None:
 class DiskImages:
     """The images of one cluster, by mount point."""
 
-    _owner: ClassVar[DiskImages | None] = None  # a second namespace would keep the first one's mounts alive
+    # Only one cluster at a time can have images, because a second mount namespace would keep the first one's mounts
+    # alive.
+    _owner: ClassVar[DiskImages | None] = None
 
     def __init__(self) -> None:
         self._images: dict[Path, IO[bytes]] = {}
-        self._devices: dict[Path, int] = {}  # of the mounted images
+        self._devices: dict[Path, int] = {}  # the device number of each mounted image
 
     async def mount(self, directory: Path) -> None:
         """Move the directory's content onto an image, unless it is already on one. Raises ClusterError."""
         if directory in self._devices:
             return
-        if directory in self._images:  # the node would start without its data and be blamed for it
+        # Remounting the image failed. Without this check, the node would start without its data and be reported as
+        # losing it.
+        if directory in self._images:
             raise ClusterError(f"the ext4 image of {directory} could not be mounted")
         if DiskImages._owner is None:
             own_mounts()

@@ -29,7 +29,7 @@ OPENAT, CLOSE, DUP2, FCNTL = 257, 3, 33, 72
 FROM_HERE = -100  # AT_FDCWD, unused because the path is absolute
 OUTPUTS = (1, 2)
 PIPE_BYTES = 4096  # the minimum pipe size
-SAVED_FROM = 64  # a descriptor number that programs rarely reach
+SAVED_FROM = 64  # The original descriptors are saved from this number up, which programs rarely reach.
 DRAIN_S = 2.0  # time for blocked writes to drain
 
 
@@ -49,7 +49,7 @@ class _Stall:
         return int.from_bytes(fcntl.ioctl(self._reader, termios.FIONREAD, bytes(4)), sys.byteorder)
 
     def begin(self) -> None:
-        """Redirect each output that goes to a file. A pipe or socket leads to another process, which is stalled too."""
+        """Redirect each output that goes to a file. An output to a pipe or socket stalls when its reader does."""
         fcntl.fcntl(self._reader, fcntl.F_SETPIPE_SZ, PIPE_BYTES)
         for process in family(self._pid):
             try:
@@ -96,7 +96,8 @@ class _Stall:
     def _restore(self, tracee: Tracee) -> None:
         for output in self._stalled_outputs(tracee.pid):
             original = self.saved.get(tracee.pid, {}).get(output)
-            if original is None or not Path(f"/proc/{tracee.pid}/fd/{original}").is_file():  # It was closed by `exec`.
+            # `exec` has closed the saved descriptor.
+            if original is None or not Path(f"/proc/{tracee.pid}/fd/{original}").is_file():
                 try:
                     original = _open(tracee, self._log)
                 except PermissionError:  # The node runs as another user than the harness.
@@ -107,7 +108,8 @@ class _Stall:
     def _drain(self, log: BinaryIO) -> bool:
         """Copy the current content of the pipe, and return whether all its writers have closed it."""
         try:
-            for _ in range(1000):  # A process that writes without a pause must not prevent its own restoration.
+            # Limit the reads, so that a process that writes continuously cannot delay the end of the fault forever.
+            for _ in range(1000):
                 if not (data := os.read(self._reader, PIPE_BYTES)):
                     return True
                 log.write(data)

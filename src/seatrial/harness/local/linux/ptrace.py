@@ -33,9 +33,9 @@ AT_A_CALL: Final = signal.SIGTRAP | 0x80
 REGISTERS_BYTES = 27 * 8
 RAX, RDX, RSI, RDI, R10, R8, R9, ORIG_RAX, RIP = (8 * place for place in (10, 12, 13, 14, 7, 9, 8, 15, 16))
 ALL_SIGNALS = 2**64 - 1
-BEHIND_CLOCK = 0x200  # space for `clock_patch`, which uses the same page
+BEHIND_CLOCK = 0x200  # Skip this many bytes of the vDSO's unused space, which `clock_patch` uses.
 GETPID = 39
-WITHIN_S = 5.0  # a thread in disk I/O only stops afterwards
+WITHIN_S = 5.0  # The time to wait for a stop. A thread in disk I/O stops only when the I/O has finished.
 _tracing = threading.Lock()  # A process can have only one tracer, and faults can overlap.
 
 
@@ -84,7 +84,8 @@ class Tracee:
         _stopped(pid)
         _trace(GET_REGISTERS, pid, 0, ctypes.addressof(self._registers))
         _trace(GET_MASK, pid, 8, ctypes.addressof(self._mask))
-        quiet = ctypes.c_uint64(ALL_SIGNALS)  # signals stay pending until it is released
+        # Block all signals, so that they stay pending until the thread is detached.
+        quiet = ctypes.c_uint64(ALL_SIGNALS)
         _trace(SET_MASK, pid, 8, ctypes.addressof(quiet))
 
     def put(self, make: Callable[[int], bytes]) -> int:

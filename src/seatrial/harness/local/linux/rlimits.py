@@ -76,7 +76,8 @@ class _Limits:
         restored: set[int] = set()
         for _ in range(RESTORE_ROUNDS):
             for process in [*self._original.keys() - restored, *family(self._pid)]:
-                with contextlib.suppress(ProcessLookupError, PermissionError):  # `lower` has raised for the latter.
+                # `lower` has already reported a PermissionError.
+                with contextlib.suppress(ProcessLookupError, PermissionError):
                     soft, hard = _prlimit(process, self._resource)
                     if soft in self._replaced and process not in restored:
                         original = self._original.get(process, self._replaced[soft])

@@ -1,4 +1,4 @@
-"""Install the seccomp filter in a running process, so that a node pays for it only from its first disk fault on."""
+"""Installs the seccomp filter in a running process, so that a node has no overhead before its first disk fault."""
 
 from __future__ import annotations
 
@@ -28,8 +28,8 @@ def attach(pid: int) -> int:
 
     Raises OSError, with EBUSY if the process already has the filter and ESRCH if it has exited.
     """
-    # A filter cannot be removed, and its calls fail with ENOSYS if nobody listens. So first make sure that the listener
-    # can be taken from the process: Docker's default profile denies that.
+    # A filter cannot be removed, and the filtered syscalls fail with ENOSYS if there is no listener. So first check
+    # that the listener's descriptor can be copied from the process, which Docker's default profile denies.
     try:
         copy_descriptor(pid, -1)
     except OSError as error:
@@ -48,4 +48,5 @@ def _install(tracee: Tracee) -> int:
     try:
         return copy_descriptor(tracee.pid, theirs)
     finally:
-        tracee.call(CLOSE, theirs)  # With this copy open, the node would hang if the supervisor exited.
+        # Close the node's copy of the listener. With it open, the node would hang if the supervisor exited.
+        tracee.call(CLOSE, theirs)

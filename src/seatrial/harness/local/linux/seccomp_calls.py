@@ -129,7 +129,7 @@ class Call:
             raise
 
     def concerns(self, directory: str, known: Container[Inode]) -> bool:
-        """Return False for a read or write that is cheaply recognized as unrelated, such as one on a socket."""
+        """Return False if a quick test shows that a read or write is irrelevant, as one on a socket is."""
         self._directory, self._known = directory + "/", known
         if self.name not in ("read", "readv", "write", "writev", "close"):
             return True

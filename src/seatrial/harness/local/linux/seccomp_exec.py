@@ -31,7 +31,8 @@ READS = {"read": 0, "pread64": 17, "readv": 19, "preadv": 295, "preadv2": 327, "
 FOR_FAULTS = WRITES | SYNCS | OPENS | NAMES | ASYNCHRONOUS
 FOR_RECORDING = FOR_FAULTS | {"mmap": 9, "close": 3, "io_uring_setup": 425, "io_setup": 206}
 MAP_SHARED = 1
-# Each scope lists the reported calls. Some are reported only if an argument, given by its index, has one of some bits.
+# The syscalls that each scope intercepts. Some are intercepted only if the argument at a given index matches a bit
+# mask.
 SCOPES = {
     "faults": (FOR_FAULTS, {"open": (1, os.O_TRUNC | os.O_CREAT), "openat": (2, os.O_TRUNC | os.O_CREAT)}),
     "changes": (
@@ -58,7 +59,8 @@ def instructions(scope: str = "faults") -> tuple[bytes, int]:
     """
     calls, conditions = SCOPES[scope]
     allow, notify = -2, -1  # As jump targets, these stand for the last two instructions.
-    steps = [(LOAD, 0, 0, 4), (JUMP_IF_EQUAL, 0, allow, AUDIT_ARCH_X86_64), (LOAD, 0, 0, 0)]  # code, if, else, value
+    # Each step is a BPF instruction: opcode, jump if true, jump if false, operand.
+    steps = [(LOAD, 0, 0, 4), (JUMP_IF_EQUAL, 0, allow, AUDIT_ARCH_X86_64), (LOAD, 0, 0, 0)]
     for name, (argument, bits) in conditions.items():
         steps += [(JUMP_IF_EQUAL, 0, 2, calls[name]), (LOAD, 0, 0, 16 + 8 * argument)]
         steps += [(JUMP_IF_SET, notify, allow, bits)]

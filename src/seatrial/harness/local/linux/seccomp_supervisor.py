@@ -139,7 +139,7 @@ class Node:
 
     @contextlib.contextmanager
     def examining(self, what: str) -> Iterator[None]:
-        """Count a failure to examine a call, instead of raising it while the node waits."""
+        """Catch and count any error while a syscall is examined, so that the supervisor keeps running."""
         try:
             yield
         except Exception as error:  # If the supervisor exited, every call of every node would fail.
@@ -225,7 +225,8 @@ class Supervisor:
         return True
 
     def _register(self, node: Node, listener: int, *, directory: str, lasting: bool, starts: bool) -> None:
-        with contextlib.suppress(OSError):  # Since Linux 6.6, this avoids a switch of processors.
+        # On Linux 6.6 and later, this flag wakes the supervisor on the caller's CPU, which is faster.
+        with contextlib.suppress(OSError):
             fcntl.ioctl(listener, SET_FLAGS, SYNC_WAKE_UP)
         self._listeners[listener] = node
         self._poll.register(listener, select.POLLIN)
@@ -332,7 +333,8 @@ class Supervisor:
     def _handle(self, notification: Notification) -> None:
         node, call = self._listeners[notification.listener], notification.call
         if call.name in ASYNCHRONOUS:
-            if isinstance(node.tracker, Recorder):  # A program that is rejected from its start uses ordinary calls.
+            # Reject asynchronous I/O while recording. A program that never gets it falls back to ordinary syscalls.
+            if isinstance(node.tracker, Recorder):
                 notification.respond(error=errno.ENOSYS)
                 return
             if not node.asynchronous and (call.name != "io_uring_enter" or not only_polls(call.thread)):
@@ -405,7 +407,8 @@ class Supervisor:
             return True
         if tracker is not None:
             tracker.begin(request, call.thread)
-        if recorder and request.kind in ("sync", "sync_all"):  # The model decides what is durable.
+        # Skip the real sync while recording. The persistence model decides what is durable.
+        if recorder and request.kind in ("sync", "sync_all"):
             notification.respond(result=0)
             return True
         return False
@@ -446,6 +449,7 @@ def _seek(thread: int, descriptor: int, offset: int) -> bool:
 
 def main() -> None:
     limit = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
-    resource.setrlimit(resource.RLIMIT_NOFILE, (limit, limit))  # Every tracked file is kept open.
+    # Raise the limit on open files, because every tracked file is kept open.
+    resource.setrlimit(resource.RLIMIT_NOFILE, (limit, limit))
     control, memory, interruptions = map(int, sys.argv[1:])
     Supervisor(socket.socket(fileno=control), socket.socket(fileno=memory), interruptions).serve()

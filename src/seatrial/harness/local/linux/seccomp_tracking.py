@@ -49,7 +49,7 @@ OPERATION_BYTES: Final = 300
 
 
 def open_regardless(path: str, flags: int) -> int:
-    """Open a file of our own even if its permissions forbid it, as they do for a log created with mode 0444."""
+    """Open a file that this user owns even if its permissions forbid it, as for a log created with mode 0444."""
     try:
         return os.open(path, flags)
     except PermissionError:
@@ -67,7 +67,7 @@ def relative(path: str, directory: str) -> str:
 
 
 class Tracker(ABC):
-    """The serialization of a node's calls that both kinds of tracking share."""
+    """The base class of `Recorder` and `UnsyncedWrites`. It lets only one modifying syscall of a node run at a time."""
 
     def __init__(self, directory: str) -> None:
         self.directory = directory
@@ -166,7 +166,7 @@ class Tracker(ABC):
             yield self.operation("write", path, file, offset=offset, data=os.pread(descriptor, end - offset, offset))
             if request.durable or (
                 request.direct and size == request.status.st_size
-            ):  # An overwrite needs no metadata.
+            ):  # An O_DIRECT overwrite is durable, because it changes no metadata.
                 yield self.operation("sync", path, file, offset=offset, length=end - offset)
 
 
@@ -225,8 +225,9 @@ class _Rename:
 class UnsyncedWrites(Tracker):
     """The changes to file content that a power failure can still lose.
 
-    Names are kept, except for a rename that no sync and no other change of a name has followed. A journaling file
-    system loses only a suffix of such changes, so losing the last one always gives a state that a kernel can leave.
+    Directory changes are kept, with one exception: a rename is lost if no sync or other directory change has followed
+    it. A journaling file system loses only the most recent directory changes, so the result is always a state that a
+    real kernel can leave.
     """
 
     def __init__(self, directory: str) -> None:
@@ -247,7 +248,9 @@ class UnsyncedWrites(Tracker):
             self._rename = None
 
     def unexamined(self) -> None:
-        """Keep everything written so far, because the call may have been a sync."""
+        """Treat everything written so far as durable, because the syscall that could not be examined may have been a
+        sync.
+        """
         self._pending = None
         self.close()
 
@@ -368,7 +371,10 @@ class Recorder(Tracker):
         self._tree.apply(operation)
 
     def compare_mappings(self) -> None:
-        """Log stores through shared mappings, which make no system call. Those of one comparison share a time."""
+        """Log the stores to shared mappings, which make no syscall.
+
+        All stores found by one call get the same timestamp.
+        """
         first, now = len(self.log), time.monotonic()
         for identity, path in self._mapped.items():
             self._compare_file(path, identity, external=False, mapped=True)
@@ -431,7 +437,8 @@ class Recorder(Tracker):
         data = os.readlink(os.fsencode(path)) if kind == "symlink" else b""
         fields = {"new": entry, "data": data, "permissions": stat.S_IMODE(status.st_mode), "external": external}
         self.append(self.operation(kind, path, identity, **fields))
-        if kind == "create" and status.st_size:  # The node did not write this content under this name.
+        # The content was not written under this name, so log it as external, which makes it durable.
+        if kind == "create" and status.st_size:
             self._compare_file(path, identity, external=True)
         return identity
 

@@ -16,7 +16,8 @@ from seatrial.harness.local.subreaper import read_proc
 MMAP, MUNMAP, RT_SIGACTION = 9, 11, 13
 SA_RESTART: Final = 0x10000000
 HANDLER_AND_FLAGS: Final = struct.Struct("<QQ")
-# The first are raised by the thread's own instructions, and the others are sent only to stop a process.
+# The signals in the first set are raised by a thread's own instructions. Those in the second are sent only to end a
+# process.
 IGNORED: Final = frozenset(
     {signal.SIGILL, signal.SIGTRAP, signal.SIGABRT, signal.SIGBUS, signal.SIGFPE, signal.SIGSEGV, signal.SIGSYS}
     | {signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM}

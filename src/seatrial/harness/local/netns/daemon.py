@@ -30,7 +30,7 @@ DESCRIPTORS_MAX = 60
 def main(arguments: Sequence[str]) -> int:
     """Run the daemon. The arguments are the parent's pid, the socket's descriptor and the seed.
 
-    Without arguments, print why this host cannot have such a network, if it cannot.
+    Without arguments, only test whether this host supports network namespaces, and print the reason if it does not.
     """
     if not arguments:
         return _tried()
@@ -64,7 +64,7 @@ class _Network:
 
     def __init__(self, parent: int, seed: int) -> None:
         self._user = own_network()
-        die_with_parent(parent)  # again, because new credentials may have cleared it
+        die_with_parent(parent)  # Set the parent-death signal again, because a change of credentials clears it.
         self._here = os.open("/proc/self/ns/net", os.O_RDONLY | os.O_CLOEXEC)
         self._to_forwarder, orders = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         mine = os.getpid()

@@ -27,7 +27,7 @@ _ALL_PROTOCOLS = 3
 _PACKET_LEVEL, _WITH_HEAD, _IGNORE_OUTGOING = 263, 15, 23
 PACKET_BYTES = 1 << 16
 BATCH = 64
-FULL = (errno.EAGAIN, errno.ENOBUFS)  # the packet is dropped, as in a router
+FULL = (errno.EAGAIN, errno.ENOBUFS)  # The errors of a full queue. The packet is then dropped, as in a router.
 
 
 def mac_of(node: int) -> bytes:

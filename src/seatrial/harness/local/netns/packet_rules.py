@@ -17,7 +17,7 @@ HEAD_BYTES: Final = 10
 IP: Final = HEAD_BYTES + 14
 TCP: Final = 6
 FIN, SYN, RST, ACK = 1, 2, 4, 16
-HELD_MAX = 8192  # per link; TCP retransmits any others
+HELD_MAX = 8192  # The most packets held per link. Further ones are dropped, and TCP retransmits them.
 WAITING_S_MAX = 2.0  # maximum backlog of a slow link, like a router's queue
 _TCP_HEADER = struct.Struct("!HHIIBBHHH")
 

@@ -87,7 +87,7 @@ class PortForwarder:
             self.follow(entrance, select.EPOLLIN, lambda events, port=port: self._accept(room, port))  # type: ignore[misc]
         for port in room.open - wanted:
             self.follow(room.entrances[port], 0, lambda events: None)
-            room.entrances[port].shutdown(socket.SHUT_RDWR)  # it stays bound and refuses connections
+            room.entrances[port].shutdown(socket.SHUT_RDWR)  # The socket stays bound, but refuses connections.
         room.open = wanted
 
     def _accept(self, room: _Room, port: int) -> None:
