@@ -1,4 +1,6 @@
-"""`seatrial zoo`: lists known bugs, or reproduces one by running its trial until it fails and then its control.
+"""`seatrial zoo`: lists known bugs, or reproduces one.
+
+The bug's trial is repeated until it fails. Then its control, the same trial without the bug, must pass.
 
 Invariant: only an anomaly that the entry names counts as the bug. A trial that could not run is reported and does not
 count.
@@ -106,7 +108,7 @@ def _list(*, json: bool) -> None:
 
 
 def _run(trial: Trial, packages: Packages, seed: int, out: Path, say: Callable[[str], None]) -> Outcome:
-    """Run one trial in a separate process that has the packages. Raises CannotInstall."""
+    """Run one trial in a separate process, with the entry's packages installed. Raises CannotInstall."""
     where = environment(packages, say)
     out.parent.mkdir(parents=True, exist_ok=True)
     file = out.with_suffix(".toml")

@@ -33,7 +33,7 @@ from seatrial.inputs.suggestions import unknown_name_message
 
 
 class Control(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The differences of the control trial, in which the bug must not occur."""
+    """The settings in which the control trial differs from the bug's trial. The bug must not occur in the control."""
 
     what: str
     trial: dict[str, Any] = {}
@@ -41,7 +41,7 @@ class Control(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
 
 
 class Entry(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """One zoo file. `documented` means that the system's authors describe the behavior and do not call it a bug."""
+    """One known bug, as read from its TOML file. `documented` means that the maintainers document it as intended."""
 
     name: str = ""  # from the file name
     what: str
