@@ -50,17 +50,17 @@ class LinkControl(Protocol):
     def applied(
         self, kind: str, attributes: Mapping[str, int | float], links: Sequence[Link]
     ) -> AbstractAsyncContextManager[LinkFault]:
-        """Apply one of the proxy's toxics to these links. On exit, remove it and collect its evidence."""
+        """Apply a toxic (a Toxiproxy fault) to these links during the block, and collect its evidence afterwards."""
 
     async def clean(self) -> None:
         """Remove all faults from all links."""
 
 
 class Cluster(NodeGroup):
-    """The nodes, the links between them and their status. `local.spawn.spawn_cluster` creates one of processes.
+    """A running cluster: its nodes, the links between them, and their status.
 
-    `answers_at_once` means that status queries return without waiting, as in the simulator. They then need no timeout,
-    and consecutive queries see the same instant.
+    `local.spawn.spawn_cluster` creates a cluster of real processes. `answers_at_once` means that status queries return
+    without waiting, as in the simulator. They then need no timeout, and consecutive queries see the same instant.
     """
 
     driver: Driver
@@ -71,8 +71,9 @@ class Cluster(NodeGroup):
     def __init__(self) -> None:
         self._links: LinkControl | None = None
         self.companions: dict[str, Cluster] = {}  # The companion services by name. Each has a member on every node.
-        self._excused: set[tuple[str, int]] = set()  # (who, number of the exit)
-        self.may_exit: Counter[int] = Counter()  # For each node, the active faults that would excuse its exit.
+        # The exits that a fault explains, as (process name, number of its exit).
+        self._excused: set[tuple[str, int]] = set()
+        self.may_exit: Counter[int] = Counter()  # For each node, the number of active faults that allow it to exit.
 
     def lacks(self, need: str) -> str | None:
         """Return why this cluster lacks a capability, or None if it has it.
@@ -106,7 +107,7 @@ class Cluster(NodeGroup):
         return sum(exited.who == f"node {node}" for exited in self.unexpected_exits)
 
     def excuse_exits(self, node: int, since: int) -> None:
-        """Attribute the node's exits from number `since` on to a fault that allows exits."""
+        """Mark the node's exits after the first `since` as caused by a fault, so that they are not crashes."""
         self._excused |= {(f"node {node}", number) for number in range(since, self.exits_of(node))}
 
     def excuse_exit(self, exited: NodeExited) -> None:
@@ -115,7 +116,10 @@ class Cluster(NodeGroup):
         self._excused.add((exited.who, same.index(exited)))
 
     def allow_late_exit(self, node: int, fault: str) -> None:
-        """Attribute an exit in the next seconds to this fault, and restart the node. Simulated nodes exit at once."""
+        """If the node exits in the next few seconds, attribute the exit to this fault and restart the node.
+
+        This does nothing in the simulator, where a node's exit is never delayed.
+        """
 
     def crashes(self) -> list[NodeExited]:
         """Return the unexpected exits that no fault excuses."""
@@ -128,7 +132,7 @@ class Cluster(NodeGroup):
         return found
 
     def still_serving(self, node: int) -> bool:
-        """Return whether a process that is not part of the node, and that no fault reaches, listens at its address."""
+        """Return whether a foreign process, which faults cannot reach, is listening at the node's address."""
         return False
 
     def log_files(self, node: int, pattern: str = "") -> Sequence[Path]:

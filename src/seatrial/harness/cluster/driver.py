@@ -98,7 +98,7 @@ class NodeAddresses:
     peer: str = ""  # the node's own peer address, bypassing all proxies
     endpoints: Mapping[str, str] = field(default_factory=dict)  # for any protocol, under the system's own names
     clients: Mapping[str, str] = field(default_factory=dict)  # as in `NodePlace`
-    at: Node | None = None  # all of its ports, if the environment provides them
+    at: Node | None = None  # The node with all of its ports, if the environment provides them.
 
 
 class NoAnswer(Exception):
@@ -135,7 +135,7 @@ class Driver(Protocol):
 
     @property
     def failover_time(self) -> float | None:
-        """Seconds until a silent leader is replaced; None if a fault of under two seconds is enough."""
+        """The seconds until an unresponsive leader is replaced, or None if that takes less than two seconds."""
 
     @property
     def start_timeout(self) -> float | None:
@@ -172,7 +172,7 @@ class Driver(Protocol):
     def addresses(self, place: NodePlace) -> NodeAddresses: ...
 
     async def check_ready(self, place: NodePlace, http: httpx.AsyncClient) -> None:
-        """Return if the node accepts connections. Raises NoAnswer if not, or NotReady if it reports being unready."""
+        """Check that the node accepts connections. Raises NoAnswer if not, or NotReady if it reports being unready."""
 
     async def status(self, place: NodePlace, http: httpx.AsyncClient, *, digest: bool) -> tuple[NodeStatus, ...]:
         """Return the node's status for each of its groups. Raises NoAnswer.
@@ -208,7 +208,7 @@ def maintenance_of(driver: Driver) -> tuple[str, ...]:
 
 
 def tunables_of(driver: Driver) -> Mapping[str, Sequence[object]]:
-    """Return the values of each option from which a seed picks one. None leaves the option unset."""
+    """Return the candidate values of each tunable option. The seed picks one, and None leaves the option unset."""
     return getattr(driver, "tunables", {})
 
 
@@ -265,7 +265,7 @@ async def _json_of(http: httpx.AsyncClient, method: str, url: str, body: object)
 
 
 async def accepts(address: str) -> None:
-    """Return if "host:port" accepts a connection. Raises NoAnswer otherwise."""
+    """Check that "host:port" accepts a connection. Raises NoAnswer if it does not."""
     host, port = split_address(address)
     try:
         _, writer = await asyncio.open_connection(host, port)

@@ -1,4 +1,4 @@
-"""Cluster errors that are not findings about the system. Each says what was observed and what to do.
+"""The errors of cluster operations. Each message states what was observed and what to do.
 
 Invariant: these errors mean that the trial could not run as requested, never that the system under test is wrong.
 """
@@ -9,7 +9,7 @@ from collections.abc import Mapping
 
 
 class ClusterError(Exception):
-    """Something outside this program prevented a cluster operation."""
+    """A cluster operation failed for a reason outside the harness, such as the host or a node."""
 
 
 class Unavailable(ClusterError):
@@ -28,12 +28,16 @@ class DeadlineExceeded(ClusterError, TimeoutError):
 
 
 class NodeExited(ClusterError):
-    """An exit that the harness did not request.
+    """A process exited although the harness did not stop it.
 
-    `log_tail` is the end of the process's log, and `summary` is one line that ends with the last line of the log.
-    `how` replaces the description of the exit status. `cause` is set if the harness itself caused the exit.
-    `incarnation` is that of a node, and `starting` is true if the node had not become ready yet. `fault`
-    describes the fault that the exit belongs to, if that fault had already ended.
+    Attributes:
+        log_tail: The end of the process's log.
+        summary: A one-line description that ends with the last line of the log.
+        how: A description of how the process ended. The default describes its exit status.
+        cause: An explanation, if the harness itself caused the exit.
+        incarnation: The number of the node's start.
+        starting: Whether the node had not become ready yet.
+        fault: The fault that caused the exit, if that fault had already ended.
     """
 
     cause: str | None = None

@@ -35,7 +35,7 @@ class ConfigurationFiles:
 
     @contextmanager
     def recording(self, directory: Path) -> Iterator[None]:
-        """Add the text files that the body creates or changes below the directory."""
+        """Record as configuration the text files that the `with` block creates or changes below the directory."""
         before = _modified(directory)
         yield
         for path, _ in _modified(directory) - before:
@@ -61,7 +61,7 @@ class Damage:
     length: int
 
     def repair(self) -> bool:
-        """Undo the damage if it is still there unchanged, and return whether it was."""
+        """Undo the damage unless the file has changed there since. Return whether it was undone."""
         with self.file.open("r+b") as file:
             file.seek(self.offset)
             if file.read(len(self.after) or 1) != self.after:

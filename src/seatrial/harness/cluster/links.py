@@ -1,11 +1,12 @@
-"""The proxies between nodes, and the faults on the bytes that flow along each directed link.
+"""Applies faults to the directed links between nodes, through the Toxiproxy API.
 
-A link (i, j) is the flow of bytes from node i to node j, whichever opened the connection. With one proxy per directed
-pair (`per_link`), those bytes pass `i-j` upstream and `j-i` downstream. With one proxy per destination
-(`per_destination`), they pass `to-j` upstream on connections that i opened, and `to-i` downstream on those that j
-opened. Clients are node 0, so (0, j) is what they send through the proxies of node j's client ports.
+A link (i, j) is the flow of bytes from node i to node j, whichever of them opened the connection. Clients count as node
+0, so (0, j) is the traffic from clients to node j.
 
-This module uses only the Toxiproxy API.
+With `per_link`, there is one proxy for each ordered pair of nodes. The link is then the upstream direction of the proxy
+`i-j` and the downstream direction of `j-i`. With `per_destination`, there is one proxy for each node. The link is then
+the upstream direction of `to-j` on connections that i opened, and the downstream direction of `to-i` on connections
+that j opened.
 
 Invariant: the object that applies a fault also removes it, and then reports the bytes and connections it affected.
 """
@@ -28,8 +29,8 @@ from seatrial.inputs.cancellation import run_shielded
 # A nonzero value of any of these counters proves that a toxic took effect. The others only show that it was present.
 PROOF = (
     *("connections_closed", "connections_reset", "bytes_held", "bytes_delayed", "bytes_dropped"),
-    *("segments_held", "segments_delayed"),  # of the simulated network
-    *("packets_lost", "packets_duplicated"),  # of network namespaces
+    *("segments_held", "segments_delayed"),  # counters of the simulated network
+    *("packets_lost", "packets_duplicated"),  # counters of network namespaces
 )
 SEVERING = frozenset({"hold", "timeout", "reset_peer"})
 CLIENTS = 0
@@ -37,7 +38,7 @@ CLIENTS = 0
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """The location of a toxic: a proxy's stream, for one caller's connections or, with None, for all."""
+    """Where a toxic is attached: a proxy, a direction, and the caller whose connections it affects (None for all)."""
 
     proxy: str
     stream: str
@@ -57,15 +58,15 @@ class LinkFault:
 
     @property
     def bit(self) -> bool | None:
-        """Whether it affected any byte or connection. None with a real Toxiproxy, which has no counters."""
+        """Whether the fault affected any byte or connection. None with a real Toxiproxy, which has no counters."""
         return any(self.evidence.get(name) for name in PROOF) if self.observed else None
 
 
 def places_of(style: LinkStyle, link: Link, newcomers: Sequence[int] = ()) -> tuple[Place, Place]:
-    """Return the two places through which bytes from one node to another can pass.
+    """Return the two proxy streams that can carry a link's bytes, depending on which node opened the connection.
 
-    `newcomers` lists the nodes that joined the running cluster, in order. All earlier nodes reach a newcomer at one
-    shared address, and the newcomer has its own proxy for each of them.
+    `newcomers` lists the nodes that joined the running cluster, in order. All earlier nodes reach a newcomer through
+    one shared proxy, whereas the newcomer has a separate proxy for each of them.
     """
     source, target = link
     order = {node: number for number, node in enumerate(newcomers, start=1)}
@@ -233,7 +234,7 @@ class Links:
         return bool(self._client_ports)
 
     def _places(self, link: Link) -> Iterator[Place]:
-        """Yield a link's places on every port between its two ends."""
+        """Yield the proxy streams that carry a link's bytes, for every port between its two nodes."""
         if CLIENTS in link:
             stream = "upstream" if link[0] == CLIENTS else "downstream"
             for port in self._client_ports:
@@ -251,7 +252,8 @@ class Links:
         added: list[tuple[Link, Place, str]],
     ) -> None:
         async def add(link: Link, place: Place, name: str) -> None:
-            added.append((link, place, name))  # first, because a cancelled request may still take effect
+            # Record the toxic before adding it, because a cancelled request may still take effect.
+            added.append((link, place, name))
             await self._client.add_toxic(place.proxy, kind, place.stream, attributes, name=name, caller=place.caller)
 
         await _all(add(*one) for one in placed)
@@ -261,7 +263,7 @@ class Links:
             try:
                 await self._client.remove_toxic(place.proxy, name)
             except ProxyError as error:
-                if error.status != 404:  # `clean` removed it, or adding it failed
+                if error.status != 404:  # A 404 means that `clean` has removed the toxic, or that adding it failed.
                     raise
             counters = await self._client.counters(place.proxy)
             count(fault, link, counters.get("toxics", {}).get(name, {}))

@@ -29,10 +29,11 @@ NEEDS: Final = {
 
 CallKind: TypeAlias = Literal["write", "sync", "fsync", "fdatasync", "ftruncate", "fallocate"]
 FileCall: TypeAlias = Literal["write", "sync", "create", "rename", "unlink", "truncate", "mkdir", "link", "any"]
-# It returns a description of the call that is being held, or None if there is none yet.
+# A function that describes the syscall that is being held, or returns None if there is none yet.
 HeldCall: TypeAlias = Callable[[], Awaitable[str | None]]
 
-# A kernel writes back unsynced data within 30 s, and may do so much earlier.
+# The default age at which an unsynced write counts as durable. A kernel writes data back within 30 s, and may do so
+# much earlier.
 WRITTEN_BACK_S: Final = 1.0
 
 
@@ -48,8 +49,9 @@ class PowerCut:
     """The observed effect of a power failure."""
 
     counted: Counter[str]
-    observed: bool = True  # Whether the nodes' writes were visible, so that unsynced ones could be lost.
-    notes: list[str] = field(default_factory=list)  # The limits of the observation, for the user.
+    # Whether the harness could track the nodes' writes. If not, it could not discard the unsynced ones.
+    observed: bool = True
+    notes: list[str] = field(default_factory=list)  # Notes for the user on writes that could not be tracked.
 
 
 class Machines(ABC):

@@ -106,7 +106,10 @@ class NodeFilters:
 
 @asynccontextmanager
 async def filtered(filters: NodeFilters, under_way: list[NodeFilters]) -> AsyncIterator[FilterFault]:
-    """Attach the filters and list them in `under_way`, so that they learn of node restarts. Raises ClusterError."""
+    """Attach the filters during the block. Raises ClusterError.
+
+    They are listed in `under_way` meanwhile, so that the cluster attaches them again to a restarted node.
+    """
     under_way.append(filters)
     try:
         await filters.attach()

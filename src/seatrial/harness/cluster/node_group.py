@@ -47,7 +47,7 @@ class ExitReport:
 
 
 class NodeGroup(ABC):
-    """The nodes by ID. `unexpected_exits` lists the exits that were not requested, oldest first."""
+    """The lifecycle operations on a cluster's nodes. `unexpected_exits` lists unrequested exits, oldest first."""
 
     nodes: tuple[int, ...]
     unexpected_exits: list[NodeExited]

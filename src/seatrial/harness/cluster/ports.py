@@ -26,7 +26,7 @@ from seatrial.inputs.addresses import parse_address
 LEASE_SLOT = 254
 LEASE_PORT = 7999
 SLOT_MAX = 253
-CLAIMS = "127.63.255.254"  # outside every lease
+CLAIMS = "127.63.255.254"  # An address that lies outside every leased network.
 ATTEMPTS_MAX = 200
 TRIES, TRY_EVERY_S = 10, 0.1  # attempts to reclaim the previous addresses
 
@@ -106,10 +106,10 @@ def split_address(address: str) -> tuple[str, int]:
 
 
 class ClientAddresses:
-    """Addresses on 127.0.0.1 for each node's ports, which no other cluster on this host takes until `close`.
+    """Reserves client addresses on 127.0.0.1 for each node, so that no other cluster takes them until `close`.
 
-    Until a proxy listens on one, it is reserved by a second socket with the same port on CLAIMS, which exists only on
-    Linux.
+    An address is reserved by binding the same port on the address `CLAIMS`, which leaves it free for the proxy to
+    listen on. This works only on Linux.
     """
 
     def __init__(self, by_node: dict[int, dict[str, str]], added: int) -> None:
@@ -146,8 +146,8 @@ class ClientAddresses:
 def claim_for_clients(ports: Mapping[str, int], nodes: int, *, before: int | None = None) -> ClientAddresses:
     """Claim the well-known ports if they are free, or else the same ports plus an offset.
 
-    `before` is the previous offset. It is tried first and repeatedly, because another cluster's search briefly takes
-    ports. Raises Unavailable.
+    `before` is the offset of an earlier run. It is tried first and several times, because another cluster that is
+    searching for free ports may hold them briefly. Raises Unavailable.
     """
     numbers = sorted(ports.values())
     step = 1 if all(above - below >= nodes for below, above in pairwise(numbers)) else 100

@@ -1,7 +1,7 @@
 """Node statuses, and the conclusions that can be drawn from all of them together.
 
-One node's claim proves nothing: a leader is a node that a majority names in the same term. A status describes the
-moment at which it was taken, not the present.
+A node counts as the leader only if a majority reports it as the leader of the same term. A status may be outdated by
+the time that it is read.
 """
 
 from __future__ import annotations
