@@ -60,7 +60,7 @@ class Api:
     def __init__(self, registry: Registry, *, runtime_metrics: bool = False) -> None:
         self._registry = registry
         self._requests = 0
-        self.on_loopback = False  # set once the server listens
+        self.on_loopback = False  # Whether the server listens on a loopback address. It is set once the server listens.
         self._runtime_metrics = runtime_metrics
         # Maps each path, with `*` for variable parts, to its handler for each method.
         self._routes: dict[tuple[str, ...], dict[str, Route]] = {

@@ -4,7 +4,7 @@ Invariants:
 - A FIN is forwarded as a FIN, so half-closed connections work, and an RST as an RST.
 - A reset is a real one, with SO_LINGER 0 on both sockets.
 - If a connection is accepted during a `hold` and its client leaves before the hold ends, it never reaches the server.
-  Without the proxy, its SYN would not have either.
+  In a real partition, its SYN would not have arrived either.
 """
 
 from __future__ import annotations
@@ -57,7 +57,7 @@ class Keeper(Protocol):
 
 
 class Endpoint(asyncio.Protocol):
-    """One socket of the connection. It feeds `outgoing` and is the target of `incoming`."""
+    """One of the connection's two sockets. Its data goes to the link `outgoing`, and `incoming` writes to it."""
 
     def __init__(self, connection: Connection, outgoing: Link, incoming: Link) -> None:
         self.connection = connection
@@ -111,7 +111,7 @@ class Endpoint(asyncio.Protocol):
 
 
 class Connection:
-    """A connection from its accept until both sockets are closed.
+    """A proxied connection, from the moment it is accepted until both sockets are closed.
 
     `number` counts the proxy's connections from 1. `addresses` are the numeric addresses of the client and the proxy.
     """
@@ -165,7 +165,7 @@ class Connection:
         self.connect_if_allowed()
 
     def sync(self, toxics: Sequence[Toxic]) -> None:
-        """Update both chains to the toxics that apply to this connection, given its caller and their toxicity."""
+        """Update the stages of both directions to the toxics that apply to this connection, by caller and toxicity."""
         acting = [t for t in toxics if t.acts_on(rng=self.proxy.rng, connection=self.number, caller=self.caller)]
         for link in (self.upstream, self.downstream):
             if self.over:
@@ -233,7 +233,7 @@ class Connection:
                 endpoint.transport.abort()
 
     def reset(self, cause: str, *, passed_on: bool = False) -> None:
-        """Send an RST on both sides. `passed_on` means that one side caused it, so it is not counted as a fault."""
+        """Send an RST on both sides. `passed_on` means that a peer sent the RST, so it does not count as a fault."""
         if self.over:
             return
         if not passed_on:
@@ -281,7 +281,8 @@ class Connection:
         if self.over:
             return
         self.over = True
-        # The accepted socket is still adopted and then discarded. A pending connect to the server is cancelled.
+        # Cancel a pending connect to the server. The accepted socket is discarded later, once the event loop has
+        # wrapped it in a transport.
         if self._connecting is not None:
             self._connecting.cancel()
         self.upstream.cancel()

@@ -20,7 +20,7 @@ PENDING_BYTES_MAX = 256 * 1024
 
 
 class Owner(Protocol):
-    """The connection that a link is half of."""
+    """The connection that owns a link."""
 
     def reset(self, cause: str) -> None: ...
 
@@ -31,7 +31,7 @@ class Owner(Protocol):
 
 
 class Link:
-    """A link, which is both the host of its stages and the sink after them.
+    """One direction of a connection. It hosts the stages, and writes their output to the target socket.
 
     `source` and `target` are transports. Either is None if it is not yet connected or was lost.
     """
@@ -127,10 +127,10 @@ class Link:
             self.source.pause_reading()
 
     def sync(self, toxics: Sequence[Toxic], make: Callable[[Toxic], Stage]) -> None:
-        """Make the chain have one stage per toxic, in order. Stages that remain keep their state."""
+        """Add and remove stages so that there is one per toxic, in order. The remaining stages keep their state."""
         if list(toxics) == self._toxics:
             return
-        # Work from the sink's end and bypass removed stages, so that one does not catch what another releases.
+        # Remove stages starting at the sink, so that data released by one removed stage does not enter another.
         following: Receiver = self
         for toxic, stage in reversed(list(zip(self._toxics, self.stages, strict=True))):
             stage.next = following

@@ -119,11 +119,15 @@ class Proxy:
             try:
                 if await self._upstream_accepts():
                     return self.accept()
-            except (OSError, ApiError):  # An explicit `accept` reports an address that stays taken.
+            # Keep trying. If the listen address stays taken, the next explicit `accept` reports that.
+            except (OSError, ApiError):
                 continue
 
     async def _upstream_accepts(self) -> bool:
-        """Ask the kernel if possible, because a test connection would use up a server that accepts only one."""
+        """Return whether the upstream server is listening.
+
+        Ask the kernel if possible, because a test connection would use up a server that accepts only one.
+        """
         if self._callers and re.fullmatch(r"127(\.\d+){3}", self.upstream_address[0]):
             return self._callers.is_listening(self.upstream_address)
         transport, _ = await asyncio.get_running_loop().create_connection(asyncio.Protocol, *self.upstream_address)

@@ -73,8 +73,8 @@ class Registry:
     async def update(self, name: str, body: object) -> Proxy:
         """Change `listen`, `upstream` or `enabled`.
 
-        Clients send back the whole proxy as they last saw it. Toxics that it has or had are therefore left unchanged,
-        and only new ones are added.
+        Clients send back the whole proxy as they last saw it. So toxics that the proxy has or once had are ignored, and
+        only new ones are added.
         """
         proxy = self.get(name)
         fields = fields_of(body, FIELDS)
@@ -170,7 +170,10 @@ class Registry:
         return proxy
 
     def _add(self, proxy: Proxy, toxics: list[Toxic]) -> None:
-        """Register a proxy. Call it in the loop iteration that started it, so its first connection has the toxics."""
+        """Register a started proxy and add its toxics.
+
+        Call this without yielding to the event loop after the start, so that the first connection has the toxics.
+        """
         self.proxies[proxy.name] = proxy
         self.events.add("proxy_created", proxy=proxy.name, listen=proxy.listen, upstream=proxy.upstream)
         for toxic in toxics:
@@ -196,7 +199,7 @@ class Registry:
 
 
 def each_of(bodies: list[object], read: Callable[[object], T], placed: str) -> list[T]:
-    """Read every element. Raises ApiError, with the element's number added by the format string `placed`."""
+    """Apply `read` to every element. Raises ApiError, formatted by `placed` with the message and the position."""
     done: list[T] = []
     for number, body in enumerate(bodies, 1):
         try:

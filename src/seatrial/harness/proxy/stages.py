@@ -52,7 +52,7 @@ class Receiver(Protocol):
 
 
 class Host(Protocol):
-    """The link that contains a stage."""
+    """The interface through which a stage uses the link that contains it."""
 
     @property
     def timers(self) -> Timers: ...
@@ -74,7 +74,7 @@ class Host(Protocol):
 
 
 class Settings(Protocol):
-    """The toxic that a stage belongs to. All its stages share it, and its attributes can change at any time."""
+    """The settings of the toxic that a stage belongs to. All its stages share them, and they can change at any time."""
 
     @property
     def name(self) -> str: ...
@@ -179,11 +179,11 @@ class QueueStage(Stage):
         super().__init__(toxic, host, rng)
         self._items: deque[Item] = deque()
         self._timer: Timer | None = None
-        # When the last piece left. `due` receives it as `previous` for the first queued piece.
+        # The time at which the last piece was forwarded.
         self._left = -math.inf
 
     def due(self, item: Item, previous: float) -> float:
-        """Return when `item` leaves. `previous` is when the piece before it leaves. A past time means now."""
+        """Return the time at which to forward `item`, given that of the previous piece. A past time means now."""
         raise NotImplementedError
 
     def pieces(self, data: bytes) -> Iterable[bytes]:

@@ -70,10 +70,13 @@ class Toxic:
         self.counters = ToxicCounters()
 
     def acts_on(self, *, rng: Rng, connection: int, caller: str | None) -> bool:
-        """Return whether the toxic applies to this connection. The draw is seeded, so updating toxicity keeps it."""
+        """Return whether the toxic applies to this connection.
+
+        The random number is seeded per connection, so it stays the same when the toxicity is updated.
+        """
         if self.caller is not None and self.caller != caller:
             return False
-        # The draw costs a few microseconds, and the usual toxicity of 1 does not need it.
+        # Skip the random number for the usual toxicity of 1, because it costs a few microseconds.
         return self.toxicity >= 1 or self._rng(rng, connection).child("toxicity").random() < self.toxicity
 
     def stage(self, *, rng: Rng, connection: int, host: Host) -> Stage:
@@ -114,7 +117,8 @@ def toxic_from_json(body: object) -> Toxic:
     if isinstance(given, str) and given not in TYPES:
         raise invalid_toxic_type(given, TYPES)
     if not isinstance(given, str):
-        read_string(fields_of(body, FIELDS), "type")  # reports a wrong type or a misspelled key
+        # Called only to raise an error for a wrong type or a misspelled key.
+        read_string(fields_of(body, FIELDS), "type")
         raise invalid_toxic_type("", TYPES)
     type_name, fields = given, toxic_fields(given, body)
     stream = read_string(fields, "stream", "downstream").lower()

@@ -15,7 +15,7 @@ from seatrial.harness.proxy.stages import Item, QueueStage
 class Latency(QueueStage):
     """A delay of `latency` +/- `jitter`. Order is preserved, so a piece waits for the one before it."""
 
-    # 100 MB/s for 0.6 s. Below that bandwidth-delay product, latency must not limit throughput.
+    # This holds 0.6 s of data at 100 MB/s. Below that bandwidth-delay product, latency does not limit throughput.
     buffered_max = 64 * 1024 * 1024
 
     def due(self, item: Item, previous: float) -> float:

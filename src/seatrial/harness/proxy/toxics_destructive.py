@@ -54,9 +54,9 @@ class Timeout(Stage):
 class ResetPeer(Hold):
     """A stage that holds all bytes and resets both ends `timeout` ms after it was applied, even if they are idle.
 
-    The server accepts a new connection first. On the upstream stream, where no byte can get through meanwhile, the
-    reset then comes with the client's first byte or after a short silence. On the downstream stream it comes at once.
-    Unlike this, Toxiproxy leaves idle connections alone and sends a FIN on connections that predate the toxic.
+    A new connection reaches the server before it is reset. With the toxic on the upstream stream, the reset then waits
+    for the client's first byte or for `SILENT_SECONDS`. On the downstream stream, it happens at once. Toxiproxy
+    differs: it leaves idle connections alone, and sends a FIN on connections that predate the toxic.
     """
 
     holds_connects = False
@@ -75,7 +75,8 @@ class ResetPeer(Hold):
         self._deadline = self.host.timers.call_at(deadline, self.host.when_connected, self._meet)
 
     def _meet(self) -> None:
-        if self._deadline is None:  # removed or extended while connecting to the server
+        # The toxic was removed or its timeout extended while the proxy was connecting to the server.
+        if self._deadline is None:
             return
         self._is_due = True
         if self.buffered or self.host.timers.time() >= self._spared_until:

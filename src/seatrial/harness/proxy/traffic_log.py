@@ -54,7 +54,7 @@ class FollowedLink(Link):
         super().__init__(**named)
         self._passed = passed
         self._now_us = now_us
-        self._came = 0  # bytes
+        self._came = 0  # the number of bytes received so far
         self._went = 0
         self._under_way: deque[tuple[int, int, int]] = deque()  # (end offset, arrival time, size)
 
