@@ -50,12 +50,13 @@ class Bins:
 
     width_ns: int
     all: Counts
-    strips: dict[str, Counts]  # by "group operation": "kv read", "log append"
+    strips: dict[str, Counts]  # Keyed by group and operation, such as "kv read" or "log append".
     p50_ms: list[float | None]
     p99_ms: list[float | None]
     outcomes: dict[OpType, int] = field(default_factory=dict)
     mismatches: int = 0  # compare-and-sets that found another value; they are counted as `ok`, not as errors
-    latencies: dict[str, list[list[float]]] = field(default_factory=dict)  # by strip and bin, sorted, in ms
+    # The sorted latencies in ms, by strip and bin.
+    latencies: dict[str, list[list[float]]] = field(default_factory=dict)
 
     @property
     def count(self) -> int:
@@ -80,7 +81,7 @@ def sum_up(operations: Iterable[Operation], end_ns: int) -> Bins:
     for operation in operations:
         invoked = operation.invoked
         if invoked.f == "assign":
-            continue  # local to the consumer; no request reaches the cluster
+            continue  # This operation is local to the consumer, and sends no request to the cluster.
         ended = operation.completed or invoked
         place = min(ended.time_ns // width_ns, count - 1)
         outcome = OpType.OK if is_mismatch(ended) else operation.outcome

@@ -12,7 +12,8 @@ from seatrial.history import Json
 
 NODE_RADIUS: Final = 22.0
 _SPACING: Final = 46.0  # the ring's radius per transaction, in small rings
-_BEND: Final = 0.2  # of an edge's length, so that the two edges of a two-transaction cycle are distinct
+# The curvature as a fraction of an edge's length. It separates the two edges of a two-transaction cycle.
+_BEND: Final = 0.2
 _MARGIN: Final = 58.0
 _HEAD: Final = 11.0
 Point = tuple[float, float]
@@ -42,7 +43,7 @@ class CycleGraph:
 
 
 def cycle_graphs(anomaly: AnomalySummary) -> list[CycleGraph]:
-    """Return a graph for each case of the anomaly's argument. An anomaly without edges has none."""
+    """Return a graph for each cycle of the anomaly, which has one per assumed write order. There may be none."""
     cases = _objects(anomaly.detail.get("cases")) or [anomaly.detail]
     found = [(str(case.get("if") or ""), _objects(case.get("edges"))) for case in cases]
     return [_graph(condition, edges) for condition, edges in found if edges and all(map(_is_edge, edges))]

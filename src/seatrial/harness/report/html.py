@@ -164,7 +164,7 @@ def _figures(records: RunRecords, bins: Bins, faults: Sequence[FaultRow]) -> lis
         if o.completed is not None and _is_acknowledgement(o)
     )
     p50, p99 = percentile(latencies, 0.5), percentile(latencies, 0.99)
-    del latencies  # a long run has millions
+    del latencies  # Free the list, which has millions of entries in a long run.
     injected = [fault for fault in faults if not fault.skipped]
     gap_ns, gap_at_ns = longest_gap(records.operations)
     outcomes = bins.outcomes
@@ -200,8 +200,8 @@ def longest_gap(operations: Iterable[Operation]) -> tuple[int, int]:
 
     A quiet period, in which no client tried anything, does not count.
     """
-    times, idle_ns = [], 0  # the clock of `times` stops in quiet periods
-    resumed = [(0, 0)]  # the time on that clock at which each one ended, and the idle time up to then
+    times, idle_ns = [], 0  # `times` holds the acknowledgement times with the quiet periods subtracted.
+    resumed = [(0, 0)]  # For each quiet period: its end on the scale of `times`, and the total idle time up to then.
     busy_until = 0.0
     for o in operations:
         if o.invoked.time_ns - busy_until > PAUSE_NS_MAX:

@@ -19,7 +19,7 @@ from seatrial.harness.rundir import RunDirectory
 
 FAULTS_LISTED: Final = 5
 BEFORE_NS, AFTER_NS = 5_000_000_000, 1_000_000_000
-LINES_BEFORE, LINES_AFTER = 30, 10  # of each log file
+LINES_BEFORE, LINES_AFTER = 30, 10  # The number of lines shown from each log file, before and after the anomaly.
 LINE_MAX: Final = 600
 READ_BYTES_MAX: Final = 64_000
 CONFIGURATION: Final = frozenset({".conf", ".cfg", ".cnf", ".ini", ".properties", ".toml", ".yaml", ".yml"})
@@ -85,7 +85,7 @@ def _log_lines(run: RunDirectory, time_ns: int) -> list[LogLine]:
 
 
 def _lines_between(path: Path, sizes: Sequence[LogSize], begin_ns: int, end_ns: int) -> list[LogLine]:
-    """Return the lines that were completed in this interval, each with the time of the first sample that has it."""
+    """Return the lines written in this interval, each with the time of the first size sample that covers it."""
     lines: list[LogLine] = []
     offset, partial = 0, b""
     with path.open("rb") as file:

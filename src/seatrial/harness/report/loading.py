@@ -86,7 +86,7 @@ class RunRecords:
 
     @property
     def has_times(self) -> bool:
-        """False for a history file without timestamps, whose events have their positions as times."""
+        """Whether the records have timestamps. If not, each event's position in the file serves as its time."""
         return self.run is not None or self.end_ns > 4 * sum(1 for _ in self.operations)
 
     @cached_property

@@ -30,7 +30,7 @@ class AnomalySummary(msgspec.Struct, frozen=True, kw_only=True):
     message: str = ""
     ops: tuple[int, ...] = ()
     key: str | None = None
-    node: int | str | None = None  # other tools name their nodes
+    node: int | str | None = None  # Histories from other tools may identify nodes by name.
     time_ns: int | None = None
     detail: dict[str, Json] = {}
 
@@ -91,7 +91,7 @@ class Reaction(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Reached(msgspec.Struct, frozen=True, kw_only=True):
-    """The states that a run reached. A figure that the system does not report is None."""
+    """The events that a run exercised, such as elections and restarts. An unreported figure is None."""
 
     elections: int | None = None
     snapshots_installed: int | None = None
@@ -109,14 +109,14 @@ class Reached(msgspec.Struct, frozen=True, kw_only=True):
         return ", ".join(parts)
 
     def describe_reactions(self) -> str:
-        """Return, for each kind of fault that had a reaction, how many of its injections did."""
+        """Format how many injections of each kind of fault caused a reaction, as in "kill 2/3"."""
         reacted = Counter(one.fault for one in self.reactions if one.describe())
         injected = Counter(one.fault for one in self.reactions)
         return ", ".join(f"{kind} {count}/{injected[kind]}" for kind, count in reacted.items()) or "none"
 
 
 class Documented(msgspec.Struct, frozen=True, kw_only=True):
-    """A statement in which the system documents some of the anomalies that were found."""
+    """A statement from the system's documentation that allows some of the anomalies that were found."""
 
     anomalies: tuple[str, ...]
     statement: str

@@ -33,11 +33,11 @@ class Bar:
     key: str
     what: str
     label: str  # the text on the bar: the name of a transaction, or else `what`
-    offending: bool  # no order of the other operations explains this one
+    offending: bool  # True for the operation that cannot be linearized.
     error: str
     left: float
     width: float
-    open_ended: bool  # it is unknown when, or whether, it took effect
+    open_ended: bool  # True if it is unknown when, or whether, the operation took effect.
     begin_ns: int
     end_ns: int | None
 
@@ -56,7 +56,7 @@ class Window:
 
     bars: tuple[Bar, ...]
     moments: tuple[Moment, ...]
-    faults: tuple[FaultRow, ...]  # those that were active at some point in the window
+    faults: tuple[FaultRow, ...]  # The faults that were active at some point in the window.
     begin_ns: int
     end_ns: int
     omitted: int  # operations that are named but not drawn
@@ -111,7 +111,7 @@ def window_of(anomaly: AnomalySummary, operations: OperationsByEvent, faults: Se
 
 
 def _offender(anomaly: AnomalySummary, named: Sequence[Operation]) -> Operation | None:
-    """Return the operation that cannot be linearized. The checker gives its completion time to the anomaly."""
+    """Return the operation that cannot be linearized, which is the one that completed at the anomaly's time."""
     if anomaly.name != "nonlinearizable":
         return None
     found = [o for o in named if o.completed is not None and o.completed.time_ns == anomaly.time_ns]
