@@ -107,7 +107,7 @@ def shades(events: Sequence[FaultEvent], begin_ns: int, end_ns: int) -> list[tup
 
 
 def commit_rates(totals: Sequence[tuple[int, int]], begin_ns: int, end_ns: int) -> dict[str, Any]:
-    """Return the entries committed per second, for a cluster whose clients are not the harness's.
+    """Return the entries committed per second. This is the chart for a cluster that has only external clients.
 
     `totals` holds at least one (time, total committed) sample. Values between samples are interpolated.
     """

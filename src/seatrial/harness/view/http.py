@@ -70,7 +70,7 @@ def refusal(request: Request, token: str) -> Response | None:
 def listen(address: str, token: str, option: str) -> socket.socket:
     """Return a listening socket. If the port is in use, try the following ones.
 
-    Raises ValueError, OSError.
+    Raises ValueError or OSError.
     """
     try:
         host, port = parse_address(address)
@@ -102,7 +102,8 @@ class _Server(uvicorn.Server):
 @contextlib.asynccontextmanager
 async def served(app: Starlette, listening: socket.socket) -> AsyncIterator[None]:
     """Serve `app` on this socket during the block."""
-    # Java's HTTP client offers HTTP/2 with each request, and uvicorn's other parser then drops the body.
+    # Use h11, because Java's HTTP client offers an upgrade to HTTP/2 with each request, and uvicorn's other parser then
+    # drops the body.
     config = uvicorn.Config(
         app, http="h11", ws="none", log_config=None, log_level="error", lifespan="off", timeout_graceful_shutdown=1
     )

@@ -35,7 +35,7 @@ LAST_LOOK_S = 1.5  # how long the page is still served after the run ends
 
 
 class RunView:
-    """The routes. `GET /state?at=NS` returns one moment, and the latest without `at`."""
+    """The HTTP routes of a run's page. `GET /state?at=NS` returns the state at a time, or the latest without `at`."""
 
     def __init__(self, run: RunDirectory, token: str = "") -> None:
         self._run = run
@@ -123,7 +123,7 @@ def shown(run: RunDirectory) -> Iterator[str]:
         yield url
     finally:
         assert process.stdin is not None
-        process.stdin.close()  # it also closes if this process is killed
+        process.stdin.close()  # The server exits when its stdin closes, which also happens if this process is killed.
         process.wait()
 
 

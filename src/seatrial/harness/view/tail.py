@@ -29,7 +29,7 @@ class Growing:
             RecordReader(run.history, Op),
         )
         self._messages = RecordReader(run.messages, MessageSeen)
-        self._begun: dict[int, Op] = {}  # by client
+        self._begun: dict[int, Op] = {}  # each client's pending invocation
 
     def read_on(self) -> None:
         """Read the new records. Raises MalformedRecord or OSError."""
