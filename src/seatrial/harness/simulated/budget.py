@@ -18,7 +18,7 @@ from seatrial.sim.case import Case, FaultSpec
 from seatrial.sim.faults import KINDS
 
 LEASE_DRIFT_PPM: Final = RaftConfig(node_id=1).lease_drift_ppm  # type: ignore[arg-type]
-# A timeout covers this many round trips with syncs, so that an election can be unlucky once.
+# A timeout must cover this many round trips with their syncs, so that one failed election round fits in.
 ROUNDS_IN_A_TIMEOUT: Final = 3
 CATCH_UP_FACTOR: Final = 4  # a healed node must receive entries this many times faster than clients create them
 ENTRY_OVERHEAD_BYTES: Final = 64
@@ -84,7 +84,7 @@ def _damage(case: Case) -> str | None:
         if fault.kind == "membership" and fault.mode in LEAVING and fault.nodes[0] <= case.nodes:
             leavers.add(fault.nodes[0])
     if not damaged:
-        return None  # removal loses no data, and the protocol decides which are allowed
+        return None  # Removing a member loses no data, and the protocol itself rejects unsafe removals.
     if max(damaged) > case.nodes:
         return f"spare {max(damaged)} loses durable data, but only initial members may"
     minority = (case.nodes - 1) // 2
@@ -139,6 +139,9 @@ def _base_network(case: Case) -> str | None:
 
 
 def replication(case: Case) -> int:
-    """Return the replication factor. With disk damage it is all nodes, as a minority could be a majority of three."""
+    """Return the replication factor: three, or all nodes if the case damages disks.
+
+    Otherwise a damaged minority of the nodes could be a majority of one group's three replicas.
+    """
     damaging = any(KINDS[fault.kind].damaging for fault in case.faults)
     return case.nodes if damaging else min(3, case.nodes)

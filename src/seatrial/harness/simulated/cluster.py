@@ -1,6 +1,6 @@
 """A simulated cluster with the same interface for faults, waits and status polls as a cluster of processes.
 
-Its coroutines run on the harness's simulated host, and work that a node is asked to do runs on that node. A node that
+The cluster's coroutines run on the harness's simulated host, and calls into a node run on that node's host. A node that
 exits by itself is restarted by its supervisor and is still reported as an unexpected exit.
 """
 
@@ -189,7 +189,7 @@ class SimulatedCluster(Cluster):
 
     def _ended(self, node: int, exit_status: int) -> ExitReport:
         server, state = self._running_server(node), self.node_state(node)
-        server.hold()  # until it is started explicitly
+        server.hold()  # Keep the node down until it is started explicitly.
         server.crash(power=False)
         return ExitReport(node=node, pid=state.pid, incarnation=state.incarnation, exit_status=exit_status)
 
@@ -245,7 +245,7 @@ class SimulatedCluster(Cluster):
     async def filtered(self, nodes: Sequence[int], requests: Sequence[Mapping[str, Any]]) -> AsyncIterator[FilterFault]:
         fault = FilterFault()
         bodies = [msgspec.json.encode(request) for request in requests]
-        attached: list[tuple[int, Any, int]] = []  # for every incarnation during the fault
+        attached: list[tuple[int, Any, int]] = []  # The filters of every incarnation that ran during the fault.
 
         def attach(number: int, node: Any) -> None:
             for body in bodies:
@@ -265,7 +265,8 @@ class SimulatedCluster(Cluster):
 
     async def _detach(self, attached: Sequence[tuple[int, Any, int]], fault: FilterFault) -> None:
         for number, node, filter_number in attached:
-            if self._server(number).node is not node:  # an earlier incarnation, whose counters are still readable
+            # The node has restarted since, but the counters of the earlier incarnation are still readable.
+            if self._server(number).node is not node:
                 fault.count(number, _counters(node, filter_number))
                 continue
             try:

@@ -1,7 +1,7 @@
 """Tracks the votes, entries and snapshots that each node has acknowledged and must still have after a restart.
 
-An acknowledgement counts from the moment its message is sent. Only the last of each kind is kept, because it supersedes
-the node's earlier ones. The caller must exclude nodes whose disks were deliberately damaged.
+An acknowledgement counts from the moment its message is sent. Only a node's latest vote and latest acknowledgement are
+kept, because they supersede the earlier ones. The caller must exclude nodes whose disks were deliberately damaged.
 
 Sources: Raft figure 2 (persistent state), §5.3, §7.
 """

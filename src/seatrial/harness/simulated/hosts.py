@@ -22,7 +22,7 @@ from seatrial.sim.trace import Trace
 from seatrial.sim.world import World
 
 T = TypeVar("T")
-EVENTS_A_SECOND_MAX: Final = 400_000  # per virtual second; more is an event storm
+EVENTS_A_SECOND_MAX: Final = 400_000  # The most events per virtual second. More are reported as an event storm.
 SECONDS_BESIDE_FAULTS: Final = 300  # for setup, waiting for consensus and final reads
 
 
@@ -126,5 +126,5 @@ def read_options(options: Mapping[str, str]) -> dict[str, Any]:
             values[name] = option.read(str(text))
         except ValueError as error:
             raise ValueError(f"option {name}: {error}") from None
-    values.pop("uvloop", None)  # a simulation has only one kind of loop
+    values.pop("uvloop", None)  # The simulator has its own event loop.
     return values

@@ -21,7 +21,7 @@ from seatrial.harness.cluster.links import SEVERING, LinkFault, count
 from seatrial.harness.simulated.hosts import TrialHosts
 
 AGAIN_S = 0.02  # interval for choosing a new jittered delay and for resetting new connections
-# Maps each fault to the simulated network's name for its evidence and the name that is reported.
+# Maps each fault to the name of its counter in the simulated network, and to the name under which that is reported.
 EVIDENCE: Mapping[str, tuple[str, str]] = {
     "hold": ("cut", "segments_held"),
     "timeout": ("cut", "segments_held"),
@@ -118,7 +118,7 @@ class SimulatedLinks:
             if repeating is not None:
                 repeating.cancel()
             if kind in ("timeout", "reset_peer"):
-                reset()  # held data is lost with the connections
+                reset()  # The reset also discards the data that was held.
             for undone in undo:
                 undone()
 

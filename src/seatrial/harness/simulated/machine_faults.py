@@ -100,7 +100,7 @@ class SimulatedMachines(Machines):
         for node in nodes:
             server = self._server(node)
             lost -= server.disk.counts["unsynced-lost"]
-            server.hold()  # until it is started explicitly
+            server.hold()  # Keep the node down until it is started explicitly.
             server.crash(power=True)
             lost += server.disk.counts["unsynced-lost"]
         return lost

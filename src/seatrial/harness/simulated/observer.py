@@ -4,8 +4,8 @@ It checks at every step that each term has one leader (Raft §5.2), a new leader
 replicas apply the same entry at each index (§5.4.3), entries are applied without gaps, and votes survive a restart
 (figure 2). It keeps the first violation of each invariant. The checkers examine its status samples after the run.
 
-Invariant: it does not change a node's behavior, except to inject the case's settings for Raft and the producer table
-that the server's options do not offer.
+Invariant: the observer does not change a node's behavior. It only applies those settings of the case for which the
+server has no option, for Raft and for the producer table.
 """
 
 from __future__ import annotations
@@ -34,7 +34,8 @@ from seatrial.server.state.partition_log import PartitionLog
 from seatrial.sim.case import Case, Violation
 from seatrial.sim.world import World
 
-ANOTHER_REPLICA: Final = 1_000  # added to a node's ID for each earlier replica of the group that it deleted
+# A recreated replica is sampled under a new ID: the node's ID plus this much for each earlier deletion.
+ANOTHER_REPLICA: Final = 1_000
 DAMAGE_STATUSES: Final = frozenset({11, 13})  # exit statuses of a node that rejects its disk contents
 
 
@@ -75,7 +76,7 @@ class ObservedMachine:
 
 
 class Applied:
-    """The entry that was first applied at each index of one group, and the last such entry.
+    """The first entry that any replica applied at each index of one group, and the latest of these entries.
 
     `starts` holds a partition's log start offset after each index.
     """
@@ -135,7 +136,8 @@ class Observer:
         opened, role_changed = multiraft.open, multiraft.role_changed
         multiraft._raft = self._with_settings(multiraft._raft)
         if self._case.load.deletes:
-            node.retaining.free_bytes = 1  # otherwise no space would be freed in a short run
+            # Lower the threshold, because a short run would otherwise never free any space.
+            node.retaining.free_bytes = 1
         multiraft._quiet.groups_min, multiraft._quiet.idle_beats = raft.quiet_groups, raft.quiet_beats
 
         def open_observed(
@@ -211,12 +213,13 @@ class Observer:
         expected: int | None = replica.last_applied + 1
         machine, load = replica.machine, self._case.load
         is_crowded = load.spare_producers > 0 and replica.name.startswith(RAW_TOPIC)
-        new: Entry | None = None  # the entry being applied, if no replica applied it before
+        new: Entry | None = None  # The entry being applied, if this is the first replica to apply it.
 
         def show(entry: Entry) -> None:
             nonlocal expected, new
             new = entry if load.transacts and entry.index not in known.entries else None
-            if is_crowded and isinstance(machine, PartitionLog):  # every time, because a snapshot replaces the table
+            # Set the limit before every entry, because a snapshot replaces the table.
+            if is_crowded and isinstance(machine, PartitionLog):
                 machine.producers._limit = load.raw_producers + load.spare_producers
             if expected is not None and entry.index != expected:
                 self.report(
@@ -310,7 +313,11 @@ class Observer:
             )
 
     def exited(self, node_id: int, error: StartError) -> None:
-        """Record an exit. It is correct after a failed write, and for damage only if the disk was damaged."""
+        """Record that a node exited.
+
+        An exit after a failed write is correct. A crash is a violation, and so is rejecting a disk that no fault
+        damaged.
+        """
         self.exits.append((self._world.now_us, node_id, str(error)))
         if error.status == 1:
             self.report("crash", f"node {node_id} stopped itself: {error}", trace=_trace(error.__cause__))
@@ -331,13 +338,14 @@ class Observer:
                 continue
             for _, replica in sorted(node.multiraft.replicas.items()):
                 if not _is_saving_its_state(replica):
-                    # A replica that was deleted and created again is a new one, with no earlier state to honor.
+                    # A replica that was deleted and recreated counts as a new node, because it need not remember its
+                    # earlier state.
                     known_as = node_id + ANOTHER_REPLICA * self._removals[node_id, replica.group]
                     self.samples.append(sample_of(known_as, replica, time_ns, incarnation))
 
 
 def _is_saving_its_state(replica: Replica) -> bool:
-    """Return whether state is being saved. A term that is not yet durable is unpublished and a crash may undo it."""
+    """Return whether the replica is persisting its state. A crash may still undo its new term, so it is not sampled."""
     return replica.node.has_ready() or any(ready.hard_state is not None for ready in replica.saves)
 
 

@@ -3,8 +3,8 @@
 It also compiles the server's codecs for the Kafka message versions that those clients use. An import during a
 simulation would open files, and its allocations would depend on whether the bytecode was cached.
 
-The work happens when this module is imported, and therefore in the zygote. In each case's process it would take a tenth
-of a second.
+The work happens when this module is imported. It is therefore done once, in the zygote process from which all cases are
+forked, instead of costing a tenth of a second per case.
 """
 
 from __future__ import annotations
@@ -62,7 +62,7 @@ def _prepare_codecs() -> None:
 
 for _name in LATE_IMPORTS:
     importlib.import_module(_name)
-group_handlers(), admin_handlers()  # these import the handlers
+group_handlers(), admin_handlers()  # These calls import the handlers' modules.
 _prepare_codecs()
 
 

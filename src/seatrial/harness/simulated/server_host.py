@@ -83,9 +83,10 @@ class ServerHost:
         self._failures = 0  # consecutive starts that ended in an exit
         self._pauses = 0
         self._raft_port = RAFT_PORT
-        self._armed: dict[str, Callable[[], None]] = {}  # by point: called after the crash there
+        # crash point -> the callback to run after the node has crashed there
+        self._armed: dict[str, Callable[[], None]] = {}
         self.disk.on_point = self.at_point
-        self.host.crash(power=False)  # `start` powers it on
+        self.host.crash(power=False)  # The host is off until `start` is called.
 
     # ---- incarnations ----------------------------------------------------------------------------------------------
 
@@ -137,7 +138,7 @@ class ServerHost:
         self.crash(power=True)
         self.disk.wipe()
         lost, self.node_id = self.node_id, self.node_id + NEXT_LIFE
-        self._raft_port += 1  # the old address stays taken while the old node is a member
+        self._raft_port += 1  # Use a new port, because the old address stays taken while the old node is a member.
         self.join = join
         return lost
 

@@ -25,8 +25,8 @@ class TransactionPromises:
 
     def __init__(self) -> None:
         self._commits: dict[Key, bool] = {}  # the outcome of every decided transaction
-        self._coordinated: dict[str, Key] = {}  # by transactional ID: open or ending
-        self._open: dict[str, list[Key]] = {}  # by Raft group
+        self._coordinated: dict[str, Key] = {}  # transactional ID -> its transaction that is open or ending
+        self._open: dict[str, list[Key]] = {}  # Raft group -> its open transactions
 
     def broken(self, name: str, machine: object, entry: Entry) -> Broken:
         """Yield the name and a description of each invariant that is violated after this entry of a Raft group."""
