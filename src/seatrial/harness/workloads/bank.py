@@ -1,7 +1,7 @@
 """The `bank` workload: transfers between accounts, and reads of all balances, whose total must never change.
 
-A client reads both balances and writes the new ones in one transaction. A lost update therefore changes the total for
-good, and read skew shows a wrong total once. Snapshot isolation and all stronger levels prevent both.
+A client reads both balances and writes the new ones in one transaction. A lost update therefore changes the total
+permanently, and read skew shows a wrong total in one read. Snapshot isolation and all stronger levels prevent both.
 """
 
 from __future__ import annotations

@@ -27,7 +27,7 @@ class Endpoint:
     ready: str | None = None  # URL that returns 200 when the node is ready; None uses the protocol's own check
     sessions: bool = False  # the node deduplicates writes by client ID and sequence number
     rack: str | None = None
-    at: Node | None = None  # all of its ports, if the environment provides them
+    at: Node | None = None  # The node with all of its ports, if the environment provides them.
 
     def as_node(self) -> Node:
         """Return the node in the form that user clients receive."""
@@ -85,7 +85,7 @@ class Generator(Protocol):
         """Return the next request, or None if the client is idle. `client` is its 0-based index in the workload."""
 
     def completed(self, request: Request, completion: Completion) -> None:
-        """Receive the outcome of a request, which later choices can use, such as a compare-and-set on a value read."""
+        """Receive the outcome of a request. Later requests can depend on it, as a compare-and-set depends on a read."""
 
 
 class Workload(Protocol):

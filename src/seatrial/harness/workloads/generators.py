@@ -12,7 +12,7 @@ from seatrial.env import Rng
 from seatrial.harness.workloads.base import Completion, Request
 from seatrial.history import Json, OpType
 
-READ, WRITE = 0.4, 0.45  # fractions; the rest are compare-and-sets
+READ, WRITE = 0.4, 0.45  # The fractions of reads and writes. The remaining operations are compare-and-sets.
 OUTAGE = 3  # consecutive failed operations that count as an outage
 
 
@@ -29,8 +29,8 @@ class RegisterGenerator:
     Bounding each key's history keeps checking near-linear for any run length. `reads` is the fraction of reads, and the
     ratio of writes to compare-and-sets is constant.
 
-    With `sets_aside`, an outage also retires the key of the last acknowledged write. That write is the most likely to
-    be lost, and the next write would hide its loss from the final reads.
+    With `sets_aside`, the key of the last acknowledged write is no longer used after an outage. That write is the most
+    likely to be lost, and overwriting it would hide the loss from the final reads.
     """
 
     def __init__(

@@ -35,7 +35,8 @@ class ScopedChecker:
         owned = evidence.history.select(lambda op: op.key is not None and op.key.startswith(self.prefix))
         evidence, checker = replace(evidence, history=owned), self.checker
         verdict = with_coverage(checker.check(evidence), owned, checker)
-        # A linearizable history has lost no write. An isolation level may hold although it has.
+        # Also count the lost writes. A linearizable history has none, but a weaker isolation level can hold even though
+        # writes were lost.
         if self.has_final_reads and evidence.duration_ns:
             if isinstance(checker, Transactional):
                 verdict = with_lost_writes(verdict, Durability().check(evidence))

@@ -24,7 +24,7 @@ from seatrial.harness.workloads.payload import Payload
 from seatrial.history import Json, OpType
 
 SERVER_TIMEOUT_MS = 1200  # sent to the server; shorter than the client's timeout so that its error arrives
-ATTEMPTS = 3  # per write, with a session
+ATTEMPTS = 3  # The most attempts per write if the client has a session.
 MISMATCH = "mismatch"
 NO_VERSION = "the node sends no version (ETag), or ignores If-Match, so compare-and-set is impossible"
 WRITTEN = frozenset({200, 201, 204})  # a successful PUT (RFC 9110, 9.3.4)
@@ -107,7 +107,8 @@ class KvClient:
             return replace(seen, type=OpType.FAIL)
         if seen.value != old:
             return Completion(type=OpType.FAIL, error=MISMATCH, node=seen.node)
-        if not version or not self._compares:  # a definite failure, but not a mismatch
+        # The server has no conditional writes. This is a definite failure, but not a mismatch.
+        if not version or not self._compares:
             return Completion(type=OpType.FAIL, error=NO_VERSION, node=seen.node)
         return await self._write(request, new, {"If-Match": version})
 
@@ -121,7 +122,7 @@ class KvClient:
             attempts += 1
             self._nodes.move_on()
             again = await self._write_once(request, value, headers)
-            # A rejected retry says nothing about the first attempt, which may still be in flight.
+            # If the retry is rejected, the outcome stays unknown, because the first attempt may still be in flight.
             completion = completion if again.type is OpType.FAIL and again.error != MISMATCH else again
         return completion
 

@@ -27,11 +27,11 @@ from seatrial.harness.workloads.user_workload import Workload, integer
 from seatrial.history import Json
 from seatrial.inputs.plugins import BadExtension
 
-ACTIVE: Final = 5  # keys in use at a time
-APPENDS_MAX: Final = 60  # per key
-OPERATIONS_MAX: Final = 4  # per transaction
-READ_AT_ONCE: Final = 10  # lists per final read
-ATTEMPTS: Final = 5  # on etcd, after a conflict
+ACTIVE: Final = 5  # The number of keys in use at a time.
+APPENDS_MAX: Final = 60  # The most appends to one key.
+OPERATIONS_MAX: Final = 4  # The most operations in one transaction.
+READ_AT_ONCE: Final = 10  # The number of lists in one final read.
+ATTEMPTS: Final = 5  # The most attempts of an etcd transaction that keeps conflicting.
 
 
 class EtcdLists(Client):
@@ -62,7 +62,10 @@ class EtcdLists(Client):
         raise Failed("aborted by a conflict with other transactions")
 
     def unchanged(self, revisions: Mapping[str, str], changed: Collection[str]) -> Mapping[str, str]:
-        """Return the keys and revisions that the writes are conditional on, which is all that were read."""
+        """Return the keys and revisions that must be unchanged for the writes to apply.
+
+        These are all that were read.
+        """
         return revisions
 
     async def _write(self, lists: Mapping[str, Sequence[int]], revisions: Mapping[str, str]) -> bool:

@@ -14,12 +14,14 @@ from seatrial.env import Rng
 from seatrial.harness.workloads.base import Client, Completion, Request
 from seatrial.history import FaultEvent, Json
 
-BURST_CHANCE: Final = 1 / 3  # for each injection and each heal
+BURST_CHANCE: Final = 1 / 3  # The probability of a burst after each injection and each heal.
 BURST_FACTOR: Final = 5
 BURST_S: Final = (0.3, 1.5)
-QUIET_CHANCE: Final = 1 / 3  # for each fault in QUIET_UNDER
-QUIET_AFTER_S: Final = (0.3, 2.0)  # from the injection, so that the affected node misses some writes first
-QUIET_BEYOND_S: Final = (1.5, 4.0)  # from the heal, so that the node recovers without new writes
+QUIET_CHANCE: Final = 1 / 3  # The probability of a quiet period during each fault in QUIET_UNDER.
+# The range of delays from the injection to the quiet period, so that the affected node misses some writes first.
+QUIET_AFTER_S: Final = (0.3, 2.0)
+# The range of times for which the quiet period outlasts the fault, so that the node recovers without new writes.
+QUIET_BEYOND_S: Final = (1.5, 4.0)
 QUIET_S_MAX: Final = 20.0
 # These faults take effect without client traffic.
 QUIET_UNDER: Final = frozenset({"kill", "restart", "terminate", "pause", "partition"})

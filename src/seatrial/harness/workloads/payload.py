@@ -24,7 +24,10 @@ def digits_alone(number: int) -> int:
 
 
 def sometimes_large(rng: Rng, *, usual: int, largest: int, one_in: int) -> Callable[[int], int]:
-    """Return a deterministic size function: `usual` bytes, or for one in `one_in`, log-uniform up to `largest`."""
+    """Return a deterministic function from a number to the size of its value.
+
+    The size is `usual` bytes, except for one number in `one_in`, whose size is log-uniform up to `largest`.
+    """
 
     def size_of(number: int) -> int:
         if largest <= usual or not (own := rng.child(str(number))).chance(1 / one_in):

@@ -15,7 +15,7 @@ from seatrial.harness.workloads.base import Completion, Request
 from seatrial.harness.workloads.user_workload import Workload, integer
 
 NAME: Final = "main"  # the name of the only queue or stream
-ENQUEUES: Final = 0.55  # fraction; slightly more goes in than comes out
+ENQUEUES: Final = 0.55  # The fraction of enqueues. It is above one half, so the queue slowly grows.
 
 
 class Queue(Workload):

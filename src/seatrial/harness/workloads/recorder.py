@@ -31,7 +31,9 @@ class Recorder:
         self.counts: Counter[tuple[str, OpType]] = Counter()  # events so far by (f, type)
         self._clock = clock
         self._sink = sink
-        self._sunk = 0  # events sent to the sink; if an interrupt skips one, none follows, to avoid a gap
+        # The number of events passed to the sink. If an interrupt skips an event, no later one is passed, so that the
+        # file has no gap.
+        self._sunk = 0
         self._begin_us = clock.now_us() if begin_us is None else begin_us
         self._clients = 0
         self._open: dict[int, Request] = {}
@@ -87,6 +89,7 @@ class Recorder:
             try:
                 self._sink(op)
             except Exception:
-                self._sunk += 1  # a failing sink keeps raising for every client
+                # Count the event anyway, so that later events reach the sink and every client sees its error.
+                self._sunk += 1
                 raise
             self._sunk += 1

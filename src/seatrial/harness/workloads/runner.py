@@ -24,7 +24,7 @@ from seatrial.inputs.cancellation import cancel_and_wait
 IDLE_S = 0.01
 ERROR_PAUSE_MIN_S = 0.005
 ERROR_PAUSE_MAX_S = 0.1
-GRACE_S = 5.0  # for operations in flight at the stop; longer than any client's time limit
+GRACE_S = 5.0  # The time that operations in flight get to finish at the end. It is longer than any client's timeout.
 FINAL_CLIENTS_PER_NODE = (4, 24)  # minimum and maximum
 FINAL_READS_PER_CLIENT = 40
 FINAL_PAUSE_MAX_S = 1.0
@@ -104,7 +104,7 @@ async def _all_ended(tasks: Sequence[asyncio.Task[None]], stop: asyncio.Event) -
 
 @dataclass(slots=True, kw_only=True)
 class _Slot:
-    """One client's loop, which continues across reconnects and changes of the logical client number."""
+    """Runs one client. It continues across reconnects, and after an `info` under a new client number."""
 
     number: int
     client: Client

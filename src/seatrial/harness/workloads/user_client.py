@@ -68,7 +68,8 @@ class Client:
 
     reads: ClassVar[Collection[str]] = frozenset({"read"})  # read-only operations, whose errors are `fail`
     timeout: ClassVar[float] = 2.0  # seconds for connecting and one operation together
-    any_node: ClassVar[bool] = False  # the client routes requests itself, so results belong to no node
+    # True if the client routes requests itself, so that results are not attributed to a node.
+    any_node: ClassVar[bool] = False
     consistency: ClassVar[str] = STRONGEST  # the isolation level that the system guarantees
 
     node: Node
@@ -152,7 +153,8 @@ class Session:
             answer = request.value
         if not isinstance(answer, int | str | float | None):
             try:
-                answer = json.loads(json.dumps(answer))  # check it as it is stored, without tuples
+                # Convert the result to the form in which it is stored, so that tuples become lists.
+                answer = json.loads(json.dumps(answer))
             except (TypeError, ValueError) as error:
                 name = f"{self._kind.__name__}.{request.f}"
                 raise plugins.BadExtension(
@@ -250,7 +252,7 @@ class _Thread:
         ended: asyncio.Future[Any] = loop.create_future()
 
         def settle(answer: Any, error: BaseException | None) -> None:
-            if not ended.done():  # it is done if the caller stopped waiting
+            if not ended.done():  # The future is already done if the caller stopped waiting.
                 ended.set_result(answer) if error is None else ended.set_exception(error)
 
         def job() -> None:
@@ -274,7 +276,7 @@ def method_of(request: Request) -> str:
 def arguments_of(request: Request) -> tuple[Json, ...]:
     """Return the arguments for the client's method."""
     if request.f == TRANSACTION:
-        return (request.value,)  # its operations have their own keys
+        return (request.value,)  # The operations of a transaction have their own keys.
     if request.f == "cas":
         return (request.key, *request.value)
     return (request.key,) if request.value is None else (request.key, request.value)

@@ -179,7 +179,7 @@ class _Scripts:
         self._rng = rng
         self._scripts: dict[int, Generator[Request | None, Completion, None]] = {}
         self._asked: dict[int, int] = {}  # id of a request in flight -> client
-        self._ended: dict[int, Completion] = {}  # by client, until it is sent to the generator
+        self._ended: dict[int, Completion] = {}  # client -> its last completion, until that is sent to its generator
 
     def next(self, client: int) -> Request | None:
         try:

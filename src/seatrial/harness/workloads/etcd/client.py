@@ -26,8 +26,8 @@ from seatrial.harness.workloads.kv_client import MISMATCH
 from seatrial.harness.workloads.node_choice import NodeChoice
 from seatrial.history import Json, OpType
 
-FILLED = "0"  # written by setup and by no client, so it means "never written"
-MISSING = "missing"  # a key that setup filled no longer exists
+FILLED = "0"  # The value that setup writes. No client writes it, so it stands for "never written".
+MISSING = "missing"  # The result of reading a key that setup wrote but that no longer exists.
 
 
 class EtcdClient:

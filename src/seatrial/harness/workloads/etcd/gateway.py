@@ -21,8 +21,8 @@ from seatrial.history import Json
 EXCHANGE_S = 2.0
 COMPARISONS = 8
 INVALID_ARGUMENT, RESOURCE_EXHAUSTED, UNAUTHENTICATED = 3, 8, 16  # gRPC codes
-# The only RESOURCE_EXHAUSTED error that always precedes Raft. A member over its quota returns "database space exceeded"
-# even for a put that it has just applied (`quotaApplierV3.Put`).
+# This is the only RESOURCE_EXHAUSTED error that is always returned before the request enters Raft. A member over its
+# quota returns "database space exceeded" even for a put that it has just applied (`quotaApplierV3.Put`).
 TOO_MANY_REQUESTS = "etcdserver: too many requests"
 
 

@@ -24,7 +24,7 @@ from seatrial.harness.workloads.key_scope import ScopedChecker
 from seatrial.harness.workloads.node_choice import NodeChoice
 
 PREFIX = "kv-txn."
-RANGE_END = "kv-txn/"  # the first string after all those with the prefix
+RANGE_END = "kv-txn/"  # The exclusive end of the range of keys with the workload's prefix.
 PUTS_PER_TRANSACTION = 100  # etcd's default limit is 128
 READ_SHARE = 0.05
 RETRY_S = 0.1

@@ -26,7 +26,7 @@ from seatrial.history import Json, OpType
 from seatrial.inputs.cancellation import cancel_and_wait
 
 PREFIX = "watch."
-RANGE_END = "watch/"  # the first string after all those with the prefix
+RANGE_END = "watch/"  # The exclusive end of the range of keys with the workload's prefix.
 KEYS = 30
 WATCH_S = (0.1, 3.0)  # duration of one operation; a stream may span many
 FINAL_S = 15.0
@@ -40,7 +40,7 @@ class WatchGenerator:
     """A generator of changes and compactions. Watchers track their own positions."""
 
     def __init__(self, rng: Rng, writers: int) -> None:
-        self.compacted = 1  # an upper bound, because the compaction may have failed
+        self.compacted = 1  # The compacted revision. This is an upper bound, because a compaction may have failed.
         self._rng = rng
         self._writers = writers
         self._values = 0
@@ -86,7 +86,7 @@ class Stream:
             raise EtcdError("the watch ended", definite=True)
         except (httpx.HTTPError, EtcdError) as error:
             self.answers.put_nowait(error)
-        except (ValueError, LookupError) as error:  # truncated, or an error instead of a result
+        except (ValueError, LookupError) as error:  # The response is truncated, or holds an error instead of a result.
             self.answers.put_nowait(EtcdError(f"malformed watch response: {error!r}", definite=True))
 
     async def close(self) -> None:

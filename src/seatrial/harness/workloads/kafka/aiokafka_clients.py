@@ -69,7 +69,8 @@ class AbandonableProducer(AIOKafkaProducer):  # type: ignore[misc]
     def __init__(self, **settings: Any) -> None:
         super().__init__(**settings)
         if self._txn_manager is not None:
-            # On a fatal error of an idempotent producer, the library notifies a waiter that only transactions have.
+            # After a fatal error, aiokafka notifies `_transaction_waiter`, which it creates only for transactions.
+            # Provide one for a producer that is merely idempotent.
             self._txn_manager._transaction_waiter = asyncio.get_running_loop().create_future()
             ignore_exception(self._txn_manager._transaction_waiter)
 
@@ -80,15 +81,16 @@ class AbandonableProducer(AIOKafkaProducer):  # type: ignore[misc]
             ignore_exception(self._txn_manager._transaction_waiter)
         sending = self._sender.sender_task
         if sending is not None:
-            sending.cancel()  # it then waits for the request in flight
-        await self.client.close()  # this fails that request
+            sending.cancel()  # The cancelled sender still waits for its request in flight.
+        await self.client.close()  # Closing the connections fails that request.
         if sending is not None and not sending.done():
             await asyncio.wait([sending], timeout=2 * BACKOFF_MS / 1000)
             sending.cancel()  # interrupt a long backoff
             await asyncio.wait([sending], timeout=STOP_S)
             await self.client.close()  # close connections that it opened meanwhile
         if self._txn_manager is not None:
-            ignore_exception(self._txn_manager._transaction_waiter)  # a new waiter, if the sender failed by itself
+            # The sender creates a new waiter if it has failed by itself.
+            ignore_exception(self._txn_manager._transaction_waiter)
 
 
 def ignore_exception(future: asyncio.Future[Any]) -> None:
@@ -144,7 +146,7 @@ class AsyncAppendClient:
     def _failed(self, error: Exception, *, handed_over: bool) -> Completion:
         if not handed_over and isinstance(error, KafkaError):
             return Completion(type=OpType.FAIL, error=f"not sent: {format_error(error)}")
-        # With retries, the last error says nothing about the earlier attempts.
+        # If the library retried, an earlier attempt may have succeeded whatever the last error is.
         definite = not self._idempotent and getattr(error, "errno", None) in REFUSED_BEFORE_APPEND
         return Completion(type=OpType.FAIL if definite else OpType.INFO, error=format_error(error))
 
@@ -160,7 +162,7 @@ class AsyncAppendClient:
         return self._producer
 
     async def reconnect(self) -> None:
-        """Abandon the producer. The next one rediscovers the leaders, and nothing of the old one is sent."""
+        """Abandon the producer and its unsent records. The next producer discovers the leaders again."""
         if self._producer is not None:
             producer, self._producer = self._producer, None
             await close_with_timeout(producer.abandon())

@@ -1,7 +1,7 @@
 """Creates topics and reads whole partitions from chosen nodes, using aiokafka.
 
-A final read sends its fetches directly to the chosen node, so it needs no proof of who served them. It is complete when
-it reaches the high watermark that the leader reported beforehand. An incomplete read fails with a message that says how
+A final read sends its fetches directly to the chosen node, so the serving node is always known. It is complete when it
+reaches the high watermark that the leader reported beforehand. An incomplete read fails with a message that says how
 far it got.
 """
 
@@ -36,10 +36,10 @@ from seatrial.history import Json, OpType
 READ_S_MAX: Final = 15.0
 ATTEMPT_S: Final = 2.0
 RETRY_S: Final = 0.1
-LATEST: Final = -1  # in ListOffsets: the high watermark
+LATEST: Final = -1  # The timestamp that asks ListOffsets for the high watermark.
 FETCH_WAIT_MS: Final = 250
 FETCH_BYTES: Final = 4 << 20
-HOPELESS: Final = (InvalidTopicError, InvalidPartitionsError)  # retrying cannot help
+HOPELESS: Final = (InvalidTopicError, InvalidPartitionsError)  # Errors that a retry cannot fix.
 # A topic config for clocks that may be hours apart. By default a broker rejects timestamps from the future.
 ANY_TIME = {"message.timestamp.after.max.ms": str(2**63 - 1)}
 
@@ -161,14 +161,15 @@ async def create_topic(
                 last = await _created(
                     admin, NewTopic(topic, partitions, replication_factor=replication, topic_configs=configs)
                 )
-        except SetupFailed:  # a TimeoutError that must not be retried
+        except SetupFailed:  # SetupFailed is a TimeoutError, but must not be retried.
             raise
         except CLIENT_ERRORS as error:
             last = format_error(error)
-        except AttributeError:  # the library does not check that it knows a controller
+        except AttributeError:  # aiokafka raises this if it does not know the controller yet.
             last = "no controller is known"
         finally:
-            await close_with_timeout(admin._client.close())  # its own close does nothing after an interrupted start
+            # `admin.close()` does nothing after an interrupted start, so close its client directly.
+            await close_with_timeout(admin._client.close())
         if not last:
             return
         await asyncio.sleep(RETRY_S)

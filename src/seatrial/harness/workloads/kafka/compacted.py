@@ -41,14 +41,14 @@ CONFIGS: Final = {
     "segment.ms": "200",
 }
 KEYS_AT_ONCE: Final = 6
-PUTS_A_KEY: Final = 8  # then the key is retired, so that its last record must survive
+PUTS_A_KEY: Final = 8  # After this many puts, a key is no longer written, so its last record must survive compaction.
 DELETE_ONE_IN: Final = 5
 OPEN_S: Final = 0.5  # transaction duration: longer than a segment, so that it overlaps a compaction
-SCANS_ALIKE: Final = 5  # maximum repeats of a node's final scan until two in a row are equal
+SCANS_ALIKE: Final = 5  # The most final scans of one node. They are repeated until two in a row are equal.
 
 
 class CompactedGenerator:
-    """A generator in which writers put, the next client aborts its puts, and the last client scans."""
+    """Generates puts for the writers, aborted puts for one more client, and scans for the last client."""
 
     def __init__(self, rng: Rng, *, writers: int, partitions: int) -> None:
         self._rng = rng

@@ -23,13 +23,13 @@ from seatrial.harness.workloads.key_scope import ScopedChecker
 
 TOPIC: Final = "groups"
 GROUP: Final = "trial"
-COMMIT_EVERY: Final = 3  # operations of a member
+COMMIT_EVERY: Final = 3  # A member commits once in this many operations.
 REJOIN_ONE_IN: Final = 60
-LATE_BY: Final = 7  # a member's operations between rejoining and its late commit
+LATE_BY: Final = 7  # The number of operations between a member's rejoin and its late commit.
 
 
 class GroupsGenerator:
-    """A generator in which appenders append, members consume, commit and rejoin, and the last client observes."""
+    """Generates the requests of the appenders, of the group's members, and of the last client, which observes."""
 
     def __init__(self, rng: Rng, *, partitions: int, appenders: int, members: int, topic: str = TOPIC) -> None:
         self._rng = rng

@@ -34,7 +34,7 @@ from seatrial.history import Json, OpType
 
 JOINING: Final = 0
 LEAVING: Final = -1
-HEARTBEAT_S: Final = 0.3  # maximum interval; the coordinator may ask for less
+HEARTBEAT_S: Final = 0.3  # The longest heartbeat interval. The coordinator may request a shorter one.
 REBALANCE_MS: Final = 5000
 UNKNOWN_MEMBER_ID: Final = 25
 FENCED_MEMBER_EPOCH: Final = 110

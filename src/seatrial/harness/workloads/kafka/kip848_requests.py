@@ -3,7 +3,7 @@
 They are ConsumerGroupHeartbeat 1 and OffsetCommit 9, which has the member epoch in place of a generation.
 """
 
-# The library has no types for what is derived from here.
+# The aiokafka classes that are subclassed here have no type annotations.
 # mypy: disable-error-code="misc"
 from __future__ import annotations
 

@@ -29,7 +29,7 @@ from seatrial.history import Json, OpType
 
 T = TypeVar("T")
 POLL_MESSAGES_MAX = 1000
-APPEND_S_MAX = OPERATION_MS / 1000 + 0.7  # librdkafka reports a timed-out message at its next scan
+APPEND_S_MAX = OPERATION_MS / 1000 + 0.7  # The margin covers librdkafka's periodic scan for timed-out messages.
 
 
 class OwnThread:
@@ -62,7 +62,7 @@ class AppendClient:
         return await self._thread.run(lambda: self._append(request))
 
     async def reconnect(self) -> None:
-        """Drop the producer. The next one rediscovers the leaders, and nothing of the old one is sent."""
+        """Drop the producer and its unsent records. The next producer discovers the leaders again."""
         await self._thread.run(self._drop)
 
     async def close(self) -> None:
@@ -96,14 +96,14 @@ class AppendClient:
         failed, message = reports[0]
         if failed is None:
             return appended(message.offset(), request.value)
-        # With retries, the last error says nothing about the earlier attempts.
+        # If the library retried, an earlier attempt may have succeeded whatever the last error is.
         definite = not self._idempotent and failed.code() in REFUSED_BEFORE_APPEND
         return Completion(type=OpType.FAIL if definite else OpType.INFO, error=f"{failed.name()}: {failed.str()}")
 
     def _drop(self) -> None:
         if self._producer is not None:
             producer, self._producer = self._producer, None
-            with suppress(KafkaException):  # it raises its fatal error again
+            with suppress(KafkaException):  # A producer with a fatal error raises it again here.
                 producer.purge(blocking=False)
                 producer.poll(0)
 

@@ -1,4 +1,4 @@
-"""Reads a whole partition from a chosen node with librdkafka, proving that it served the read.
+"""Reads a whole partition from a chosen node with librdkafka, and verifies that this node served the read.
 
 Kafka clients fetch from the leader, but with KIP-392 the leader redirects a consumer to a replica in the consumer's
 rack. Each node of a test cluster has its own rack, so a rack selects a node.

@@ -46,7 +46,7 @@ def _shared(servers: str, client_id: str) -> dict[str, Json]:
         "client.id": client_id,
         "broker.address.family": "v4",
         "socket.timeout.ms": 1000,
-        "socket.connection.setup.timeout.ms": 1000,  # its minimum
+        "socket.connection.setup.timeout.ms": 1000,  # the smallest value that librdkafka accepts
         "socket.nagle.disable": True,
         "api.version.request.timeout.ms": 1000,
         "reconnect.backoff.ms": 20,

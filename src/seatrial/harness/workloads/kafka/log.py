@@ -25,15 +25,15 @@ from seatrial.harness.workloads.key_scope import ScopedChecker
 
 POLLS_PER_ASSIGNMENT = 60
 SESSIONS = 3  # session clients when reading from followers
-APPENDS_OF_A_SESSION = 0.3  # fraction of its operations; the rest are tails
+APPENDS_OF_A_SESSION = 0.3  # The fraction of a session client's operations that are appends. The others are `tail`.
 
 ReadFrom = Literal["leader", "followers"]
 
 
 class LogGenerator:
-    """A generator in which appenders pick a partition per value and pollers move from partition to partition.
+    """Generates appends to random partitions, and polls that move from partition to partition.
 
-    The remaining clients are sessions. Each appends to one partition and asks random `nodes` for its end offset.
+    The remaining clients are session clients. Each appends to one partition and asks random `nodes` for its end offset.
     """
 
     def __init__(

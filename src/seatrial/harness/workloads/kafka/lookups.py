@@ -15,12 +15,12 @@ from seatrial.harness.workloads.kafka.aiokafka_clients import CLIENT_ERRORS, for
 from seatrial.harness.workloads.kafka.raw_connections import GROUP
 from seatrial.harness.workloads.kafka.security import for_aiokafka
 
-CLIENT_ID: Final = "seatrial-judge"  # request faults spare this client
+CLIENT_ID: Final = "seatrial-judge"  # Kafka request faults do not affect this client ID.
 TIMEOUT_S: Final = 1.5
 
 
 class LookupFailed(Exception):
-    """The broker did not respond, or does not know the node."""
+    """The broker did not respond, or does not know the leader or coordinator."""
 
 
 class UnknownPartition(LookupFailed):
@@ -37,7 +37,8 @@ async def find_coordinator(address: str, login: KafkaLogin, group: str) -> int:
 
 async def find_leader(address: str, login: KafkaLogin, partition: str) -> int:
     """Return the node that leads `TOPIC/PARTITION`. Raises LookupFailed."""
-    response = await _send(address, login, MetadataRequest(None))  # naming the topic could create it
+    # Request all topics, because naming this one could create it.
+    response = await _send(address, login, MetadataRequest(None))
     for _, topic, *_, partitions in response.topics:
         for _, index, leader, *_ in partitions:
             if f"{topic}/{index}" == partition:

@@ -18,8 +18,9 @@ from seatrial.harness.workloads.kafka.aiokafka_clients import CLIENT_ERRORS, for
 from seatrial.harness.workloads.kafka.transaction_requests import error_code
 from seatrial.inputs.addresses import parse_address
 
-Place: TypeAlias = tuple[int, str]  # one of the four kinds below, and its key
-GROUP: Final = 0  # as FindCoordinator numbers these two
+# The destination of a request: one of the four kinds below, and the group, transactional ID or partition.
+Place: TypeAlias = tuple[int, str]
+GROUP: Final = 0  # GROUP and TRANSACTION have the values of FindCoordinator's key types.
 TRANSACTION: Final = 1
 PARTITION: Final = 2
 ANY_NODE: Final = 3
@@ -50,7 +51,8 @@ class RawConnections:
         """Retry the request until the response is not a retriable error. The caller sets the timeout."""
         kind, key = place
         if kind in (GROUP, TRANSACTION) and place not in self._served_by:
-            await self.ask((ANY_NODE, ""), FindCoordinatorRequest(key, kind))  # this creates the coordinator
+            # The first FindCoordinator makes the cluster create the coordinator.
+            await self.ask((ANY_NODE, ""), FindCoordinatorRequest(key, kind))
         if place not in self._served_by or self._rng.chance(ELSEWHERE):
             self._served_by[place] = self._any()
         while True:
@@ -69,7 +71,7 @@ class RawConnections:
             self._served_by[place] = (self._served_by[place] + 1) % len(self._servers)
 
     def served_by(self, place: Place) -> int | None:
-        """Return the server that is tried next for this place."""
+        """Return the server that the next request to this destination tries first."""
         return self._served_by.get(place)
 
     async def ask_once(self, request: Any, server: int | None = None) -> Any:

@@ -1,4 +1,4 @@
-"""A transactional producer that builds its own requests and deliberately does what libraries do by accident.
+"""A transactional producer that builds its own requests, to provoke races that libraries cause only by accident.
 
 It uses both transaction protocols, repeats requests as if their responses were lost, resends requests of earlier epochs
 like a zombie, has a batch in flight while it aborts, lets transactions time out, and restarts within them.
@@ -33,17 +33,18 @@ from seatrial.history import Json, OpType
 
 TOPIC: Final = "raw-transactions"
 PARTITIONS: Final = 2
-ANSWER_S: Final = 0.8  # longer than a coordinator makes a request wait for a transaction to end
+# The response timeout. It is longer than a coordinator delays a request while a transaction ends.
+ANSWER_S: Final = 0.8
 OPERATION_S: Final = 3.0
 PRODUCE_MS: Final = 700
 SHORT_MS: Final = 250  # a transaction timeout that expires
 LONG_MS: Final = 600_000  # a transaction timeout that never expires
 PAUSE_S: Final = 0.15  # maximum pause within a transaction
-EARLY_S: Final = 0.05  # maximum lead of a stray batch over an abort
-RACE_S: Final = 0.008  # maximum lag of a stray batch behind an abort
-REMEMBERED: Final = 8  # requests that a zombie may send again
+EARLY_S: Final = 0.05  # The longest time by which a stray batch is sent before an abort.
+RACE_S: Final = 0.008  # The longest time by which a stray batch is sent after an abort.
+REMEMBERED: Final = 8  # The number of old requests that are kept for resending as a zombie.
 MAGIC: Final = 2
-# Probabilities.
+# The probability of each special behavior.
 SHORT: Final = 0.3
 RESTART: Final = 0.08
 NEW_EPOCH: Final = 0.08
@@ -99,7 +100,7 @@ class RawProducer:
         self._version = 2
         self._timeout_ms = LONG_MS
         self._needs_epoch = True
-        self._has_rival = False  # an unanswered InitProducerId of a restart may still fence it
+        self._has_rival = False  # True if an unanswered InitProducerId from a restart may still fence this producer.
 
     async def perform(self, request: Request) -> Completion:
         plan, unsure = request.value, OpType.FAIL
@@ -134,7 +135,8 @@ class RawProducer:
             response = await self._ask("InitProducerId", self._coordinator, request)
         else:
             if self._version == 2 and self._rng.chance(EMPTY_ABORT):
-                await self._end_txn(commits=False)  # like an application that cleans up without knowing what is open
+                # Abort with no open transaction, like an application that cleans up blindly.
+                await self._end_txn(commits=False)
             return
         self._renewed(response)
         self._version = self._rng.integer(1, 2)

@@ -53,7 +53,7 @@ def _name(producer: int) -> str:
 
 
 class RawGenerator:
-    """A generator whose clients are the producers, then the readers, and last the `pass-by` client."""
+    """Generates the requests of the producers, of the readers, and of the last client, which performs `pass-by`."""
 
     def __init__(self, rng: Rng, producers: int) -> None:
         self._rng = rng
@@ -172,7 +172,10 @@ class Bystander:
         return await stable_offset(self._connections, name)
 
     async def _read_all(self, partition: int) -> Json:
-        """Append a record and read up to it. It is unreadable while an earlier transaction is open."""
+        """Append a marker record and read the partition up to it.
+
+        This waits until all earlier transactions have ended.
+        """
         last = await self._append(partition, NOBODY, -1)
         records: list[Json] = []
         offset = 0

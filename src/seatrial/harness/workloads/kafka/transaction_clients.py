@@ -36,10 +36,10 @@ from seatrial.harness.workloads.kafka.aiokafka_final_reads import Incomplete, hi
 from seatrial.harness.workloads.kafka.librdkafka_settings import POLL_S, split_key
 from seatrial.history import Json, OpType
 
-TIMEOUT_MS: Final = 10_000  # transaction timeout, for a producer that has died
-BEGIN_S: Final = 5.0  # an older transaction may have to end first
+TIMEOUT_MS: Final = 10_000  # The transaction timeout, which ends the transaction of a dead producer.
+BEGIN_S: Final = 5.0  # The timeout of `begin`, which may have to wait for an older transaction to end.
 TRANSACTION_S: Final = 5.0
-INPUTS_MAX: Final = 20  # per transaction
+INPUTS_MAX: Final = 20  # The most input records in one transaction.
 FINISH_S: Final = 30.0
 UNCLEAR: Final = (*CLIENT_ERRORS, IllegalOperation)
 
@@ -112,9 +112,10 @@ class Transformer:
             value = int(record.value)
             for partition in (value % self._sinks, (value + 1) % self._sinks):
                 text = f"{value}:{name}".encode()
-                stamp = int(time.time() * 1000)  # explicit, as in `aiokafka_clients`
+                # Pass a timestamp, because the compiled library would use the real time even in a simulation.
+                stamp = int(time.time() * 1000)
                 sent.append(await producer.send(self._sink, text, partition=partition, timestamp_ms=stamp))
-                ignore_exception(sent[-1])  # in case a later step fails first
+                ignore_exception(sent[-1])  # The future is never awaited if a later step fails first.
         await asyncio.gather(*sent)
         await producer.send_offsets_to_transaction({self._place: records[-1].offset + 1}, self._group)
 
@@ -158,7 +159,7 @@ class TransformClient:
             kind = OpType.INFO if ends and commits else OpType.FAIL
             return Completion(type=kind, value=value, error=format_error(error))
         if not commits:
-            await self.reconnect()  # to read them again
+            await self.reconnect()  # Reconnect, so that the inputs of the aborted transaction are read again.
         return Completion(type=OpType.OK, value=value)
 
     async def reconnect(self) -> None:

@@ -4,7 +4,7 @@ Produce 12, TxnOffsetCommit 5 and EndTxn 5 are `transaction.version` 2 (KIP-890)
 requesting producer (KIP-360). OffsetFetch 7 can require stable offsets (KIP-447). Each covers one partition.
 """
 
-# The library has no types for what is derived from here.
+# The aiokafka classes that are subclassed here have no type annotations.
 # mypy: disable-error-code="misc"
 from __future__ import annotations
 

@@ -27,7 +27,7 @@ ABORT_ONE_IN: Final = 5
 
 
 class TransactionsGenerator:
-    """A generator in which each transformer has a partition, appenders append, and the last client polls the output."""
+    """Generates transactions for one transformer per partition, appends to the input, and polls of the output."""
 
     def __init__(self, rng: Rng, *, transformers: int, appenders: int, outputs: int) -> None:
         self._rng = rng
