@@ -55,8 +55,10 @@ class _Service:
 
     # One entry for each start and end of an operation. Arrays keep a long run small.
     times: array[int] = field(default_factory=partial(array, "q"))
-    active: array[int] = field(default_factory=partial(array, "i"))  # the operations in flight afterwards
-    completions: array[int] = field(default_factory=partial(array, "q"))  # the index of an acknowledgement, or -1
+    # The number of operations in flight after each entry.
+    active: array[int] = field(default_factory=partial(array, "i"))
+    # For each entry, the history index of its acknowledgement, or -1.
+    completions: array[int] = field(default_factory=partial(array, "q"))
     # The start and end of each acknowledged operation, in order of completion.
     begun: array[int] = field(default_factory=partial(array, "q"))
     acknowledged: array[int] = field(default_factory=partial(array, "q"))
@@ -151,7 +153,7 @@ def _services(history: History, end_ns: int) -> dict[str, _Service]:
             continue
         if invoked is None or not _needs_majority(invoked):
             continue
-        # Detecting a mismatch needs a majority, like a success.
+        # A failed compare-and-set counts as a success, because detecting the mismatch needs a majority.
         acknowledged = op.type is OpType.OK or op.error == "mismatch"
         service = services[_service_of(invoked)]
         service.add_step(op.time_ns, -1, op.index if acknowledged else -1)
@@ -210,7 +212,10 @@ def _gaps(service: _Service, window: tuple[int, int]) -> Iterator[Gap]:
 
 
 def _recoveries(faults: Iterable[FaultEvent], services: dict[str, _Service]) -> list[dict[str, Json]]:
-    """Return, per fault event, the slowest service's time to its next acknowledgement, or None if one had none."""
+    """Return, for each fault event, how long the slowest service took to its next acknowledgement.
+
+    The time is None if a service never acknowledged again.
+    """
     rows: list[dict[str, Json]] = []
     for fault in faults:
         if fault.type == "skip":

@@ -28,7 +28,7 @@ class Anomaly:
     """One violation and the records that show it."""
 
     name: str  # "lost-write", "nonlinearizable", "two-leaders-in-one-term", ...
-    message: str  # one sentence a newcomer understands
+    message: str  # one sentence that a newcomer can understand
     ops: tuple[int, ...] = ()  # Op.index of the invocations or completions that show it
     key: str | None = None
     node: int | None = None

@@ -22,7 +22,7 @@ from typing import Final
 _TICK_S: Final = 0.02
 _FAR_BYTES: Final = 2 << 30  # with this much memory left and no time limit, the timer fires less often
 _FAR_TICK_S: Final = 0.25
-_GRACE_S: Final = 0.5  # delay before interrupting again
+_GRACE_S: Final = 0.5  # The time that the caller gets to report its results before it is interrupted again.
 
 
 class OutOfBudget(BaseException):

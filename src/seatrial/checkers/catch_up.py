@@ -23,7 +23,7 @@ _NANOSECONDS: Final = 1_000_000_000
 
 @dataclass(frozen=True, slots=True)
 class CatchUp:
-    """A checker that no replica stays behind its leader in a healed cluster."""
+    """Checks that no replica stays behind its leader in a healed cluster."""
 
     @property
     def name(self) -> str:
@@ -68,7 +68,7 @@ def _has_reached(replica: StatusSample, leader: StatusSample) -> bool:
 
 
 def _lag(replica: Sequence[StatusSample], leader: Sequence[StatusSample], evidence: Evidence) -> Anomaly | None:
-    """Describe a replica that ended behind the leader. A leader's last second of writes is not held against it."""
+    """Return an anomaly if the replica ended behind the leader. The leader's last second of writes is ignored."""
     last = replica[-1]
     recent = [sample for sample in leader if sample.time_ns >= min(last.time_ns, leader[-1].time_ns) - _NANOSECONDS]
     if any(_has_reached(last, sample) for sample in recent):

@@ -1,4 +1,4 @@
-"""Checks a stored history against a model, accounting for what the file leaves undetermined.
+"""Checks a stored history against a model, allowing for records that are ambiguous or unknown.
 
 Invariant: an operation that the model does not know, or a completion without an invocation, leaves its key undecided,
 so the verdict is not VALID. A violation on any other key still counts.
@@ -52,7 +52,7 @@ _SUGGESTED: Final = {
     name: model for name, model in MODELS.items() if name not in ("durability", "comments", "sequential")
 }
 _LOG_FAMILY: Final = frozenset({"append", "put", "consume", "transform"})
-_STALE_READ: Final = "stale-read"  # has no guarantee, so it is ignored
+_STALE_READ: Final = "stale-read"  # A stale read has no guarantee, so it is ignored.
 
 
 def judge(
@@ -118,7 +118,7 @@ def judge(
 
 
 def judge_quickly(path: Path, checker: Checker, consistency: str | None) -> tuple[int, Verdict] | None:
-    """Return the number of events and the verdict of a file that one pass proves VALID, or else None."""
+    """Return the event count and the verdict if a single pass over the file proves it VALID, or else None."""
     if not isinstance(checker, Transactional) or checker.objects is not ListAppend or not path.is_file():
         return None
     with paused_gc():
@@ -138,7 +138,7 @@ def judge_quickly(path: Path, checker: Checker, consistency: str | None) -> tupl
 
 
 def _may_hide_losses(verdict: Verdict) -> bool:
-    """Return whether a write may be lost. None is if the history is known to be strictly serializable."""
+    """Return whether the verdict leaves room for lost writes, as it does unless strict serializability is proved."""
     return bool(verdict.stats.get("not") or verdict.stats.get("unproven"))
 
 
@@ -154,7 +154,7 @@ def _with_durability(verdict: Verdict, checker: Durability, history: History, *,
 
 
 def _fitting(history: History, known: Model) -> str:
-    """Return a hint naming the models that know all operations, if this model knows none of them."""
+    """If this model knows none of the history's operations, return a hint that names the models that know them all."""
     names = {f for f, _ in history.first_of()}
     fitting = [name for name, model in _SUGGESTED.items() if names and names <= model.operations]
     if not fitting or names & known.operations:
@@ -172,7 +172,8 @@ def _unknown_operations(history: History, name: str, known: Model) -> dict[str |
     if not strange or not known.operations:
         return {}
     of_registers = bool(known.operations & REGISTER_OPERATIONS)
-    elsewhere = frozenset[str]().union(*(model.operations for model in MODELS.values())) - {"get"}  # a misnamed read
+    # `get` is left out, so that it is reported as a misspelled `read` instead of being ignored.
+    elsewhere = frozenset[str]().union(*(model.operations for model in MODELS.values())) - {"get"}
     of_others = {f for f in strange & elsewhere if (f in REGISTER_OPERATIONS) != of_registers}
     doubtful = strange if of_registers else strange - (elsewhere - of_others)
     if not of_registers and not known.operations & _LOG_FAMILY:  # no other workload shares a key with these

@@ -66,7 +66,7 @@ class Durability:
         return Verdict(checker=self.name, validity=validity, anomalies=anomalies, stats=stats)
 
     def _overwritten(self, due: Sequence[_Access], here: _Key, final: Sequence[_Access]) -> list[_Access]:
-        """Return the writes to a register that began after its final value had been acknowledged."""
+        """Return a register's lost writes: those that began after the write of its final value was acknowledged."""
         values = {identity(read.value) for read in final}
         ends = [one.ended.index if one.ended else _NEVER for one in here.writes if identity(one.value) in values]
         if not ends and not values <= {identity(None), identity(self.initial)}:
@@ -108,9 +108,9 @@ def describe_losses(
 def with_loss_summary(
     anomalies: Sequence[Anomaly], name: str, history: History, total: int | None = None, noun: str = "record"
 ) -> list[Anomaly]:
-    """Return the anomalies, of which the earliest with this name also states the number and time span of all of them.
+    """Add the number and time span of all anomalies called `name` to the earliest one, and move it to the front.
 
-    That anomaly is moved to the front. The first `ok` event of each must be the acknowledgement of the lost write.
+    The first `ok` event of each such anomaly must be the acknowledgement of the lost write.
     """
     losses = [
         (next(history[index] for index in sorted(one.ops) if history[index].type is OpType.OK), one)
@@ -146,7 +146,7 @@ def _accesses(evidence: Evidence) -> dict[Identity, _Key]:
 
 
 def _parts(begun: Op, ended: Op | None) -> Iterator[Sequence[Json]]:
-    """Yield an operation as the parts of a transaction."""
+    """Yield the reads and writes of an operation, treating a single operation as a transaction of one."""
     if begun.f == TRANSACTION:
         parts = begun.value if ended is None or ended.value is None else ended.value
         yield from (part for part in parts if type(part) is list and len(part) > 1) if type(parts) is list else ()
@@ -161,7 +161,7 @@ def _parts(begun: Op, ended: Op | None) -> Iterator[Sequence[Json]]:
 
 
 def _final_reads(reads: Sequence[_Access], quiet: int, duration_ns: int) -> Sequence[_Access]:
-    """Return the reads that began after the last write and the fault phase, or, in a file, the key's last read."""
+    """Return the reads that began after the last write and the fault phase. Without a fault phase, return the last."""
     if not duration_ns:
         return reads[-1:]
     return [one for one in reads if one.begun.index > quiet and one.begun.time_ns >= duration_ns]

@@ -36,7 +36,7 @@ def _by_key(history: History) -> list[_Operations]:
 
 
 class SetFull:
-    """Jepsen's `set-full`: an element that was acknowledged or read before the last read began is in that read."""
+    """Jepsen's `set-full`: the last read contains every element that was acknowledged or read before it began."""
 
     name = "set-full"
 
@@ -54,7 +54,7 @@ class SetFull:
     def _check_set(self, here: _Operations, found: Findings, stats: Counter[str]) -> None:
         attempted = {identity(op.value) for op in (*here.indeterminate, *(begun for begun, _ in here.acknowledged))}
         events = [(ended, begun) for begun, ended in (*here.acknowledged, *here.reads)]
-        known: dict[Identity, Op] = {}  # the first response that proves each element
+        known: dict[Identity, Op] = {}  # element -> the first response that shows that it was added
         for ended, begun in sorted(events, key=lambda pair: pair[0].index):
             if begun.f == ADD:
                 known.setdefault(identity(begun.value), ended)
@@ -114,7 +114,10 @@ class EventualCounter:
 
 
 def _subset_sums(deltas: Sequence[int]) -> int:
-    """Return the possible sums above the least one as a bit set. All bits are set if there are too many to list."""
+    """Return the sums of all subsets of `deltas` as a bit set, in which bit 0 is the smallest sum.
+
+    All bits are set if the range is too large to enumerate.
+    """
     if sum(map(abs, deltas)) >= _SUMS_MAX:
         return -1
     sums = 1

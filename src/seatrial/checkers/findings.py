@@ -22,7 +22,7 @@ class Findings:
         self._listed: list[Anomaly] = []
 
     def add(self, name: str, message: str, *ops: Op) -> None:
-        """Record an anomaly that these events show."""
+        """Record an anomaly, with the events that show it."""
         self._counts[name] += 1
         if self._counts[name] <= LISTED_MAX:
             indexes, last = tuple(sorted({op.index for op in ops})), max(ops, key=lambda op: op.index)

@@ -100,7 +100,10 @@ class UniqueIds:
 
 
 class Comments:
-    """Each write inserts one element. A read that contains an element also contains all that were written before it."""
+    """Checks that inserts become visible in real-time order.
+
+    Each write inserts one element. A read that contains an element must also contain all that were written before it.
+    """
 
     name = "comments"
 
@@ -140,7 +143,10 @@ def _is_ok(op: Op) -> bool:
 
 
 class Sequential:
-    """One client inserts subkeys in order, and a read returns them in reverse. No null may follow a subkey in it."""
+    """Checks that a read that sees a subkey also sees all earlier ones.
+
+    One client inserts subkeys in order, and a read returns them newest first. So no null may follow a subkey.
+    """
 
     name = "sequential"
 
@@ -149,7 +155,7 @@ class Sequential:
         for read in _responses(evidence.history, "read"):
             subkeys = read.value
             if type(subkeys) is list and len(subkeys) == 2 and type(subkeys[1]) is list:
-                subkeys = subkeys[1]  # the key comes first
+                subkeys = subkeys[1]  # The value is [key, subkeys].
             if type(subkeys) is not list:
                 found.undecided.append(f"{read.place}: a read must return a list, not {shown(read.value)[:80]}")
                 continue
@@ -178,7 +184,8 @@ class LongFork:
         writes = Counter(identity(key) for one in possible for key, _ in written(one))
         twice = [key for key, count in writes.items() if count > 1]
         found.undecided += [f"{shown_identity(key)} was written more than once" for key in twice]
-        witnesses: dict[tuple[Identity, Identity], Op] = {}  # by a key that a read saw and one that it did not
+        # (a key that a read saw, a key that it missed) -> that read
+        witnesses: dict[tuple[Identity, Identity], Op] = {}
         reads = 0
         for one in possible:
             if one.end is None or any(part[0] != READ for part in one.operations):

@@ -23,14 +23,14 @@ from seatrial.checkers.txn.checker import Transactional
 from seatrial.checkers.watches import Watches
 from seatrial.history import History, Op, OpType
 
-KEPT: Final = 4_000  # events
-_ELEMENTS_AN_EVENT: Final = 25  # a long response counts as several events
+KEPT: Final = 4_000  # The number of recent events to keep.
+_ELEMENTS_AN_EVENT: Final = 25  # A long response counts as one event for each this many elements.
 _ANSWERS_MIN: Final = 10  # at least this many responses are kept, however long they are
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _Forgetting:
-    """The effect on a checker of dropping older operations."""
+    """Describes how dropping old operations affects a checker."""
 
     doubtful: Collection[str] = ()  # anomalies that a dropped operation may explain
     stays: Callable[[Op], bool] = lambda completion: False  # operations that must be kept
@@ -98,7 +98,10 @@ class Recent:
         return found
 
     def _stands(self, anomaly: Anomaly, history: History) -> bool:
-        """Return whether no dropped operation can explain the anomaly, as one that was concurrent with it might."""
+        """Return whether the anomaly holds even though older operations were dropped.
+
+        It does not if a dropped operation could explain it, for example by being concurrent with one of its operations.
+        """
         if not self._begin:
             return True
         if anomaly.name in self._forgetting.doubtful:

@@ -5,7 +5,7 @@ counts duplicates. `queue` also requires that each element is dequeued once and 
 is true. `fifo-queue` also requires order. Apart from sorting, the time is linear in the history's length.
 
 Invariant: INVALID only for histories that no correct queue could produce. A dequeue with an unknown outcome may have
-taken one element, and such a drain any number.
+taken one element, and a drain with an unknown outcome any number.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ ENQUEUE: Final = "enqueue"
 DEQUEUE: Final = "dequeue"
 DRAIN: Final = "drain"
 QUEUE_OPERATIONS: Final = frozenset({ENQUEUE, DEQUEUE, DRAIN})
-_SHOWN_MAX: Final = 5  # per anomaly name and queue
+_SHOWN_MAX: Final = 5  # The most anomalies listed per name and queue.
 _NEVER: Final = 1 << 60
 
 
@@ -156,7 +156,7 @@ def _put(element: _Element, begun: Op, ended: Op | None) -> None:
 
 
 class _Judged:
-    """The rules, applied to one queue."""
+    """Applies the checks to one queue."""
 
     def __init__(self, queue: _Contents, history: History) -> None:
         self.queue, self.history = queue, history

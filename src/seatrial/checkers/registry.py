@@ -51,7 +51,7 @@ class Model:
     operations: frozenset[str]  # the operation names that it knows; empty accepts any
     by_key: bool = True  # each key is checked independently
     needs_invocations: bool = True  # False if a history of completions alone can be checked
-    uses_real_time: bool = False  # if so, a history of completions alone can be INVALID but not VALID
+    uses_real_time: bool = False  # If True, a history of only completions can be INVALID, but never VALID.
 
 
 _TRANSACTIONS: Final = frozenset({TRANSACTION})

@@ -22,7 +22,7 @@ from seatrial.history import History, Json, OpType
 ADD: Final = "add"
 READ: Final = "read"
 ADDING_OPERATIONS: Final = frozenset({ADD, READ})
-_SHOWN_MAX: Final = 5  # per anomaly name and key
+_SHOWN_MAX: Final = 5  # The most anomalies listed per name and key.
 _NEVER: Final = 1 << 60
 
 
@@ -111,7 +111,7 @@ def _by_key(history: History) -> dict[str | None, _Added]:
 
 
 def of_set(here: _Added) -> Iterator[_Found]:
-    """Check that the reads form a chain of growing sets, with each element added between two of its steps."""
+    """Check that the reads can be ordered as growing sets, and that each element appears when it was being added."""
     adds: dict[Identity, _Operation] = {}
     for one in here.adds:
         if adds.setdefault(identity(one.value), one) is not one:

@@ -25,7 +25,7 @@ from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
 from seatrial.history import History, Json, Op, OpType
 
 WATCH_OPERATIONS: Final = frozenset({"change", "watch", "compact"})
-SHOWN_MAX: Final = 10  # per anomaly name
+SHOWN_MAX: Final = 10  # The most anomalies listed under one name.
 
 Place: TypeAlias = tuple[int, str]  # revision and key
 
@@ -42,7 +42,7 @@ class _Known:
 
 @dataclass(frozen=True, slots=True)
 class Watches:
-    """A checker that every change is delivered once, atomically and in order."""
+    """Checks that every change is delivered once, atomically and in order."""
 
     @property
     def name(self) -> str:

@@ -20,7 +20,8 @@ from typing import IO, Final, cast
 BLOCK_BYTES: Final = 1 << 18
 LINE_BYTES_MAX: Final = 256 << 20
 UNPACKED_BYTES_MAX: Final = 16 << 30
-EXPANSION_MAX: Final = 500  # unpacked bytes for each byte of the file, once there are more than LINE_BYTES_MAX
+# The highest allowed compression ratio. It applies once the unpacked text exceeds LINE_BYTES_MAX.
+EXPANSION_MAX: Final = 500
 DEPTH_MAX: Final = 200
 TOO_DEEP: Final = f"brackets are nested too deep (the limit is {DEPTH_MAX} levels)"
 
@@ -43,7 +44,7 @@ class StoredText:
 
     def blocks(self) -> Iterator[bytes]:
         """Yield UTF-8 without a byte-order mark, within the limits. Raises OSError, UnreadableHistory."""
-        size = self._path.stat().st_size  # which is 0 for a pipe
+        size = self._path.stat().st_size  # The size of a pipe is 0.
         allowed = min(UNPACKED_BYTES_MAX, max(LINE_BYTES_MAX, size * EXPANSION_MAX) if size else UNPACKED_BYTES_MAX)
         total = length = 0
         for block in self._decoded():

@@ -25,8 +25,10 @@ from seatrial.history import OpType
 
 BLOCK_BYTES: Final = 1 << 15  # small enough for its events to fit in the CPU cache
 _SAME_TIME_BYTES_MAX: Final = 1 << 24
-_REPEATED: Final = frozenset({"write", "cas", "delete"})  # the completion repeats the invocation's value or has none
-_TRANSLATED: Final = frozenset({"acquire", "lock", "release", "unlock", "txn"})  # by `normalize`
+# The operations whose completion repeats the invocation's value or has none.
+_REPEATED: Final = frozenset({"write", "cas", "delete"})
+# The operations that `normalize` rewrites, which requires the general reader.
+_TRANSLATED: Final = frozenset({"acquire", "lock", "release", "unlock", "txn"})
 
 Scalar: TypeAlias = int | str | None
 
@@ -101,7 +103,8 @@ class PlainOps(Sequence[StoredOp]):
         position, latest, text = 0, -1, b""
         with self._path.open("rb") as file:
             while True:
-                more = file.read(max(BLOCK_BYTES, len(text)))  # doubles if a line or one timestamp spans blocks
+                # The read size doubles if a line, or a run of equal timestamps, exceeds a block.
+                more = file.read(max(BLOCK_BYTES, len(text)))
                 text += more
                 lines = text[: text.rfind(b"\n") + 1] if more else text
                 if not lines:
@@ -170,7 +173,7 @@ class PlainOps(Sequence[StoredOp]):
 
 
 def _is_answer(op: PlainOp, asked: PlainOp) -> bool:
-    """Return whether the completion's value may differ from the invocation's in this way."""
+    """Return whether a completion whose value differs from its invocation's can still belong to that invocation."""
     if op.f == "append":
         return type(op.value) is list and len(op.value) == 2 and op.value[1] == asked.value
     return op.f not in _REPEATED

@@ -29,7 +29,8 @@ class _Longest:
 
     text: bytes = b"["
     values: list[int] = field(default_factory=list)
-    prefixes: dict[int, list[int]] = field(default_factory=dict)  # by the length of their text
+    # The shorter reads so far, keyed by the length of their text.
+    prefixes: dict[int, list[int]] = field(default_factory=dict)
 
 
 class PartDecoder:

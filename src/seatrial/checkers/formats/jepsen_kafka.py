@@ -27,7 +27,8 @@ class _Part(NamedTuple):
     key: str | None = None
     requested: Json = None
     returned: Json = None
-    is_committed: bool = False  # although the outcome of its operation is unknown
+    # True for a send that is known to be committed although its operation has an unknown outcome.
+    is_committed: bool = False
 
 
 def is_kafka(ops: Sequence[StoredOp]) -> bool:
@@ -92,7 +93,10 @@ class _Consumers:
         self._positioned: dict[Json, set[str | None]] = defaultdict(set)
 
     def reposition(self, request: StoredOp, response: StoredOp | None) -> list[_Part]:
-        """Return an `assign` for each position that the operation gives up. Retained keys keep theirs."""
+        """Return an `assign` for each key whose position the operation resets.
+
+        A key that stays assigned keeps its position.
+        """
         (self.subscribed.add if request.f == "subscribe" else self.subscribed.discard)(request.client)
         keys = self._positioned[request.client]
         if response is None or response.type is not OpType.OK or request.seeks or type(request.value) is not list:
@@ -122,7 +126,8 @@ def _parts(request: StoredOp, response: StoredOp | None, *, is_subscribed: bool)
     is_ok = response is not None and response.type is OpType.OK
     op = response if is_ok and response is not None else request
     if not _has_parts(op):
-        return [_Part(request.f, request.key, request.value, op.value)]  # the model names what it does not know
+        # Pass the operation on unchanged, so that the model reports it as unknown.
+        return [_Part(request.f, request.key, request.value, op.value)]
     parts: list[_Part] = []
     polled: dict[str, list[Json]] = {}
     for part in op.value:

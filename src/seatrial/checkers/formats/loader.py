@@ -110,12 +110,13 @@ from seatrial.checkers.txn.ops import TRANSACTION
 from seatrial.history import History, Json, Op, OpType
 
 LOG_BYTES_MIN: Final = 1 << 20  # minimum size of a log history for which importing NumPy pays off
-HISTORY_NAMES: Final = ("history.jsonl", "history.edn", "history.txt", "jepsen.log")  # the most exact first
+# The file names to look for in a directory, the most precise format first.
+HISTORY_NAMES: Final = ("history.jsonl", "history.edn", "history.txt", "jepsen.log")
 
 
 @dataclass(frozen=True, slots=True)
 class StoredHistory:
-    """A history and what its file leaves undetermined. See `Pairs` for `undecided` and `unusable`."""
+    """A loaded history, with the ambiguities of its file. See `Pairs` for `undecided` and `unusable`."""
 
     history: History
     ops: Sequence[StoredOp]  # the same events: `ops[i].index` is i
@@ -174,7 +175,7 @@ def _load_any(path: Path, operations: Collection[str], *, needs_invocations: boo
 
 
 def _assign_clients(ops: Sequence[StoredOp], *, has_invocations: bool) -> None:
-    """Give each operation its own client. A completion joins an invocation only if no other one fits it."""
+    """Give each operation its own client. A completion is paired only if exactly one pending invocation fits it."""
     pending: list[int] = []
     for place, op in enumerate(ops):
         if op.type is OpType.INVOKE:
@@ -230,12 +231,12 @@ def _columns(pairs: Iterator[tuple[Op, Op | None]]) -> dict[str | None, Columns]
         raise NotPlain from error
     kinds = {type(value) for one in columns.values() for value in one.values}
     if str in kinds and (int in kinds or any(word in one.values for one in columns.values() for word in NOTHING)):
-        raise NotPlain  # text may stand for numbers, or for no value
+        raise NotPlain  # The strings may stand for numbers or for "no value", which only the general reader converts.
     return columns
 
 
 def _ranked(ops: list[StoredOp], pairs: Pairs) -> tuple[list[StoredOp], Sequence[int]]:
-    """Set each event's `index` to its rank, so that operations are ordered only if one definitely came first."""
+    """Set each event's `index` to its position in time order. Operations with equal times become concurrent."""
     for place, op in enumerate(ops):
         op.index = place
     # Pairing may have moved some invocations to an earlier time.
@@ -244,7 +245,7 @@ def _ranked(ops: list[StoredOp], pairs: Pairs) -> tuple[list[StoredOp], Sequence
     if all(map(is_, ranked, ops)):
         return ranked, pairs.requests
     rank = [0] * (len(ops) + 1)
-    rank[-1] = -1  # keeps -1, a completion without an invocation
+    rank[-1] = -1  # This maps -1, which marks a completion without an invocation, to itself.
     for number, op in enumerate(ranked):
         rank[op.index] = number
     requests = [rank[pairs.requests[op.index]] for op in ranked]

@@ -46,7 +46,7 @@ def _take_transactions(ops: Sequence[StoredOp], *, any_name: bool) -> None:
         value = op.value
         is_keyed = type(value) is list and len(value) == 2 and type(value[0]) is not list
         if is_keyed and op.f == TRANSACTION and is_transaction(value[1]):
-            op.key = key_text(value[0])  # of an `independent` workload
+            op.key = key_text(value[0])  # The value is [key, transaction], as in Jepsen's `independent` workloads.
             op.value = [[part[0], [value[0], part[1]], *part[2:]] for part in value[1]]
             values.normalize(op.value)
 

@@ -21,7 +21,7 @@ from seatrial.checkers.formats.records import StoredOp
 from seatrial.history import Json, OpType
 
 _NANOSECONDS: Final = 1_000_000_000
-_NO_TIME: Final = (None, 0, -1)  # Jepsen and Elle fill in these for a history that was written without times
+_NO_TIME: Final = (None, 0, -1)  # The placeholder times that Jepsen and Elle use for a history without timestamps.
 _ROUNDED: Final = re.compile(r"\d[.,]?\d{0,5}[eE]\+\d\d")
 _FRACTION: Final = re.compile(r"[.,](\d+)")
 
@@ -43,15 +43,16 @@ def put_in_order(ops: list[StoredOp]) -> list[StoredOp]:
     if all(map(le, times, times[1:])):
         return ops
     if all(map(ge, times, times[1:])):
-        ops = ops[::-1]  # newest first, as log stores export
+        ops = ops[::-1]  # The file is ordered newest first, as log stores export it.
     return sorted(ops, key=lambda op: op.time_ns)
 
 
 def separate_equal_times(ops: Sequence[StoredOp], several: Collection[Json]) -> list[StoredOp]:
     """Return the events in an order in which an operation precedes another only if it definitely completed first.
 
-    Among equal times, invocations come before completions. Only one client's own order can be preserved there. It is
-    the first client that completed an operation and invoked the next, and is not in `several`.
+    Among events with equal times, invocations come before completions. One client is exempt and keeps its own order:
+    the first that completed an operation and invoked the next at that time. Clients in `several`, which have concurrent
+    operations, are never exempt.
     """
     arranged = list(ops)
     times = [op.time_ns for op in ops]

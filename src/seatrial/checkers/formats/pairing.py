@@ -2,8 +2,8 @@
 
 Events are matched by client. If a client has several operations in flight, `f`, key and value are used too. Values
 count only if the file's completions repeat their invocations' values, since other tools record the server's reply
-instead. Invocations that are equal in all these fields and have equal results need not be distinguished: matching them
-in order allows every outcome that another matching would.
+instead. Invocations that are equal in all these fields and have equal results are matched in order, which allows every
+outcome that any other matching would.
 
 Invariant: nothing is guessed. An event that cannot be matched makes its key undecided, with its line in the reason.
 """
@@ -55,7 +55,8 @@ def pair(ops: Sequence[StoredOp]) -> Pairs:
     pairs = Pairs([-1] * len(ops))
     requests, invoke = pairs.requests, OpType.INVOKE
     latest: dict[Json, int] = {}
-    went_on: set[Json] = set()  # clients that invoked again before a completion, perhaps after giving up
+    # The clients that invoked again before a completion. They may have abandoned the earlier request.
+    went_on: set[Json] = set()
     repeated = 0
     differing: list[int] = []
     for place, op in enumerate(ops):
@@ -79,7 +80,8 @@ def pair(ops: Sequence[StoredOp]) -> Pairs:
         if pairs.repeats:
             pairs.several.update(ops[place].client for place in differing)
     if pairs.several and _pair_several(ops, pairs, pairs.several):
-        # One client has concurrent operations, so the others may not have given up either.
+        # One client has concurrent operations, so treat the other clients' overlapping requests as concurrent too, and
+        # not as abandoned.
         others = went_on - pairs.several
         pairs.several |= others
         _pair_several(ops, pairs, others)
@@ -97,9 +99,10 @@ def _pair_several(ops: Sequence[StoredOp], pairs: Pairs, clients: Collection[Jso
 
 
 def _repeats(ops: Sequence[StoredOp], differing: Sequence[StoredOp], repeated: int) -> bool:
-    """Return whether completions repeat invocation values, although some differ from their client's latest one.
+    """Return whether this file's completions usually repeat the values of their invocations.
 
-    Raises UnreadableHistory if written values appear only in the completions.
+    `differing` holds the completions whose value differs from their client's latest invocation, and `repeated` counts
+    those whose value is the same. Raises UnreadableHistory if written values appear only in the completions.
     """
     requests = [op for op in ops if op.type is OpType.INVOKE]
     writes = [op for op in requests if op.f == "write"]
@@ -116,7 +119,7 @@ def _is_alike(answer: StoredOp, request: StoredOp) -> bool:
 
 
 def _echoed(answer: StoredOp) -> Json:
-    """Return the invocation's value as a completion repeats it."""
+    """Return the part of a completion's value that repeats the invocation's value."""
     value = answer.value
     if answer.f == "append" and isinstance(value, list) and len(value) == 2:
         return value[1]
@@ -229,8 +232,9 @@ class _Several:
             self.pairs.unusable.add(key)
 
     def _settle(self, equals: _Equals) -> None:
-        """Give overlapping equal invocations the same start time if their results differ, and mark the key
-        undecided.
+        """Handle identical overlapping invocations that got different results, and so cannot be matched.
+
+        They all get the earliest start time, and their key is marked as undecided.
         """
         ops = self.ops
         answers = {(ops[place].type, repr(ops[place].value)) for place in equals.answers}

@@ -46,7 +46,8 @@ class StoredOp(msgspec.Struct, gc=False):
     time: Json = None
     timestamp: Json = None
     final: Json = msgspec.field(default=None, name="final?")  # Maelstrom's mark on a read after recovery
-    seeks: Json = msgspec.field(default=None, name="seek-to-beginning?")  # of an `assign` in Jepsen's Kafka workload
+    # An option of `assign` in Jepsen's Kafka workload.
+    seeks: Json = msgspec.field(default=None, name="seek-to-beginning?")
     line: Json = None  # the line in the file; a `line` field in the record is overwritten
     number: Json = None  # its number in reports: the file's own index, or else its position
 
@@ -81,7 +82,7 @@ class _BlockDecoder:
         self._any = msgspec.json.Decoder(StoredOp)
         self._transactions = msgspec.json.Decoder(_TransactionOp)
         self._parts = PartDecoder()
-        self.is_normalized = True  # of the last block
+        self.is_normalized = True  # Whether `PartDecoder` decoded, and so normalized, the last block.
 
     def decode(self, lines: bytes) -> list[StoredOp]:
         """Return the events, or an empty list if the text is not one valid record per line."""
@@ -131,7 +132,7 @@ class StoredRecords:
     def drop_repeats(self) -> None:
         """Remove duplicated records, which occur if exports overlap or a log is shipped twice.
 
-        This is done only if index or time distinguish all other records. With a coarse clock, equal records may be
+        This is done only if all other records have a distinct index or time. With a coarse clock, equal records may be
         separate operations.
         """
         indexes = [op.index for op in self.ops]

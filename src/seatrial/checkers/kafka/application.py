@@ -205,7 +205,7 @@ def _check_records(seen: Observation, outputs: Sequence[Passed], result: _Findin
 
 
 def _by_route(record: Passed, outputs: Sequence[Passed]) -> list[tuple[str, Sequence[Passed]]]:
-    """Return, for each output that the input must have, a phrase for messages and the copies that exist."""
+    """Return a (phrase for messages, existing outputs) pair for each topic in which the input must have an output."""
     if record.routes is None:
         return [("", outputs)]
     return [(f" in {topic}", [out for out in outputs if out.topic == topic]) for topic in record.routes]
@@ -221,7 +221,7 @@ def _furthest(inputs: Sequence[Passed], made: Collection[str]) -> dict[Place, in
 
 
 def _reordered(origins: Mapping[str, Passed], outputs: Sequence[Passed]) -> list[Finding]:
-    """Compare first outputs only, because a replay after a crash repeats earlier records."""
+    """Find reordered outputs. Only each input's first output counts, because a replay repeats earlier records."""
     latest: dict[tuple[Place, str, Place], Passed] = {}  # by input partition, input key and output partition
     met: set[tuple[str, Place]] = set()
     places = defaultdict(set)
@@ -271,7 +271,10 @@ def _early(seen: Observation, made: Mapping[str, Sequence[Passed]], result: _Fin
 
 
 def _went_back(inputs: Sequence[Passed], commits: Sequence[Commit]) -> list[Finding]:
-    """Report a lower offset only if the group advanced from it, because a single one may be a late retry."""
+    """Find committed offsets that went backward.
+
+    A lower offset is reported only if the group then advanced from it, because a single one may be a late retry.
+    """
     at = {(record.place, record.offset): record for record in inputs}
     highest: dict[Place, int] = {}
     lower: dict[Place, int] = {}

@@ -129,7 +129,10 @@ def _reads(reads: Sequence[Op], finals: Mapping[int, Op]) -> Iterator[Anomaly]:
 def _offset(
     transactions: Mapping[int, _Transaction], there: Counter[str] | None, asked: Op, read: Op
 ) -> Iterator[Anomaly]:
-    """Check that a stable offset is the last committed transaction's. Records decide unknown outcomes."""
+    """Check that a stable offset is that of the last committed transaction.
+
+    A transaction with an unknown outcome counts as committed if its records are in the final log.
+    """
     may_be = {-1}
     for number, (begun, commits, acknowledged) in transactions.items():
         if begun.key != read.key or not begun.value["offsets"] or begun.index > read.index:
@@ -151,7 +154,10 @@ def _offset(
 
 
 def _refusals(failed: Sequence[Op]) -> Iterator[Anomaly]:
-    """Check that a producer is rejected only after a successor or a timeout, not by a zombie or its own retry."""
+    """Check that a producer gets a fatal error only if it was replaced or timed out.
+
+    A zombie's request or the producer's own retry must not fence it.
+    """
     for over in failed:
         if over.value and over.value["refused"] and not over.value["may_be_fenced"]:
             message = f"{over.key} was not replaced and did not time out, but failed with: {over.error}"

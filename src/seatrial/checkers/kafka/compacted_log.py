@@ -22,7 +22,7 @@ from seatrial.checkers.schemas import Shape, first_misfit
 from seatrial.history import History, Json, OpType
 
 COMPACTED_OPERATIONS: Final = frozenset({"put", "scan", "final-scan"})
-ANOMALIES_MAX: Final = 20  # per anomaly name
+ANOMALIES_MAX: Final = 20  # The most anomalies listed under one name.
 
 
 _Value: TypeAlias = int | float | str | bool | None
@@ -45,7 +45,7 @@ class _Put(NamedTuple):
 
     value: Json
     offset: int
-    begun: int  # indexes of operations
+    begun: int  # `begun` and `over` are indexes in the history.
     over: int
 
 

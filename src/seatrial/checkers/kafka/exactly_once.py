@@ -25,7 +25,7 @@ from seatrial.inputs.wording import plural
 
 TRANSACTION_OPERATIONS: Final = frozenset({"append", "transform", "poll", "assign", "finish"})
 COPIES: Final = 2  # outputs per input, each in a different partition
-ANOMALIES_MAX: Final = 20  # per anomaly name
+ANOMALIES_MAX: Final = 20  # The most anomalies listed under one name.
 
 
 class _Transform(TypedDict):

@@ -25,7 +25,7 @@ from seatrial.history import History, Json, Op, OpType
 GROUP_OPERATIONS: Final = frozenset(
     {"append", "consume", "drain", "offset-commit", "late-commit", "offset-fetch", "rejoin"}
 )
-ANOMALIES_MAX: Final = 20  # per anomaly name
+ANOMALIES_MAX: Final = 20  # The most anomalies listed under one name.
 
 
 class _Drained(TypedDict):

@@ -20,7 +20,8 @@ READ_FIELDS: Final = ("start", "end", "length", "previous", "complete")
 
 _OK: Final = OpType.OK  # an enum lookup would dominate the cost per event
 _INFO: Final = OpType.INFO
-_DOES_NOT_FIT: Final = (TypeError, ValueError, OverflowError)  # not an integer, not a pair, or over 64 bits
+# The errors that a value raises if it is not an integer or a pair, or exceeds 64 bits.
+_DOES_NOT_FIT: Final = (TypeError, ValueError, OverflowError)
 
 
 def _integers() -> array[int]:
@@ -33,7 +34,8 @@ class LogColumns:
 
     appends: array[int] = field(default_factory=_integers)
     reads: array[int] = field(default_factory=_integers)
-    pairs: array[int] = field(default_factory=_integers)  # of all reads: offset, value, offset, value, …
+    # The records of all reads, flattened: offset, value, offset, value, …
+    pairs: array[int] = field(default_factory=_integers)
     positions: dict[int, int] = field(default_factory=dict)  # by client: the last offset that it polled
     unread: set[int | None] = field(default_factory=set)  # nodes without a complete final read
     odd: bool = False

@@ -14,7 +14,10 @@ from seatrial.history import OpType
 
 @dataclass(slots=True)
 class VersionOrder:
-    """The offsets of each value. The innermost numbers are the operations that first reported each pair."""
+    """The mapping between a partition's values and offsets.
+
+    It also records the operation that first reported each pair.
+    """
 
     by_offset: dict[Offset, dict[Value, int]] = field(default_factory=dict)
     by_value: dict[Value, dict[Offset, int]] = field(default_factory=dict)

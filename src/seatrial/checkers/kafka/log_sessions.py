@@ -68,7 +68,8 @@ def _judged(history: History, malformed: dict[str | None, str]) -> tuple[int, li
     everybody: dict[str, _Known] = {}
     own: dict[tuple[int, str], _Known] = {}
     last: dict[tuple[int, str], tuple[int, Op]] = {}
-    under_way: dict[int, tuple[Op, _Known, _Known]] = {}  # by invocation: what was acknowledged when it began
+    # For each pending read: what had been acknowledged when it began.
+    under_way: dict[int, tuple[Op, _Known, _Known]] = {}
     found: list[Anomaly] = []
     tails = 0
     for op, request in history.answered():

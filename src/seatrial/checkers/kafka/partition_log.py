@@ -1,8 +1,8 @@
 """Checks partition logs such as Kafka's: every acknowledged record is kept, in one order for all readers.
 
 Anomalies are named as in jepsen.tests.kafka. A partition's version order comes from acknowledged offsets and all reads.
-An index is an offset's rank among the known offsets, because a correct log may have gaps. Apart from sorting offsets,
-the time is linear in the data sent and read.
+A correct log may have gaps, so the rules compare indexes, which are the ranks of offsets among the known ones. Apart
+from sorting offsets, the time is linear in the data sent and read.
 
 Invariant: INVALID only for histories that no correct log could produce under any faults. Records that were never read
 make the verdict UNKNOWN.
@@ -27,7 +27,7 @@ from seatrial.inputs.wording import plural
 
 _SHOWN_MAX: Final = 5  # per anomaly name and partition; the rest are only counted
 BATCH_EVENTS: Final = 20_000
-_BATCHES_MAX: Final = 8  # each batch reads the history twice
+_BATCHES_MAX: Final = 8  # The number of batches is limited, because each one reads the history twice.
 
 
 @dataclass(frozen=True, slots=True)
@@ -130,7 +130,7 @@ def _without_sound_logs(history: History) -> tuple[list[LogColumns], History]:
     if not isinstance(history, LogHistory):
         return [], history
     from seatrial.checkers.kafka.partition_log_numpy import (
-        is_sound,  # importing NumPy takes longer than checking most histories
+        is_sound,  # Imported late, because importing NumPy takes longer than checking most histories.
     )
 
     sound = {key: log for key, log in history.logs.items() if is_sound(log)}
@@ -139,7 +139,7 @@ def _without_sound_logs(history: History) -> tuple[list[LogColumns], History]:
 
 
 class _Partition:
-    """The rules, applied to one partition."""
+    """Applies the checks to one partition."""
 
     def __init__(self, records: PartitionRecords, history: History, *, asked_only: bool) -> None:
         self.records, self.history = records, history
@@ -214,7 +214,10 @@ class _Partition:
         )
 
     def _furthest_read(self) -> tuple[int, Read | None]:
-        """Return the highest index that any read returned, counting each value's first index, and that read."""
+        """Return the highest index that any read reached, and that read.
+
+        A duplicated value counts at its lowest index.
+        """
         best, witness = -1, None
         for read in self.records.reads:
             for _, value in read.pairs:

@@ -1,9 +1,9 @@
 """The linearizability checker for registers and key-value stores.
 
 Each key is checked independently, because linearizability is local (Herlihy and Wing, TOPLAS 12(3), 1990). Keys with
-unique written values use the near-linear zone check. Other keys use the windowed search in rounds, so that every key
-gets a short search before any gets a long one. A compare-and-set that failed for any reason other than "mismatch"
-counts as not having happened.
+unique written values use the near-linear zone check (`unique_values`). Other keys use the windowed search in rounds, so
+that every key gets a short search before any gets a long one. A compare-and-set that failed for any reason other than
+"mismatch" counts as not having happened.
 
 Invariant: VALID and INVALID are exact. A key that exceeds the time or memory limit is UNKNOWN and does not hide another
 key's violation. INVALID includes, per key, a minimal set of operations that the search proved impossible.
@@ -39,7 +39,7 @@ from seatrial.history import History, Json
 from seatrial.inputs.wording import plural
 
 _EXPLAINED_KEYS_MAX: Final = 10
-_NUMPY_FROM: Final = 4_000  # operations on one key from which NumPy pays off
+_NUMPY_FROM: Final = 4_000  # NumPy is used for a key with at least this many operations.
 _PROOF_SECONDS: Final = 10.0  # for minimizing one key's violation, in addition to the time limit
 CONFIGURATION_BYTES: Final = 300  # approximate memory per stored configuration
 _ROUNDS: Final = (30_000, 1_000_000)  # configuration limits per key in the rounds before the full limit
@@ -131,7 +131,7 @@ class Linearizability:
         return verdict(validity=Validity.UNKNOWN if undecided else Validity.VALID, reason=reason, stats=stats)
 
     def decide(self, columns: Columns, deadline: float) -> Finding:
-        """Decide one key, with a core if it is not linearizable. `deadline` is on `clock`."""
+        """Check one key. A violation comes with a core, the operations that prove it. `deadline` is on `clock`."""
         finding = self.by_zones(columns) or self.searched(columns, self.limits(deadline))
         return finding if finding.linearizable is not False else self.proved(columns, finding)
 
@@ -171,11 +171,11 @@ class Linearizability:
         return replace(finding, core=minimise(finding.core.rows, finding.core.initial, limits) or finding.core)
 
     def _core(self, columns: Columns, violation: Violation, limits: Limits) -> Core:
-        """Prove with the search that the operations from the zone check are impossible, and minimize them."""
+        """Confirm a violation from the zone check with the search, and minimize its operations."""
         rows = relevant(columns.rows())
         shown = evidence_rows(rows, violation.starts, violation.ends)
         first = min((row.start for row in shown if row.status == OK), default=0)
-        # Skip long chains of compare-and-sets before the violation if it can be shown without them.
+        # Try without the operations before the violation, which may include long chains of compare-and-sets.
         recent = cut_left(shown, first)
         if refuted(recent, ANY_STATE, limits):
             core = minimise(recent, ANY_STATE, limits)

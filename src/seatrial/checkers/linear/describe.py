@@ -1,4 +1,4 @@
-"""Explains a minimal core: which response is impossible, and which earlier operations make it so.
+"""Explains a linearizability violation from its core, the minimal set of operations that cannot be linearized.
 
 Invariant: the explanation claims only what the core and the history show. If no known pattern fits, it lists the
 operations.
@@ -32,7 +32,10 @@ def tell(core: Core, columns: Columns, history: History) -> Account:
 
 
 def describe(core: Core, columns: Columns, history: History) -> list[dict[str, Json]]:
-    """Return the core's operations for a report, in invocation order. `certain` is as the proof uses it."""
+    """Return the core's operations for a report, in invocation order.
+
+    `certain` is false if the proof does not rely on the operation having taken effect.
+    """
     described: list[dict[str, Json]] = []
     originals = {row.start: row for row in columns.rows()}
     for row in core.rows:
@@ -181,7 +184,7 @@ class _Teller:
         return None
 
     def _two_at_once(self) -> tuple[str, str] | None:
-        """Match two concurrent operations whose values no concurrent write can connect."""
+        """Match two concurrent operations that saw different values, with no concurrent write to explain it."""
         if len(self.certain) != 2 or self.earlier or self.core.initial != ANY_STATE:
             return None
         return (

@@ -1,4 +1,6 @@
-"""Shrinks a violation to the few operations that show it. Each step is a weakening that the search verifies.
+"""Shrinks a violation to the few operations that show it, by applying the steps in `weakening`.
+
+The search verifies after each step that the operations are still impossible, which means not linearizable.
 
 Invariant: the result is proved impossible, so it is evidence by itself. It is locally minimal, meaning that no single
 operation can be weakened further, unless time runs out. In that case it is still a proof.
@@ -15,13 +17,14 @@ from seatrial.checkers.linear.columns import CAS, INFO, OK, READ, Row
 from seatrial.checkers.linear.schedule import Limits
 from seatrial.checkers.linear.weakening import ANY_STATE, cut_left, cut_right, doubt, drop_unneeded, refuted
 
-_CHECK_CONFIGURATIONS: Final = 4_000  # per check while minimizing; most need a few dozen
+# The search limit for each check during minimization. Most checks need only a few dozen configurations.
+_CHECK_CONFIGURATIONS: Final = 4_000
 _LEFT_WINDOW_MAX: Final = 512
 
 
 @dataclass(frozen=True, slots=True)
 class Core:
-    """Operations, sorted by start, that are impossible from `initial`. ANY_STATE means from every state."""
+    """Operations, sorted by start, that are not linearizable from the state `initial` (which may be ANY_STATE)."""
 
     rows: tuple[Row, ...]
     initial: int
@@ -40,9 +43,9 @@ def minimise(rows: Iterable[Row], initial: int, limits: Limits) -> Core | None:
 
 
 def evidence_rows(rows: Iterable[Row], starts: Iterable[int], ends: Iterable[int]) -> list[Row]:
-    """Make all certain operations uncertain except those with these starts or ends.
+    """Keep the operations with these starts or ends, and treat the outcome of all others as unknown.
 
-    If one of those has an unknown outcome, the operations that prove that it took effect are kept too.
+    If a kept operation has an unknown outcome itself, the operations that prove that it took effect are kept too.
     """
     kept = list(rows)
     shown_starts, shown_ends = set(starts), frozenset(ends)
@@ -53,7 +56,10 @@ def evidence_rows(rows: Iterable[Row], starts: Iterable[int], ends: Iterable[int
 
 
 def _observers(rows: Sequence[Row], values: set[int]) -> set[int]:
-    """Return the starts of certain operations that observed these values, directly or through uncertain swaps."""
+    """Return the starts of the acknowledged operations that observed these values.
+
+    An observation can also be indirect, through compare-and-sets with unknown outcomes.
+    """
     if not values:
         return set()
     by_value: dict[int, list[Row]] = defaultdict(list)
@@ -76,7 +82,7 @@ def _observers(rows: Sequence[Row], values: set[int]) -> set[int]:
 
 
 def _earliest_right(rows: list[Row], initial: int, limits: Limits) -> list[Row]:
-    """Cut on the right at the earliest completion for which the operations are still impossible."""
+    """Drop the operations after the earliest completion at which the rest is still not linearizable."""
     ends = sorted(row.end for row in rows if row.status == OK)
     low, high = 0, len(ends) - 1
     while low < high:
@@ -90,7 +96,7 @@ def _earliest_right(rows: list[Row], initial: int, limits: Limits) -> list[Row]:
 
 
 def _latest_left(rows: list[Row], initial: int, limits: Limits) -> tuple[list[Row], int]:
-    """Cut on the left at the latest start from which the operations are impossible in any state."""
+    """Drop the operations before the latest start from which the rest is still not linearizable from any state."""
     starts = sorted({row.start for row in rows})
     reach = 2
     while not refuted(cut_left(rows, starts[max(0, len(starts) - reach)]), ANY_STATE, limits):
@@ -108,7 +114,7 @@ def _latest_left(rows: list[Row], initial: int, limits: Limits) -> tuple[list[Ro
 
 
 def _doubt_all_possible(rows: list[Row], initial: int, limits: Limits) -> list[Row]:
-    """Delta debugging: make ever smaller groups of operations uncertain while the rest stays impossible."""
+    """Use delta debugging to treat as many outcomes as possible as unknown, while the violation remains."""
     certain = _certain(rows)
     size = max(1, len(certain) // 2)
     while True:

@@ -14,7 +14,7 @@ from seatrial.history import Json
 
 @dataclass(frozen=True, slots=True)
 class MultiRegister:
-    """`initial` is the value of every register before its first write, or a mapping from register to that value."""
+    """The multi-register checker. `initial` is the initial value of all registers, or a mapping with one for each."""
 
     initial: Json = None
     name = "multi-register"
@@ -38,4 +38,5 @@ class MultiRegister:
                 if registers.get(key, identity(initial)) != identity(value_of(part)):
                     return None
         following = frozenset(registers.items())
-        return None if answer is ... and following == state else following  # without an effect, it need not be tried
+        # A transaction with an unknown outcome and no effect need not be tried.
+        return None if answer is ... and following == state else following

@@ -20,7 +20,8 @@ from seatrial.checkers.linear.weakening import ANY_STATE, cut_left, refuted, rel
 from seatrial.history import Op, OpType
 
 KEPT: Final = 24  # completed operations kept per key; trimming starts at twice this number
-KEYS_KEPT: Final = 1_000  # in addition to keys with an operation that may still take effect
+# The number of recent keys kept, in addition to keys with an operation that may still take effect.
+KEYS_KEPT: Final = 1_000
 _CONFIGURATIONS: Final = 10_000
 
 
@@ -94,7 +95,7 @@ class RecentRegisters:
         try:
             rows = relevant(columns_as_they_end(operations)[key].rows())
         except MalformedHistory:
-            return ""  # the final verdict reports it
+            return ""  # The check at the end of the run reports the malformed history.
         initial = INITIAL
         if register.begin:
             rows, initial = cut_left(rows, register.begin), ANY_STATE
@@ -111,7 +112,7 @@ class RecentRegisters:
         certain = [end.index for _, end in register.over if end is not None]
         if len(certain) < 2 * KEPT:
             return
-        # An open operation may depend on anything since its invocation.
+        # Keep everything since the oldest pending invocation, because that operation may depend on it.
         begin = min((certain[-KEPT], *(op.index for op in register.open.values())))
         if begin > register.begin:
             register.begin = begin

@@ -1,8 +1,8 @@
-"""Decides a register with arbitrary values by searching for a witness and refuting locally where that stalls.
+"""Checks a register whose values may repeat, by combining a full search with searches of small windows.
 
-A stale read late in a long history would make the search try every order of the earlier operations. Violations are
-local, however, so windows of doubling length around the blocked operation, each from an arbitrary initial state, find
-it without the prefix.
+A stale read late in a long history would make the full search try every order of the earlier operations. But violations
+are local. So when the search stalls, windows of doubling length around the blocked operation are searched from an
+arbitrary initial state, which finds the violation without the earlier operations.
 
 Invariant: True and False are exact. The result is None, with a reason, only when a limit is reached.
 """
@@ -28,14 +28,15 @@ from seatrial.checkers.linear.weakening import (
     without_mismatches,
 )
 
-FIRST_STALL: Final = 3_000  # configurations; each further attempt may use eight times as many
+# The search counts as stalled after this many configurations. Each further attempt may use eight times as many.
+FIRST_STALL: Final = 3_000
 _WINDOW_FIRST: Final = 8  # operations on either side of the blocked one
 _WINDOW_MAX: Final = 2_048
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Decision:
-    """The result. For False, `core` holds weakened rows that are impossible from the state `core_initial`."""
+    """The result of a check. For a violation, `core` holds operations that are not linearizable from `core_initial`."""
 
     linearizable: bool | None
     explored: int
@@ -71,7 +72,10 @@ def decide(rows: Iterable[Row], initial: int, limits: Limits, *, stall: int = FI
 
 
 def refuted_near(rows: list[Row], time: int, limits: Limits) -> list[Row] | None:
-    """Return a window around `time` that is impossible from any state, or None. `rows` must be sorted by start."""
+    """Return a window around `time` that is not linearizable from any state, or None.
+
+    `rows` must be sorted by start.
+    """
     starts = [row.start for row in rows]
     ends = sorted(row.end for row in rows if row.status == OK)
     start_position, end_position = bisect_right(starts, time), bisect_left(ends, time)
@@ -93,7 +97,7 @@ def refuted_near(rows: list[Row], time: int, limits: Limits) -> list[Row] | None
 
 
 def _exhausted(rows: list[Row], initial: int, blocked: Row | None, limits: Limits) -> tuple[tuple[Row, ...], int]:
-    """Return the initial core for a history that the search refuted as a whole."""
+    """Return a core, not yet minimal, for a history in which the full search found no linearization."""
     if blocked is not None:
         prefix = cut_right(rows, blocked.end)
         if len(prefix) < len(rows) and refuted(prefix, initial, limits):

@@ -1,4 +1,4 @@
-"""Lays out calls and returns so that a search's position fits in a few machine words.
+"""Encodes the position of a linearizability search compactly, in a few machine words.
 
 A linearization only chooses among operations that are open at the same time. The returns are numbered, and each open
 operation gets a slot. A position is (returns passed, bit mask of finished slots), so its size depends on the number of

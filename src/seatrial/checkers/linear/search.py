@@ -45,8 +45,9 @@ class SearchResult:
     reason: str = ""
 
 
-# A candidate: priority, deadline, and a certain operation's number or ~class of an unknown one. The best sorts first.
-# It is a plain tuple because a named tuple takes twice as long to create.
+# A candidate for the next step: (priority, deadline, id). The id is the number of an acknowledged operation, or the
+# bitwise complement of the class of one with an unknown outcome. The best candidate sorts first. This is a plain tuple,
+# because a named tuple takes twice as long to create.
 _Branch: TypeAlias = tuple[int, int, int]
 
 
@@ -122,7 +123,7 @@ class _Search:
         self.limits = limits
         self.occupant: dict[int, int] = {}
         self.seen: dict[tuple[int, int, int], list[int]] = {}
-        self.trail: list[int] = []  # placed so far: a certain operation's number, or ~ the class of an unknown one
+        self.trail: list[int] = []  # The operations placed so far, by their ids as in `_Branch`.
         self.stack: list[_Frame] = []
         self.returned, self.mask, self.state, self.used = -1, self.full, initial, 0
         self.explored = self.progress_at = 0
@@ -205,8 +206,9 @@ class _Search:
         return SearchResult(linearizable=True, explored=self.explored, witness=tuple(witness))
 
     def _settle(self) -> int:
-        """Advance while there is no choice, taking legal operations that change nothing and passing finished returns.
+        """Advance until there is a choice.
 
+        This places legal operations that change nothing, and passes the returns of operations that are already placed.
         Returns _THE_END, _CHOICE or _DEAD_END.
         """
         kind, old, bit, entering = self.kind, self.old, self.bit, self.entering
@@ -276,7 +278,10 @@ class _Search:
         return operations
 
     def _failed_before(self) -> bool:
-        """Return whether this position already failed with no more unknown operations used. Otherwise record it."""
+        """Return whether this position has already failed while using no more unknown operations.
+
+        Otherwise record it.
+        """
         position = (self.returned, self.mask, self.state)
         used_before = self.seen.get(position)
         if used_before is None:
@@ -284,7 +289,8 @@ class _Search:
             return False
         borrows, used = self.borrows, self.used
         for fewer in used_before:
-            # No field of `used - fewer` borrows from the next: every class was used at least as often.
+            # Compare all packed counters at once. If no subtraction borrows, every class was used at least as often as
+            # before.
             if ((used | borrows) - fewer) & borrows == borrows:
                 return True
         used_before.append(used)
@@ -325,7 +331,7 @@ class _Search:
         return taken < len(rows) and rows[taken].start <= self.certain[self.returned].end
 
     def _branch_unknown(self, branches: list[_Branch], wanted: set[int], wanted_first: int) -> None:
-        """Add the operations of unknown outcome that produce a wanted state, directly or through other such ones."""
+        """Add the operations of unknown outcome that produce a needed state, directly or through a chain of them."""
         work = list(wanted)
         while work:
             value = work.pop()
@@ -344,7 +350,10 @@ class _Search:
                         branches.append((priority, _UNKNOWN_LAST, ~number))
 
     def _branch_any_change(self, branches: list[_Branch]) -> None:
-        """Add branches for a mismatch, which needs any other state. One unneeded write represents all of them."""
+        """Add the branches that change the state, because a failed compare-and-set needs a different value.
+
+        Writes whose values nothing else needs are interchangeable, so only one of them is tried.
+        """
         have = {item for _, _, item in branches}
         spare = False
         for number, members in enumerate(self.unknown):

@@ -24,7 +24,7 @@ from typing import Final, NamedTuple, TypeAlias
 from seatrial.checkers.linear.columns import CAS, FAIL, INITIAL, MISMATCH, NEVER, OK, READ, Columns
 
 BEFORE_ALL: Final = -NEVER  # when the initial value was written
-UNWRITTEN: Final = NEVER + 1  # the write start of a value that cannot have been written
+UNWRITTEN: Final = NEVER + 1  # The write time of a value that cannot have been written.
 NONE: Final = -1
 
 
@@ -106,7 +106,8 @@ def _blocks(columns: Columns) -> _Blocks | Violation:
                         successor[old] = new
                     elif clash is None:
                         clash = _two_cas(old, write_start[successor[old]], start)
-    # A clash is reported only now, because a later second write of the value would explain it.
+    # Report two compare-and-sets from one value only after the loop, because a second write of that value would explain
+    # them.
     return clash or _Blocks(write_start, write_end, read_end, read_start, source, successor, chained)
 
 

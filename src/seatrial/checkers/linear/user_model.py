@@ -128,8 +128,9 @@ class _Search:
         return blocked
 
     def _candidates(self, at: _Configuration) -> tuple[list[int], _Operation]:
-        """Return the candidates, earliest return first and unknown ones as ~number, and the next operation to
-        return.
+        """Return the operations that may be placed next, and the next operation to return.
+
+        The candidates are sorted by their return. One with an unknown outcome is given as `~number`.
         """
         place, open_places = at.low, []
         bound, first = math.inf, self._certain[at.low]

@@ -1,4 +1,7 @@
-"""Weakenings of a register's operations. If a weakened set is impossible, so is the original.
+"""Simplifies a register's operations in ways that cannot create a violation.
+
+If the simplified (weakened) operations are not linearizable, neither are the original ones. A certain operation is one
+that is known to have taken effect.
 
 Each function keeps a linearizable set linearizable:
 
@@ -46,7 +49,7 @@ def drop_unneeded(rows: Sequence[Row]) -> list[Row]:
 
 
 def doubt(rows: Iterable[Row], starts: Collection[int]) -> list[Row]:
-    """Apply weakenings 1 to 3 to the certain operations with these starts: drop observers, make effects uncertain."""
+    """Apply weakenings 1 to 3 to the operations with these starts: drop reads, and treat writes as unknown."""
     kept = []
     for row in rows:
         if row.start in starts and row.status == OK:

@@ -1,8 +1,8 @@
-"""The transaction checker: does some execution that an isolation level allows explain every response?
+"""The transaction checker, which tests whether a history is allowed by an isolation level.
 
-Anomalies are those of Adya's thesis, under the names that Elle gives them (Kingsbury and Alvaro, VLDB 14(3), 2020).
-The checker looks for cycles among the dependencies that the reads prove, and then searches for an order of the writes
-that the reads leave open.
+Anomalies are those of Adya's thesis, under the names that Elle gives them (Kingsbury and Alvaro, VLDB 14(3), 2020). The
+checker looks for cycles among the dependencies that the reads prove, and then searches for an order of the writes that
+the reads leave open.
 
 Invariant: an anomaly lists every transaction that its argument uses, and the reason for each edge. A transaction with
 an unknown outcome counts as committed once one of its writes is read.
@@ -39,7 +39,7 @@ from seatrial.checkers.txn.writes import Footprint
 from seatrial.history import History, Json
 
 _SHOWN_MAX: Final = 5  # anomalies of one name; the rest are only counted
-_READABLE_MAX: Final = 8  # transactions of a cycle
+_READABLE_MAX: Final = 8  # A cycle with more transactions than this is listed only if there is nothing shorter to show.
 
 
 class Objects(Protocol):
@@ -146,7 +146,7 @@ class _Found:
             graph.add_times([*zip(begins, ends, strict=True)])
             tangled = graph.tangled()
         self._add_cycles(graph, tangled, possible, objects)
-        # A fractured read is also a cycle. It is listed only if the level allows that cycle.
+        # A fractured read also forms a cycle. If a cycle is already listed, only count the fractured read.
         objects.find_fractured_reads([n for n in tangled if n < graph.count], self._count if self.shown else self.add)
         orders = VersionOrders(possible, objects.footprint)
         self._unproven = orders.unproven
@@ -172,12 +172,12 @@ class _Found:
         finally:
             for name, cycle in long:
                 if self.shown:
-                    self._count(name)  # a shorter argument is listed already
+                    self._count(name)  # A shorter cycle is already listed.
                 else:
                     self._add_cycle(name, cycle, possible, objects)
 
     def _add_cycle(self, name: str, cycle: list[Edge], possible: Sequence[Transaction], objects: Objects) -> None:
-        # A cycle that needs session order or real time adds nothing to an earlier one of its kind that does not.
+        # Do not list a cycle that needs session order or real time if an earlier cycle of the same kind needs neither.
         plain = name.removesuffix(levels.PROCESS).removesuffix(levels.REALTIME)
         end = max(possible[edge.source].completion or possible[edge.source].begin for edge in cycle)
         has_simpler = plain != name and any(one.name == plain and one.ops[-1] <= end for one in self.shown)
@@ -225,7 +225,7 @@ class _Found:
         if (proof := levels.proved_by(level)) != level:
             return any(forbids(proof, name) for name in self._counts) or self._is_unproven(proof)
         gaps = levels.implied(level) & self._unproven
-        if level.endswith("serializable"):  # a serial order proves the weaker levels without their own search
+        if level.endswith("serializable"):  # A serial order satisfies all weaker levels too, so they need no search.
             return any(gap.endswith(("serializable", "repeatable-read")) for gap in gaps)
         return bool(gaps)
 

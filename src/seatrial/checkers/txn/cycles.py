@@ -27,8 +27,10 @@ from seatrial.checkers.txn.graph import (
     has_adjacent,
 )
 
-TRIED_MAX: Final = 24  # edges per component from which a short cycle is searched
-SHORTENED_MAX: Final = 8  # components of each kind that get this effort; any cycle will do to count the others
+TRIED_MAX: Final = 24  # In each component, a short cycle is searched from at most this many edges.
+# A short cycle is searched for only in this many components of each kind. For the others, any cycle is enough to count
+# them.
+SHORTENED_MAX: Final = 8
 _ORDERS: Final[Sequence[frozenset[int]]] = (frozenset(), frozenset({PROCESS}), frozenset({PROCESS, REALTIME}))
 
 
@@ -43,7 +45,8 @@ def cycles(graph: Dependencies, tangled: Sequence[int]) -> Iterator[tuple[str, l
             (anti, {WW, WR} | anti, True),
             (anti, {WW, WR} | anti, False),
         ):
-            # Start from the edge kinds that this pass adds: the order's, if there is one.
+            # Search only for cycles through the kinds of edges that this pass adds. These are the session or real-time
+            # edges, if it has any.
             through = order | (anti & kinds - {RW}) if order else needed
             for cycle in _some(graph, tangled, kinds | order, through, apart=apart):
                 if frozenset(cycle) not in told:

@@ -70,7 +70,10 @@ class Dependencies:
                 self.add(source, after[place + 1], kind)
 
     def chain(self, targets: Sequence[int]) -> range:
-        """Add one auxiliary node per target. An edge to the i-th node precedes all targets from the i-th on."""
+        """Add a chain of auxiliary nodes, one per target.
+
+        An edge to the i-th node reaches all targets from the i-th on.
+        """
         nodes = range(len(self._out), len(self._out) + len(targets))
         self._out += ([target << _BITS | _PASS] for target in targets)
         for here, further in pairwise(nodes):

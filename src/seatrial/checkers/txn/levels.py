@@ -35,8 +35,9 @@ _IMPLIES: Final[Mapping[str, tuple[str, ...]]] = {
 }
 LEVELS: Final = tuple(_IMPLIES)
 
-# Elle's other levels. Each maps to the levels that it implies, and to a stronger level that implies it. A violation of
-# the first is a violation of the level, and the second proves it. A history in between has "no anomaly found".
+# Elle's other levels, which are not checked exactly. Each maps to the weaker levels that it implies, and to a stronger
+# level that implies it. A history that violates a weaker level violates this one, and a history that satisfies the
+# stronger level satisfies it. For any other history, the result is "no anomaly found".
 _BRACKETED: Final[Mapping[str, tuple[tuple[str, ...], str]]] = {
     "monotonic-view": (("read-committed",), "snapshot-isolation"),
     "monotonic-snapshot-read": (("read-committed",), "snapshot-isolation"),
@@ -219,7 +220,7 @@ def describe(stats: Mapping[str, Any]) -> list[str]:
 
 
 def without_real_time(stats: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the stats of a verdict without the claim that a level with real time holds."""
+    """Return the stats of a verdict, without any claim that a real-time level holds."""
     holding = {weaker for level in stats["holds"] for weaker in implied(level) if not uses_real_time(weaker)}
     strongest = [
         level for level in LEVELS if sum(level in implied(other) for other in holding) == 1 and level in holding

@@ -45,7 +45,7 @@ class _List(KeyWrites):
 
 
 def _own_reads(here: _List, number: int) -> Iterator[list[Json]]:
-    """Yield the reads of the transaction that is being entered."""
+    """Yield the reads of the transaction that is being recorded."""
     for reader, read in reversed(here.reads):
         if reader != number:
             return
@@ -61,7 +61,10 @@ class ListAppend(TransactionObjects[_List]):
         super().__init__(history, find, _List)
 
     def _enter(self, number: int, one: Transaction) -> None:
-        """Take the short way for most transactions, which committed and use each key once with plain values."""
+        """Record a transaction.
+
+        This is the fast path for one that committed and uses each key once, with plain values.
+        """
         if one.end is None:
             return self._enter_any(number, one)
         objects, keys = self._objects, []
@@ -83,7 +86,7 @@ class ListAppend(TransactionObjects[_List]):
         return None
 
     def _enter_any(self, number: int, one: Transaction) -> None:
-        known: dict[Identity, list[Json]] = {}  # as last read
+        known: dict[Identity, list[Json]] = {}  # each list as this transaction last read it
         since: dict[Identity, list[Json]] = {}  # the values appended after that read
         latest: dict[Identity, Identity] = {}  # the last value appended
         is_ok, objects = one.end is not None, self._objects
@@ -145,7 +148,8 @@ class ListAppend(TransactionObjects[_List]):
         if len(here.places) < len(names):
             here.is_ordered = False
             self._check_duplicates(here, here.reader, longest)
-        prefixes: set[int] = set()  # equal reads from a file are one object
+        # The reads already checked, by object identity. Equal reads from a file share one object.
+        prefixes: set[int] = set()
         for number, read in here.reads:
             if id(read) in prefixes:
                 continue

@@ -21,7 +21,8 @@ from seatrial.checkers.formats.decoding import StoredText
 from seatrial.checkers.txn.graph import RW, WR, WW, Dependencies
 from seatrial.checkers.txn.writes import NOBODY
 
-TRIAL_TRANSACTIONS: Final = 4_000  # a prefix of this length is checked first, so that most bad histories cost little
+# This many transactions are checked first, so that most invalid histories are rejected early.
+TRIAL_TRANSACTIONS: Final = 4_000
 _EMPTY: Final = (b"null", b"[]")
 
 
@@ -51,7 +52,7 @@ class _NoProof(Exception):
 
 @dataclass(slots=True)
 class _List:
-    """One key. A step is a read, as its length, or an append, as a tuple of its value."""
+    """The state of one key. A read is stored as the length that it saw, and an append as a 1-tuple of its value."""
 
     text: bytes = b"["  # the longest read, with a comma in place of its closing bracket
     writers: dict[int, int] = field(default_factory=dict)
@@ -59,7 +60,8 @@ class _List:
     lengths: list[int] = field(default_factory=list)
     user: int = NOBODY  # the transaction of the latest step
     step: int | tuple[int] = 0
-    successive: list[tuple[int | tuple[int], int | tuple[int]]] = field(default_factory=list)  # in one transaction
+    # The pairs of consecutive steps that one transaction made on this key.
+    successive: list[tuple[int | tuple[int], int | tuple[int]]] = field(default_factory=list)
 
 
 def prove(path: Path) -> Proof | None:

@@ -64,7 +64,7 @@ class RwRegister(TransactionObjects[_Register]):
 
     def _enter(self, number: int, one: Transaction) -> None:
         known: dict[Identity, Json] = {}
-        latest: dict[Identity, Identity] = {}  # the last value that it wrote
+        latest: dict[Identity, Identity] = {}  # key -> the last value that this transaction wrote
         for part in one.operations:
             here, name, value = self._object(part[1]), identity(part[1]), value_of(part)
             seen = identity(value)
@@ -171,7 +171,11 @@ class RwRegister(TransactionObjects[_Register]):
             graph.add_all(here.readers.get(old, ()), writers, BY_SESSION)
 
     def find_fractured_reads(self, suspects: Collection[int], find: Find) -> None:
-        """Report reads of an initial value beside a write of the same transaction. The search finds the other cases."""
+        """Report fractured reads of initial values.
+
+        In these, a transaction sees one write of another transaction, but the initial value of a key that it also
+        wrote. The exact search finds the other fractured reads.
+        """
         for number in suspects:
             reads = (self.footprint(number) or Footprint([], {})).reads
             for (seen_at, seen), (missed_at, missed) in permutations(enumerate(reads), 2):

@@ -128,7 +128,8 @@ class Polygraph:
                     choices.append((option(key, one, other), option(key, other, one)))
                 else:
                     known += option(key, one, other) if rank < other_rank else option(key, other, one)
-        if self.rules.isolation is not Isolation.SNAPSHOT:  # any topological order settles a choice without readers
+        # Drop the choices between two writes that were never read, because any topological order resolves them.
+        if self.rules.isolation is not Isolation.SNAPSHOT:
             choices = [(one, other) for one, other in choices if len(one) + len(other) > 2]
         return known, choices
 
@@ -166,7 +167,7 @@ class Polygraph:
 
         reach = [0] * (max(commit.values(), default=-1) + 1)
         own = {number: 1 << start[number] | 1 << commit[number] for number in self.members}
-        for before, after, _, _ in self._order_links():  # which is transitive already
+        for before, after, _, _ in self._order_links():  # These links are already transitively closed.
             reach[commit[before]] |= own[after]
         for number in self.members:
             reach[commit[number]] |= 1 << commit[number]
@@ -177,7 +178,7 @@ class Polygraph:
         if cycle := self._shortest_cycle(links):
             yield Case(assumed, cycle)
             return
-        # A choice with an option that fails at once keeps the argument short.
+        # Prefer a choice with an option that closes a cycle at once, which keeps the explanation short.
         direct = (one for one in choices if any(self._shortest_cycle([*links, *option]) for option in one))
         choice = next(direct, choices[0])
         rest = [other for other in choices if other is not choice]

@@ -13,10 +13,10 @@ from seatrial.checkers.txn.ops import Identity, Transaction, shown_identity
 from seatrial.checkers.txn.search import Case, Isolation, Link, Polygraph, Rules, SearchTooLong
 from seatrial.checkers.txn.writes import NOBODY, UNORDERED, Footprint
 
-WHOLE_MAX: Final = 150  # transactions that are searched as one set
-WINDOW: Final = 48  # consecutive transactions of a larger set that are searched together
+WHOLE_MAX: Final = 150  # Up to this many transactions are searched as one set.
+WINDOW: Final = 48  # A larger set is searched in windows of this many consecutive transactions.
 OVERLAP: Final = 16
-SEARCHED_MAX: Final = 10_000  # transactions of a history that are searched at all
+SEARCHED_MAX: Final = 10_000  # Only this many transactions of a history are searched.
 
 # The levels that depend on the version order, weakest first, each with the anomaly that a refutation shows.
 _LEVELS: Final[Mapping[str, tuple[Rules, str]]] = {
@@ -88,7 +88,9 @@ class VersionOrders:
         if count > SEARCHED_MAX:
             self.unproven.update(open_levels)
         components = [[*known]] if len(known) <= WHOLE_MAX else _components(known)
-        if len(components) > 1:  # a session, or time under snapshot isolation, can close a cycle across components
+        # Session order, and real time under snapshot isolation, can form a cycle across components, so these levels
+        # stay unproven.
+        if len(components) > 1:
             self.unproven.update(one for one in open_levels if one.startswith("strong-"))
         for component in components:
             if len(component) <= WHOLE_MAX:
@@ -139,7 +141,7 @@ def _components(footprints: Mapping[int, Footprint]) -> list[list[int]]:
             continue
         seen.add(root)
         component = [root]
-        for number in component:  # which grows meanwhile
+        for number in component:  # The list grows during the loop.
             new = {other for key in keys[number] for other in users.pop(key, ())} - seen
             seen |= new
             component += new
