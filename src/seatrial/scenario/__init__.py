@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from seatrial.harness.simulated.preload import warm
     from seatrial.scenario.simulation import Simulation, simulated
 
-# Their names in older releases.
+# The names that older releases used.
 NotHere = NotSupported
 NeverSo = WaitTimeout
 NotDone = OperationError

@@ -1,7 +1,7 @@
 """Observes a Kafka application until it has finished, and returns the verdict of `checkers.kafka.application`.
 
-Invariant: each observation reads the committed offsets before the outputs, so an output that is missing behind a
-committed offset is not merely late.
+Invariant: each observation reads the committed offsets before the outputs. So if a committed input has no output, the
+output was really missing when the input was committed.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from seatrial.scenario.topic_reader import Topic, committed_offsets, group_names
 from seatrial.scenario.waiting import WaitTimeout
 
 PAUSE_S = 0.25
-EXTRA_OUTPUTS_MAX = 100  # per input, after which further outputs no longer extend the wait
+EXTRA_OUTPUTS_MAX = 100  # Outputs beyond this many per input no longer count as progress, so the wait ends.
 
 
 class Applications:
@@ -79,9 +79,10 @@ class Applications:
         return replace(verdict, stats={**verdict.stats, "stood_still_ms": stalls})
 
     def _faults_since(self, first_input_ms: int) -> list[tuple[int, str]]:
-        """Return the start and the description of each fault, without the time in which there was no input yet.
+        """Return the start time and description of each fault that was active after the first input.
 
-        On a shared cluster, this omits the faults of earlier tests. Times are on the journal's clock.
+        A fault that began earlier is given the time of that input. On a shared cluster, this omits the faults of
+        earlier tests. Times are on the journal's clock.
         """
         since_ms = self._records.recorder.since_begin_ns(0) // 1_000_000
         timed = [(event.time_ns // 1_000_000 - since_ms, event) for event in self._records.faults]
@@ -105,7 +106,7 @@ def _is_settled(shape: Shape, seen: Observation, verdict: Verdict) -> bool:
 
 
 def _checks_of_the_end(shape: Shape) -> list[str]:
-    """Return the requested checks that a further output could still make fail."""
+    """Return the requested checks that one more output could still cause to fail."""
     requested = {"duplicated": shape.exactly_once, "wrong-value": shape.final is not None}
     return [name for name, is_on in (requested | {"unexpected": shape.expect is not None}).items() if is_on]
 
@@ -153,7 +154,7 @@ class _Observer:
         self._sources = [Topic(servers, name) for name in shape.inputs]
         self._sinks = [Topic(servers, name) for name in shape.outputs]
         self._inputs: list[Passed] = []
-        self._compacted: dict[str, bool] = {}  # of the topics that have gaps
+        self._compacted: dict[str, bool] = {}  # For each topic with gaps in its offsets, whether it is compacted.
         self._output_count = 0
 
     async def read_inputs(self) -> None:
@@ -177,7 +178,7 @@ class _Observer:
         return [topic.name for topic in topics if await topic.read_on() or topic.has_open_transaction]
 
     async def _without_later_inputs(self, outputs: list[Passed]) -> list[Passed]:
-        """Omit the outputs of records that reached the input after the check began. They are not invented."""
+        """Omit the outputs of inputs that arrived after the check began, so that they are not reported as invented."""
         known = {record.id for record in self._inputs}
         if all(output.id in known for output in outputs):
             return outputs
@@ -188,7 +189,7 @@ class _Observer:
         return [output for output in outputs if output.id not in later]
 
     def progress(self, seen: Observation) -> object:
-        """Return a value that changes while the application is working, but not forever."""
+        """Return a value that changes while the application makes progress. Endless duplicates stop counting."""
         committed = seen.committed or {}
         offsets = {record.place: committed.get(record.place) for record in self._inputs}
         return offsets, min(self._output_count, EXTRA_OUTPUTS_MAX * len(self._inputs))
@@ -275,7 +276,10 @@ class _Observer:
         return times_ms(self._sources), times_ms(self._sinks)
 
     def _without_superseded(self, seen: Observation) -> Observation:
-        """Excuse the inputs whose output compaction may have removed: those before the last of their key."""
+        """Stop requiring the outputs that compaction may have removed.
+
+        These are the outputs of inputs for which a later input with the same key has an output.
+        """
         if seen.outputs is None or not any(self._compacted.get(name) for name in self._shape.outputs):
             return seen
         made = {record.id for record in seen.outputs}
@@ -288,11 +292,12 @@ class _Observer:
             seen,
             inputs=[replace(record, routes=()) if record.id in gone else record for record in seen.inputs],
             approximate={"lost": why},
-            not_checked={"early": why, "reordered": why},  # the copy that remains may be a replay
+            # The output that survived compaction may be a replay, so its position proves nothing.
+            not_checked={"early": why, "reordered": why},
         )
 
     def _with_limits(self, seen: Observation) -> Observation:
-        """Add what this evidence cannot show."""
+        """Return the observation with notes on the checks that are impossible or only approximate."""
         shape = self._shape
         skipped, approximate, incomplete = dict(seen.not_checked), dict(seen.approximate), ""
         if shape.group is None:

@@ -55,7 +55,7 @@ class Shape:
                 raise ValueError(f"expect: {unknown_name_message('output topic', topic, self.outputs)}")
 
     def router(self) -> Callable[[Any, str], Collection[str] | None]:
-        """Return a function from an input record and its id to `Passed.routes`."""
+        """Return a function that maps an input record and its id to the topics in which it must have an output."""
         expect = self.expect
         if expect is None:
             return lambda record, id: None

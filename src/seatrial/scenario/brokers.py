@@ -32,7 +32,7 @@ from seatrial.scenario.retries import NoAnswer
 
 CLIENT_ID: Final = "seatrial-scenario"
 CONTROL_S: Final = 1.5  # timeout for metadata and for connecting
-NEVER_MS: Final = 3_600_000  # the library's timeouts; this module's apply first
+NEVER_MS: Final = 3_600_000  # An effectively infinite timeout for aiokafka. This module applies its own timeouts.
 
 
 class ClusterView(Protocol):
@@ -82,7 +82,8 @@ class Brokers:
         servers = Servers(map(self.address, nodes), self.login(nodes[0]) if nodes else ANYBODY)
         client = AIOKafkaClient(
             **shared_settings(servers, CLIENT_ID)
-            | {"retry_backoff_ms": BACKOFF_MS, "metadata_max_age_ms": NEVER_MS}  # refreshed after each failure
+            # No periodic refresh is needed, because the metadata is refreshed after each failure.
+            | {"retry_backoff_ms": BACKOFF_MS, "metadata_max_age_ms": NEVER_MS}
         )
         client.add_topic(self._topic)
         try:

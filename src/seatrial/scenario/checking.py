@@ -1,4 +1,4 @@
-"""Selects and runs the checkers for what a scenario recorded.
+"""Selects and runs the checkers for the history that a scenario recorded.
 
 A checker that is named always runs, and UNKNOWN is not a pass. If none is named, every checker that has something to
 check runs. The linearizability checker ignores stale reads, and the sessions checker treats them as reads.
@@ -24,7 +24,7 @@ from seatrial.inputs.suggestions import unknown_name_message
 from seatrial.scenario.errors import CheckFailed
 from seatrial.scenario.key_value import STALE_READ
 
-CONFIGURATIONS_MAX = 300_000  # per search: about 100 MB
+CONFIGURATIONS_MAX = 300_000  # The size limit of one linearizability search, which is about 100 MB.
 
 CHECKERS: Mapping[str, Callable[[], Checker]] = {
     **{name: registry.MODELS[registry.canonical(name)].checker for name in (*registry.MODELS, *registry.ALIASES)},
@@ -46,7 +46,7 @@ def by_name(name: Any, *, atomic: bool) -> Checker:
     if name not in CHECKERS:
         raise ValueError(unknown_name_message("checker", name, CHECKERS))
     checker = RaftInvariants(atomic=atomic) if name == "raft-invariants" else CHECKERS[name]()
-    if isinstance(checker, Linearizability):  # a simulated process has not imported NumPy
+    if isinstance(checker, Linearizability):  # Disable NumPy, because a simulated process cannot import it.
         return replace(checker, configurations_max=CONFIGURATIONS_MAX, numpy_from=None)
     return checker
 

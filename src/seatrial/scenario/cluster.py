@@ -373,7 +373,7 @@ class ScenarioCluster(RecordedCluster):
                 raise exited
             return not self.driver.tells_leader or _is_led(statuses) or None
 
-        decide({})  # report crashes before nodes are restarted
+        decide({})  # Report any crash first, because the nodes are about to be restarted.
         await self.heal_everything(timeout)
         await self.wait_until("leader of every group", timeout, decide)
         bad = [verdict for verdict in self._judged() if verdict.validity is Validity.INVALID]
@@ -381,7 +381,7 @@ class ScenarioCluster(RecordedCluster):
         demand_valid(bad)
 
     async def _compare_replicas(self, timeout: float) -> None:
-        """Compare the nodes' digests, retrying until two are at the same index. etcd adds entries of its own."""
+        """Compare the nodes' digests. Retry until two are at the same index, because etcd appends entries by itself."""
         loop = asyncio.get_running_loop()
         deadline = loop.time() + timeout
         await self.statuses(digest=True, timeout=DIGEST_TIMEOUT_S)
@@ -456,7 +456,8 @@ class ScenarioCluster(RecordedCluster):
     async def hear(self) -> None:
         """Record the recent messages between nodes."""
         since = self.records.recorder.since_begin_ns
-        with contextlib.suppress(ClusterError):  # they are only used for a diagram
+        # An error is harmless, because the messages are only used for a diagram.
+        with contextlib.suppress(ClusterError):
             self.records.messages += [
                 MessageSeen(
                     time_ns=since(one.sent_us),

@@ -33,7 +33,10 @@ class Sample:
 
 
 class CommitWatch:
-    """A record of the latest samples in which a group's committed offsets changed. Sample N has the position 2N."""
+    """Keeps the latest samples in which a group's committed offsets changed.
+
+    Commits and outputs are ordered by position. Sample N has the position 2N, and outputs get the odd positions.
+    """
 
     def __init__(self) -> None:
         self._samples: deque[Sample] = deque(maxlen=SAMPLES_KEPT)
@@ -65,7 +68,7 @@ class CommitWatch:
         ]
 
     def position_of(self, place: Place, offset: int) -> int:
-        """Return the position that follows the last sample in which the partition did not have this record."""
+        """Return the position of an output: just after the last sample that was taken before the record existed."""
         return 2 * bisect_right(self._samples, offset, key=lambda sample: sample.ends.get(place, 0)) - 1
 
     async def _watch(self, servers: str) -> None:

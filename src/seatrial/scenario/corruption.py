@@ -31,7 +31,7 @@ def newest(paths: Collection[str], rng: Rng) -> str:
 
 
 def end_of(content: bytes) -> int:
-    """Return the position of the next write, or a position at most a header's width after it."""
+    """Return the end of the written data. It may be too high by up to `GAP_BYTES`."""
     return len(content.rstrip(b"\0")) + GAP_BYTES
 
 

@@ -13,7 +13,8 @@ Environment = Literal["sim", "local"]
 DAMAGES = ("torn-tail", "truncate", "bit-flip")
 
 
-OWN_OPTIONS = {"auto_create_topics": "true"}  # defaults of the built-in server in tests, as in Kafka
+# The built-in server's default options in tests. They match Kafka's defaults.
+OWN_OPTIONS = {"auto_create_topics": "true"}
 
 
 class EnvironmentOps(Protocol):

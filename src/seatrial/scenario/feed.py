@@ -58,7 +58,8 @@ def numbered(
     def record(number: int) -> Record:
         return Record(fill(key, number), fill(value, number), [(name, fill(p, number)) for name, p in headers.items()])
 
-    return chain([record(first)], map(record, range(first + 1, first + count)))  # a faulty function fails at once
+    # Build the first record now, so that an error in a user's function is raised at once.
+    return chain([record(first)], map(record, range(first + 1, first + count)))
 
 
 class Records(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
@@ -120,7 +121,8 @@ class Sending:
         try:
             async with asyncio.timeout(STARTS_TIMEOUT_S):
                 await producer.start()
-                await producer.partitions_for(topic)  # creates a new topic before the first fault
+                # This creates the topic if it is new, before any fault can interfere.
+                await producer.partitions_for(topic)
         except (KafkaError, TimeoutError) as error:
             await producer.stop()
             raise ClusterError(f"topic {topic} does not accept records: {error!r}") from error

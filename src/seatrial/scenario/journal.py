@@ -32,7 +32,8 @@ class Journal:
         self.commits: list[Commit] = []
         self._path, self._group, self._topics = path, group, topics
         self._appends: dict[Place, list[Append]] = defaultdict(list)
-        self._pending: dict[tuple[int, int], list[Any]] = defaultdict(list)  # offsets by producer id and epoch
+        # (producer id, epoch) -> the offsets of its open transaction
+        self._pending: dict[tuple[int, int], list[Any]] = defaultdict(list)
         self._topic_ids: dict[str, str] = {}
         self._read_to = 0
 
@@ -50,7 +51,8 @@ class Journal:
                     continue
                 self._add(entry, self._read_to)
         for appends in self._appends.values():
-            appends.sort(key=lambda append: (append.base_offset, -append.position))  # a retried batch: the first last
+            # Among the retries of one batch, sort the earliest acknowledgement last, where `append_of` finds it.
+            appends.sort(key=lambda append: (append.base_offset, -append.position))
 
     def _add(self, entry: list[Any], position: int) -> None:
         offsets = []

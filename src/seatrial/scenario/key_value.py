@@ -34,7 +34,8 @@ from seatrial.scenario.waiting import TIMEOUT_S
 T = TypeVar("T")
 ATTEMPT_S = 1.2  # timeout of one attempt when retrying
 STALE_READ = "stale-read"  # the operation name of stale reads, which the linearizability checker ignores
-Attempt = Callable[[Any, str, float], Awaitable[T]]  # HTTP client, base URL, seconds
+# One attempt. Its arguments are the HTTP client, the base URL and the timeout in seconds.
+Attempt = Callable[[Any, str, float], Awaitable[T]]
 
 
 class ClusterView(Protocol):
@@ -234,7 +235,8 @@ class KeyValue:
             # Once sent, the write is only resent unchanged, because a new read could see its own effect.
             if await protocol.write(http, base, key, json.dumps(new), seen[0], session, seconds):
                 return True
-            # The store returns this result for every write with this session and sequence, including the first.
+            # The store deduplicates by session and sequence number, so this mismatch means that no earlier attempt was
+            # applied either.
             seen.clear()
             session = self._next_session(client, protocol)
             raise NoAnswer("the key changed between the read and the write", definite=True)
@@ -339,7 +341,7 @@ class KeyValue:
         return client
 
     def _give_back(self, client: _Client, ended: OpType) -> None:
-        if ended is OpType.INFO:  # never reuse its number or its session
+        if ended is OpType.INFO:  # After an unknown outcome, the client's number and session must not be reused.
             client.number = self._cluster.records.recorder.new_client()
             client.session, client.sequence = f"scenario-{self._rng.bytes(8).hex()}", 0
         self._idle.append(client)

@@ -22,7 +22,8 @@ Consistency: TypeAlias = Literal["linearizable", "lease", "stale"]
 # (client ID, sequence). The server applies a write with the same pair only once.
 Session: TypeAlias = tuple[str, int] | None
 
-BEYOND_SERVER_S: Final = 0.3  # added to the server's timeout so that its error arrives
+# The client waits this much longer than the server's timeout, so that the server's error can arrive.
+BEYOND_SERVER_S: Final = 0.3
 ABSENT: Final = "*"  # in place of a version: the key must not exist
 
 

@@ -412,7 +412,10 @@ class Log:
     async def _read_once(
         self, client: AIOKafkaClient, partition: int, start: int, via: int | None, *, from_leader: bool
     ) -> tuple[list[tuple[int, Value]], int]:
-        """Read a partition once. With `from_leader`, read up to the leader's high watermark on whichever node."""
+        """Read a partition in one attempt.
+
+        With `from_leader`, read up to the leader's high watermark even on a follower.
+        """
         place = TopicPartition(self.topic, partition)
         end: int | None = None
         server = via

@@ -317,7 +317,7 @@ class Members:
         path: str = "/api/v1/members",
         not_from: int | None = None,
     ) -> None:
-        """Poll until the condition holds and nothing is moving. Raises Unavailable with what is pending."""
+        """Poll until the condition holds and no replica is being moved. Raises Unavailable with the pending step."""
         loop = asyncio.get_running_loop()
         deadline = loop.time() + timeout
         while True:

@@ -63,7 +63,8 @@ class RecordedCluster(Cluster):
         """Reseed all random choices from now on."""
         self.seed = seed
         self.rng = Rng(seed).child("scenario")
-        self._damages = self._filters = self._injections = 0  # counters that give each its own random stream
+        # These counters give each damage, filter and injection its own random stream.
+        self._damages = self._filters = self._injections = 0
 
     # -- identity and addresses
 

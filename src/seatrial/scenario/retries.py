@@ -1,7 +1,7 @@
 """Retries an operation until it succeeds or times out, tracking whether it may have taken effect.
 
-Invariant: a rejection after an unanswered attempt is not a definite failure, because it only describes the last
-attempt.
+Invariant: if an attempt got no response, a later rejection is not a definite failure, because the earlier attempt may
+still take effect.
 """
 
 from __future__ import annotations

@@ -59,7 +59,7 @@ class Operation:
 class RecordedOperation(Operation):
     """An operation of the cluster's own clients, from its creation to the end of its `with` block.
 
-    A OperationError exception says whether it definitely failed. Any other exception leaves the outcome unknown.
+    An OperationError says whether the operation definitely failed. Any other exception leaves the outcome unknown.
     """
 
     def __init__(self, recorder: Recorder, number: int, request: Request) -> None:

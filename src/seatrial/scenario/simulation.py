@@ -47,7 +47,7 @@ class Simulation:
         inner = SimulatedCluster(self.hosts, driver, Rng(seed).child("simulated"))
         self.cluster = ScenarioCluster(inner, SimulatedOps(self.hosts, inner), seed=seed)
         self._boot = boot
-        self._overdue: asyncio.Task[Any] | None = None  # the task that timed out, left as it was
+        self._overdue: asyncio.Task[Any] | None = None  # The task that timed out, which stays suspended for inspection.
 
     def run(self, body: Body[T], *, virtual_s: float = VIRTUAL_S) -> T:
         """Run `body` with the cluster and return its result. The first call also boots the nodes, if `boot` is set.

@@ -23,7 +23,7 @@ from seatrial.scenario.waiting import retry
 T = TypeVar("T")
 READ_TIMEOUT_S = 30.0
 POLL_MS = 250
-LATEST, EARLIEST = -1, -2  # of ListOffsets
+LATEST, EARLIEST = -1, -2  # The special timestamps of a ListOffsets request.
 TRANSIENT = (KafkaError, TimeoutError, Incomplete)
 
 
@@ -124,7 +124,7 @@ class Topic:
 
     @property
     def has_gaps(self) -> bool:
-        """Whether any offset that was passed holds no record."""
+        """Whether any offset up to the read position has no record, for example because of compaction."""
         return len(self.records) < sum(self._positions.values())
 
     async def read_on(self) -> int:
@@ -165,7 +165,7 @@ class Topic:
             for place, records in (await consumer.getmany(timeout_ms=POLL_MS)).items():
                 self.records += records
                 self._positions[place] = records[-1].offset + 1
-            for place in places:  # past aborted records and transaction markers
+            for place in places:  # Advance past aborted records and transaction markers.
                 self._positions[place] = await consumer.position(place)
 
     async def is_compacted(self) -> bool:

@@ -1,4 +1,4 @@
-"""Runs one scenario in the zygote process, so that the runs forked from it start warm.
+"""Runs one warm-up scenario in the process from which simulated tests are forked, so that they run faster.
 
 First executions are slow: the interpreter specializes code (PEP 659), and libraries fill their caches of patterns,
 routes and classes. Otherwise each forked run would repeat that work.
@@ -15,8 +15,8 @@ from seatrial.scenario.cluster import ScenarioCluster
 from seatrial.scenario.simulation import Simulation
 
 SEED: Final = 1
-VIRTUAL_S: Final = 30.0  # it takes less than 2 s
-OPERATIONS: Final = 20  # before and after the faults; enough to specialize hot code
+VIRTUAL_S: Final = 30.0  # A generous limit. The warm-up takes less than 2 virtual seconds.
+OPERATIONS: Final = 20  # The operations before and after the faults, which are enough to specialize the hot code.
 _kept: Final[list[Simulation]] = []
 
 

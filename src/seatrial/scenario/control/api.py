@@ -91,7 +91,7 @@ class ControlApi:
     """The API's routes, with one method per route."""
 
     def __init__(self, cluster: ScenarioCluster, token: str = "", user_faults: Sequence[str] = ()) -> None:
-        """`user_faults` lists the only user-defined faults (`file.py:Name`) that a request may name."""
+        """Create the API. `user_faults` lists the only user-defined faults (`file.py:Name`) that a request may name."""
         self._user_faults = user_faults
         self._cluster = cluster
         self._token = token
@@ -152,7 +152,10 @@ class ControlApi:
         self.sending.cancel()
 
     async def _nodes(self) -> list[tuple[dict[str, Any], Sequence[NodeStatus]]]:
-        """Return each node's description and statuses. This is polled, so the recorded statuses are discarded."""
+        """Return each node's description and statuses.
+
+        Discard the recorded statuses, which would grow with each poll.
+        """
         statuses = await self._cluster.statuses()
         self._cluster.records.statuses.clear()
         return [
