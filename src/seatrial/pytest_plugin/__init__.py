@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 if TYPE_CHECKING:
-    from seatrial.pytest_plugin.runner import ClusterTestRunner  # noqa: F401  of the key's type
+    from seatrial.pytest_plugin.runner import ClusterTestRunner  # noqa: F401 (used in the type of a stash key)
     from seatrial.scenario import ScenarioCluster
 
 # The module search path at pytest's startup, before any conftest or test changed it.
@@ -159,7 +159,7 @@ def pytest_runtest_protocol(item: pytest.Item, nextitem: pytest.Item | None) -> 
 
 @pytest.hookimpl(optionalhook=True, tryfirst=True)
 def pytest_timeout_set_timer(item: pytest.Item, settings: Any) -> bool | None:
-    """Store pytest-timeout's settings for the conductor, which applies them to each run of the test.
+    """Store pytest-timeout's settings for `ClusterTestRunner`, which applies them to each run of the test.
 
     The timer is suppressed in simulator processes, and also here for simulated tests, because it would kill this
     process.

@@ -91,7 +91,7 @@ def _write(run: RunDirectory, stage: Executor, verdict: dict[str, Json]) -> None
     _write_records(run.faults, records.faults)
     _write_records(run.status, records.statuses)
     _write_records(run.messages, records.messages)
-    if stage.directory != run.root:  # otherwise the nodes have written their logs there already
+    if stage.directory != run.root:  # If the directories are the same, the nodes' logs are already there.
         for node in cluster.nodes:
             logs = run.node(node)
             logs.mkdir(parents=True, exist_ok=True)

@@ -1,4 +1,4 @@
-"""Stages, which run a test's cluster and coroutines either in the simulator or with real processes.
+"""Executors, which run a test's cluster and coroutines either in the simulator or with real processes.
 
     stage = open_stage(wanted, seed=7, directory=run_directory)
     stage.run(lambda: test(cluster=stage.cluster), timeout_s=60)
@@ -96,7 +96,7 @@ class SimulatedExecutor:
             return self._simulation.run(body, virtual_s=timeout_s)
         except DeadlineExceeded as error:
             if not begun or inspect.getcoroutinestate(begun[0]) != inspect.CORO_SUSPENDED:
-                raise  # the test's own timeout, or the nodes did not start
+                raise  # The error came from a wait inside the test, or from the start of the nodes.
             self._overdue = True
             raise TestDeadlineExceeded(_overdue(begun[0], timeout_s)) from error
 

@@ -23,7 +23,7 @@ BESIDE: Final = "a synchronous function cannot reach the simulated nodes; write 
 
 
 def of_test(stack: str) -> str:
-    """Return the frames of a `faulthandler` dump (most recent first) that are inside the plugin's call of the test."""
+    """Return the test's own frames from a `faulthandler` dump, without those of the plugin and pytest."""
     lines = stack.splitlines()
     ours = [number for number, line in enumerate(lines) if "/seatrial/pytest_plugin/executors.py" in line]
     return "\n".join(line for line in lines[: ours[0] if ours else None] if line.startswith("  "))
@@ -59,7 +59,7 @@ class Watch:
         return None
 
     def _used(self) -> float:
-        """Return the main thread's CPU time if it is asleep, and a negative value derived from that time otherwise."""
+        """Return the main thread's CPU time. If the thread is not asleep, encode the time as a negative number."""
         process = psutil.Process(self._pid)
         used_s = next(one.user_time + one.system_time for one in process.threads() if one.id == self._pid)
         return float(used_s) if process.status() == psutil.STATUS_SLEEPING else -2.0 - used_s

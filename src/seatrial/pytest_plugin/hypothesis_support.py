@@ -52,7 +52,7 @@ def _settle(function: Any, seed: int, given: object) -> None:
         settings,
         deadline=None if settings.deadline == default.deadline else settings.deadline,
         suppress_health_check={*settings.suppress_health_check, hypothesis.HealthCheck.function_scoped_fixture},
-        # This phase traces every line.
+        # Skip the explain phase, which traces every line and is very slow.
         phases=[phase for phase in settings.phases if phase is not hypothesis.Phase.explain],
     )
 
@@ -71,7 +71,8 @@ class _Examples:
         def example(*arguments: Any, **named: Any) -> None:
             __tracebackhide__ = True
             self._set_up()
-            self._failed = True  # until it passes, so that a failed example's cluster can be inspected
+            # Assume failure until the example passes, so that a failed example's cluster is kept for inspection.
+            self._failed = True
             self._call(*arguments, **{name: self._item.funcargs.get(name, value) for name, value in named.items()})
             self._tear_down()
             self._failed = False

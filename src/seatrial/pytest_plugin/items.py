@@ -149,7 +149,7 @@ def _on_stage(function: Callable[..., Any], running: Running, timeout_s: float) 
             return running.stage.run(lambda: function(*arguments, **named), timeout_s=timeout_s)
         except TestDeadlineExceeded as overdue:
             told = str(overdue)
-        pytest.fail(told, pytrace=False)  # the message has the test's stack, and the plugin's is irrelevant
+        pytest.fail(told, pytrace=False)  # Omit the plugin's traceback. The message already has the test's stack.
 
     # Other plugins must see a synchronous function, not the coroutine function that it wraps.
     del on_stage.__wrapped__
@@ -234,7 +234,7 @@ def _as_written(function: Callable[..., Any]) -> Callable[..., Any]:
 
 def _coroutine_fixture(function: Callable[..., Any], request: Any) -> Callable[..., Any]:
     def fixture(*arguments: Any, **named: Any) -> Any:
-        request.getfixturevalue("cluster")  # this creates the stage
+        request.getfixturevalue("cluster")  # This creates the executor.
         return _on_stage(function, request._pyfuncitem.stash[RUNNING], FIXTURE_TIMEOUT_S)(*arguments, **named)
 
     return fixture

@@ -46,7 +46,8 @@ def reruns_of(item: pytest.Item) -> Reruns:
     """Return the test's rerun settings, which allow no reruns if the plugin is absent or not enabled."""
     plugin: Any = item.config.pluginmanager.get_plugin("rerunfailures")
     count = None if plugin is None else plugin.get_reruns_count(item)
-    # The plugin creates these in the setup report and needs them in all others, but a teardown may come first.
+    # pytest-rerunfailures creates these attributes during setup and expects them in every later phase. Here a teardown
+    # can be reported first.
     for name in ("_terminal_errors", "_test_xfailed", "_rerun_condition_excinfos", "_rerun_condition_results"):
         vars(item).setdefault(name, {})
     if not count or not plugin.get_reruns_condition(item):

@@ -105,7 +105,10 @@ class ClusterTestRunner:
         return runs
 
     def _torn_down(self, item: pytest.Item, nextitem: pytest.Item | None) -> list[pytest.TestReport]:
-        """Tear down what is left from ordinary tests before a simulated one, or from a test that stopped early."""
+        """Tear down leftover fixtures, and return a report if that fails.
+
+        Fixtures are left over from ordinary tests before a simulated one, or from a test that stopped early.
+        """
         call = pytest.CallInfo.from_call(lambda: item.session._setupstate.teardown_exact(nextitem), when="teardown")
         return [] if call.excinfo is None else [item.ihook.pytest_runtest_makereport(item=item, call=call)]
 

@@ -24,9 +24,9 @@ from typing import Any
 import pytest
 
 ENVIRONMENTS = ("sim", "local", "netns")
-USUAL = ENVIRONMENTS[:2]  # for a test without the `environments` mark
+USUAL = ENVIRONMENTS[:2]  # The environments of a test without the `environments` mark.
 TEST_TIMEOUT_S = 60.0
-REAL_TIMEOUT_S = 120.0  # for a simulated test, whose own timeout is in virtual time
+REAL_TIMEOUT_S = 120.0  # The real-time limit of a simulated test, whose own timeout is in virtual time.
 SEED_MAX = (1 << 32) - 1
 MARK_SETTINGS = ("nodes", "system", "options", "boot", "timeout", "version", "needs", "scope")
 SCOPES = ("function", "class", "module", "package", "session")
@@ -34,7 +34,10 @@ SCOPES = ("function", "class", "module", "package", "session")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Settings:
-    """The command-line settings. If `environment` is None, each test uses the first that supports it, from `sim`."""
+    """The command-line settings.
+
+    If `environment` is None, each test uses the first one that it supports, `sim` first.
+    """
 
     environment: str | None
     system: str | None
@@ -54,7 +57,7 @@ class ClusterRequest:
 
     environment: str
     system: str
-    system_chosen: bool  # chosen on the command line rather than by the test
+    system_chosen: bool  # Whether the system was chosen on the command line rather than by the test.
     nodes: int
     version: str | None
     options: Mapping[str, str] = field(default_factory=dict)

@@ -1,4 +1,4 @@
-"""The main pytest process's side of simulated tests, with one pinned process per test file and one fork per run.
+"""Runs simulated tests from the main pytest process, using one worker process per test file and one fork per run.
 
 The per-file processes are forked from a common warmed process. A run that hangs or whose process dies becomes an
 ordinary failed report. The other side is in `sim_worker`.
@@ -68,10 +68,11 @@ RESET: Final[dict[str, Any]] = {
     "pyargs": False,
     "randomly_reorganize": False,
 }
-# That process has imported more than a fresh pytest has, which must not fail tests with strict warning filters.
+# A worker has imported more modules than a fresh pytest. The resulting warnings must not fail tests that have strict
+# warning filters.
 NOT_WARNED_OF: Final = ("ignore::pytest.PytestAssertRewriteWarning", "ignore::pytest.PytestConfigWarning")
-KEPT_MAX: Final = 3  # per-file processes at a time; each takes about 100 MB, and tests run file by file
-ENDED_ITSELF: Final = "the process exited"  # as opposed to being killed
+KEPT_MAX: Final = 3  # The most worker processes at a time. Each takes about 100 MB, and tests run file by file.
+ENDED_ITSELF: Final = "the process exited"  # The reason for a process that exited by itself and was not killed.
 IN_VAIN: Final = "the test is blocked on a real thread, lock or socket, so virtual time cannot advance"
 DEADLINE_SLACK_S: Final = 10.0  # lets the process time out by itself first and dump its stack
 

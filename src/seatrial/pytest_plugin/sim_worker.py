@@ -1,11 +1,11 @@
-"""The worker side of simulated tests: a pinned process that has collected one file and forks for each run.
+"""The worker process of simulated tests, which collects one test file and then forks once for each run.
 
-It is forked from a process that has imported and warmed up what all files need. The main process's side is in
-`sim_client`.
+Each worker is forked from a process that has imported and warmed up the code that all files need. The main pytest
+process controls it through `sim_client`.
 
-Invariant: these processes only warm up and collect. All test and fixture code runs in the per-run fork, which exits
-without cleaning up what dies with it. Modules that a mutant may change are imported after it is applied. Configuration
-problems are not reported here, because the main pytest process has reported them.
+Invariant: these processes only warm up and collect. All test and fixture code runs in the per-run fork, which skips any
+cleanup that its exit makes unnecessary. Modules that a mutant may change are imported after it is applied.
+Configuration problems are not reported here, because the main pytest process has reported them.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from seatrial.pytest_plugin.settings import ClusterRequest
 
 LEFT_OUT: Final = ("no:terminal", "no:xdist")
-# The plugins that take part in the test protocol here. Repetition and timeouts are handled by the main process.
+# The only pytest plugins whose hooks run around a test here. The main process handles repetition and timeouts.
 IN_PROTOCOL: Final = ("warnings", "assertion", "seatrial-collector")
 # These modules have already patched the process, so they are not reimported when a mutant is applied.
 KEPT: Final = ("seatrial.sim.sandbox", "seatrial.sim.shim", "seatrial.sim.launch", "seatrial.sim.zygote_server")
@@ -149,7 +149,7 @@ _collected: Final[list[_Collector]] = []
 
 
 def get_ready(mutant: str | None, go_on: Callable[[], NoReturn]) -> NoReturn:
-    """Load what the tests of every file need and call `go_on`. The per-file processes are forked from here."""
+    """Import and warm up the code that all test files need, then call `go_on`. Workers are forked from this state."""
     if mutant is not None:
         from seatrial.simtest.mutants.mutation import plant
         from seatrial.simtest.mutants.registry import MUTANTS

@@ -33,7 +33,8 @@ class TestLoop:
     def __init__(self) -> None:
         self._runner = Runner()
         self._thread: Thread | None = None
-        self._turns: SimpleQueue[Event | None] = SimpleQueue()  # one event per turn of the helper thread; None stops it
+        # Each event makes the helper thread run the loop once more. None stops the thread.
+        self._turns: SimpleQueue[Event | None] = SimpleQueue()
         self._turn: Event | None = None
 
     def run(self, coroutine: Coroutine[Any, Any, Any]) -> Any:
@@ -52,7 +53,8 @@ class TestLoop:
 
     def _take_turns(self, loop: asyncio.AbstractEventLoop) -> None:
         while turn := self._turns.get():
-            with suppress(SystemExit, KeyboardInterrupt):  # raised by a task; ends the turn but not the thread
+            # If a task raises one of these, the loop stops, but the thread must stay alive.
+            with suppress(SystemExit, KeyboardInterrupt):
                 loop.run_forever()
             turn.set()
 
