@@ -24,7 +24,8 @@ UNDO_S: Final = 120.0  # the wait for an interrupted run, which must undo faults
 AGAIN_S: Final = 10.0  # between cancellations in `cancel_and_wait`; enough for a task to close its connections
 
 log = logging.getLogger(__name__)
-_left_behind: set[asyncio.Task[Any]] = set()  # if freed, their cleanup code would run without a loop
+# Abandoned tasks are kept alive, because freeing them would run their cleanup code without a loop.
+_left_behind: set[asyncio.Task[Any]] = set()
 
 
 async def await_user_code(answer: Awaitable[T], context: Context | None = None) -> T:
@@ -38,7 +39,7 @@ async def await_user_code(answer: Awaitable[T], context: Context | None = None) 
         raise
     try:
         return task.result()
-    except asyncio.CancelledError as error:  # propagating it would end the caller silently
+    except asyncio.CancelledError as error:  # Propagating the task's own cancellation would end the caller silently.
         raise RuntimeError("the awaited task or future was cancelled").with_traceback(error.__traceback__) from None
 
 
@@ -80,9 +81,10 @@ async def cancel_and_wait(tasks: Iterable[asyncio.Future[Any]]) -> None:
 
 
 async def run_shielded(work: Coroutine[Any, Any, T]) -> T:
-    """Await `work` to its end even if we are cancelled meanwhile; the cancellation is raised afterwards.
+    """Await `work` to its end, and defer any cancellation of the caller until then.
 
-    `work` must have a deadline of its own. If it fails after we were cancelled, its error is the cancellation's cause.
+    `work` must have a deadline of its own. If it fails after the caller was cancelled, its error becomes the cause of
+    the CancelledError.
     """
     task = asyncio.ensure_future(work)
     cancelled: asyncio.CancelledError | None = None
@@ -90,10 +92,10 @@ async def run_shielded(work: Coroutine[Any, Any, T]) -> T:
         try:
             await asyncio.shield(task)
         except asyncio.CancelledError as error:
-            # Ours, unless the work itself was cancelled; also when it was done already and we were about to return.
+            # Unless the work itself was cancelled, the caller was. That can happen even after the work has finished.
             if not task.cancelled():
                 cancelled = error
-        except BaseException:  # the task's own: raised by result() below
+        except BaseException:  # The work's own exception is raised by `result()` below.
             break
     if cancelled is not None:
         raise cancelled from (None if task.cancelled() else task.exception())

@@ -28,7 +28,7 @@ class Option:
     """An option named after its parameter, or by `names`. A `bool` is a flag, and a list option is repeatable."""
 
     def __init__(self, *names: str, help: str, envvar: str | None = None, if_bare: str | None = None) -> None:
-        """`if_bare` makes the value optional: it is used when the option is given without one."""
+        """Describe an option. With `if_bare`, its value is optional, and `if_bare` is used if the value is omitted."""
         self.if_bare = if_bare
         self.names = names
         self.help = help
@@ -65,7 +65,8 @@ def _parameter(parameter: inspect.Parameter) -> click.Parameter:
     if isinstance(description, Argument):
         return click.Argument([parameter.name], nargs=-1 if many else 1, **settings)
     if parameter.default not in (None, "", parameter.empty):
-        settings["help"] += f" Default: {parameter.default}."  # in the text, so that the reference shows it too
+        # Put the default in the help text, so that the generated reference shows it too.
+        settings["help"] += f" Default: {parameter.default}."
     if description.if_bare is not None:
         settings |= {"is_flag": False, "flag_value": description.if_bare}
     names = description.names or (f"--{parameter.name.replace('_', '-')}",)

@@ -27,7 +27,7 @@ def cross_site_error(method: str, host: str | None, origin: str | None, *, loopb
     return None
 
 
-@lru_cache(maxsize=16)  # called for every request to a node
+@lru_cache(maxsize=16)  # Cached, because this is called for every request to a node.
 def _names_loopback(host_header: str) -> bool:
     try:
         return is_loopback(parse_address(host_header)[0])
