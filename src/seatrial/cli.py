@@ -54,7 +54,7 @@ def run_arguments(arguments: list[str]) -> int:
         return _complain(f"{error.format_message()}  (see `seatrial --help`)", USAGE_ERROR)
     except BadTrial as error:
         return _complain(str(error), USAGE_ERROR)
-    except Exception as error:  # not evidence about any cluster, so never INVALID
+    except Exception as error:  # An internal error is not evidence about any cluster, so the status is never INVALID.
         if "--json" in arguments:
             print(dumps({"validity": "UNKNOWN", "reason": explain(error)}))
         return print_error(explain(error))

@@ -27,8 +27,8 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 Buffer: TypeAlias = bytes | bytearray | memoryview
 _BUFFERS_MAX = 1024  # buffers per vectored write (IOV_MAX on Linux)
-# Fewer than SIDE_BY_SIDE_MIN syncs are not worth waking other threads. More than HELPERS threads do not make the file
-# system's journal faster.
+# Fewer than SIDE_BY_SIDE_MIN syncs run sequentially, because waking threads would cost more than it saves. More than
+# HELPERS threads would not make the file system's journal any faster.
 SIDE_BY_SIDE_MIN: Final = 4
 HELPERS: Final = 8
 DESCRIPTOR_WAIT_S: Final = 600.0  # how long to wait for clients to disconnect or idle files to be closed

@@ -91,13 +91,14 @@ def explain(error: BaseException) -> str:
 def interrupt(number: int, frame: FrameType | None) -> None:
     """Act as Ctrl-C would. This is the handler for other signals."""
     if callable(signal.getsignal(signal.SIGINT)):
-        signal.raise_signal(signal.SIGINT)  # calling an event loop's handler directly would do nothing
+        # Raise the signal, because an event loop's handler does nothing if it is called directly.
+        signal.raise_signal(signal.SIGINT)
     else:
         signal.default_int_handler(number, frame)
 
 
 def _unraisable(dropped: sys.UnraisableHookArgs) -> None:
-    """Raise a KeyboardInterrupt again if Python discarded it in an internal callback, such as during an import."""
+    """Raise a KeyboardInterrupt again if Python discarded it inside a callback, as can happen during an import."""
     if dropped.exc_type is KeyboardInterrupt:
         import threading
 

@@ -17,7 +17,7 @@ from seatrial.exit_status import interrupt, leave_threads_behind, print_error, r
 def main() -> NoReturn:
     """Run the command in sys.argv and exit with its status."""
     status = run_command(_run)
-    if sys.argv[1:2] != ["serve"]:  # its threads must finish writing data
+    if sys.argv[1:2] != ["serve"]:  # The server is exempt, because its threads must finish writing data.
         leave_threads_behind(status)
     gc.freeze()  # collecting garbage at exit takes a quarter of a short command's time
     sys.exit(status)

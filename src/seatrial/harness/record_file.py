@@ -108,7 +108,8 @@ class FileHistory(History):
         self._file = file
         self._selected = selected
         self._length = len(file) if selected is None else selected.count(1)
-        self._ops, self._partial = cast(list[Op], self), True  # the base class only iterates over it
+        # The cast is safe, because the base class only iterates over the events.
+        self._ops, self._partial = cast(list[Op], self), True
 
     def __len__(self) -> int:
         return self._length

@@ -151,7 +151,8 @@ def write_whole(path: Path, text: str) -> None:
     """Write a file atomically, so that it is either complete or absent if the process is killed."""
     new = path.with_name(f"{path.name}.tmp")
     try:
-        new.unlink(missing_ok=True)  # it may be a symbolic link to a file elsewhere
+        # Remove a leftover file first, because it could be a symbolic link to a file elsewhere.
+        new.unlink(missing_ok=True)
         with new.open("x", encoding="utf-8", errors="backslashreplace") as file:
             file.write(text)
         new.replace(path)

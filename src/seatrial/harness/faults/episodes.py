@@ -141,9 +141,7 @@ class _Composer:
         return self.episode([fault])
 
     def compounds(self) -> list[Callable[[], list[PlannedFault]]]:
-        """Return a generator function for each kind of compound episode that the requested faults and the cluster
-        allow.
-        """
+        """Return a factory for each kind of compound episode that the requested faults and the cluster allow."""
         compounds: list[Callable[[], list[PlannedFault]]] = []
         if self._crashes:
             compounds += [self._crash_storm, self._interrupted_recovery]

@@ -404,8 +404,7 @@ class _Nemesis:
         return targets
 
     async def _others_healed(self, planned: PlannedFault) -> None:
-        """Wait until all overdue faults have healed, so that this fault does not hit a recovering node. Raises
-        _Stopped.
+        """Wait until all overdue faults have healed, so that no recovering node is hit. Raises _Stopped.
 
         A fault with explicitly named nodes waits only for the faults that were planned to end before its start.
         """

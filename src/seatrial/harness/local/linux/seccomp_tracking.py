@@ -248,9 +248,7 @@ class UnsyncedWrites(Tracker):
             self._rename = None
 
     def unexamined(self) -> None:
-        """Treat everything written so far as durable, because the syscall that could not be examined may have been a
-        sync.
-        """
+        """Treat everything written so far as durable, because the unexamined syscall may have been a sync."""
         self._pending = None
         self.close()
 

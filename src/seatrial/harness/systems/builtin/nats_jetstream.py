@@ -92,9 +92,7 @@ class Nats(Driver):
         ]
 
     async def status(self, node: Node) -> Status:
-        """Return the status of this node's replica of the workload's stream, or of the bucket if there is no such
-        stream.
-        """
+        """Return the status of this node's replica of the workload's stream, or else of the key-value bucket."""
         async with httpx.AsyncClient(trust_env=False, verify=False) as http:  # Plain HTTP requires no certificates.
             response = await http.get(f"http://{node.address('monitor')}/jsz", params={"streams": "true"})
         accounts = response.raise_for_status().json().get("account_details", ())
