@@ -93,7 +93,7 @@ def test_an_output_without_a_position_is_reported_and_is_not_early() -> None:
     outputs = [first, replace(second, written=None), replace(second, offset=2, written=99)]
     verdict = judge(records("ab"), outputs, committed={IN: 2}, commits=[Commit(IN, 2, 50)])
     assert verdict.validity is Validity.VALID
-    assert verdict.stats["approximate"] == {"early": "the order of commit and output is unknown for 1 records"}
+    assert verdict.stats["approximate"] == {"early": "the order of commit and output is unknown for 1 record"}
 
 
 @pytest.mark.parametrize(

@@ -26,4 +26,4 @@ def test_an_application_that_commits_before_it_has_processed_is_found(tmp_path: 
     command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "test_shop.py"]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=200)
     assert done.returncode == 1 and "CheckFailed: application: INVALID" in done.stdout, done.stdout[-3000:]
-    assert "has no output, and the application has gone on" in done.stdout
+    assert "has no output, although the application has moved past it" in done.stdout

@@ -401,8 +401,8 @@ def test_an_input_whose_beginning_was_deleted(app: Bench, has_bug: bool) -> None
         ("/verdict", {"input": "idle0", "output": "idle1", "expect": {"idle2": []}}, "no output topic 'idle2'"),
         ("/verdict", {"input": "idle0", "output": "idle1", "final": {}, "final_value": "total"}, "not by 'total'"),
         ("/records", {"topic": "idle0", "keys": 0}, "at least 1"),
-        ("/records", {"topic": "idle0", "keys": 3, "key": "one"}, "needs a {k}"),
-        ("/records", {"topic": "idle0", "value": "same"}, "needs a {n}"),
+        ("/records", {"topic": "idle0", "keys": 3, "key": "one"}, "requires a {k}"),
+        ("/records", {"topic": "idle0", "value": "same"}, "must contain {n}"),
         ("/records", {"topic": "idle0", "values": ["?"], "encoding": "base64"}, "not base64"),
     ],
 )

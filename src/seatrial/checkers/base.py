@@ -65,8 +65,8 @@ class Verdict:
     crashed: bool = False
 
     def __post_init__(self) -> None:
-        assert self.validity is not Validity.UNKNOWN or self.reason, "UNKNOWN needs its reason"
-        assert self.validity is not Validity.INVALID or self.anomalies, "INVALID needs its evidence"
+        assert self.validity is not Validity.UNKNOWN or self.reason, "an UNKNOWN verdict requires a reason"
+        assert self.validity is not Validity.INVALID or self.anomalies, "an INVALID verdict requires an anomaly"
         if self.validity is Validity.INVALID:  # a violation that was merged into a skipped verdict must stay visible
             object.__setattr__(self, "not_checked", "")
         elif self.validity is Validity.VALID and self.examined == 0 and not self.not_checked:
@@ -84,7 +84,7 @@ class Verdict:
             ignored: The number of operations that were not examined.
             unknown_operations: The names of the operations that the model does not know.
         """
-        assert reason, "a check that was not made needs its reason"
+        assert reason, "a skipped check requires a reason"
         return cls(
             checker=checker,
             validity=Validity.VALID,

@@ -106,7 +106,9 @@ class EventualCounter:
                     bounds = f"between {least:,} and {least + width:,}" if width else f"{least:,}"
                     found.add("out-of-bounds", f"the final read is {value:,}, but must be {bounds}", begun, ended)
                 elif not sums >> min(value - least, _SUMS_MAX) & 1:
-                    message = f"the final read is {value:,}, which no choice of the indeterminate additions gives"
+                    message = (
+                        f"the final read is {value:,}, but no subset of the indeterminate additions gives that sum"
+                    )
                     found.add("impossible-sum", message, begun, ended)
         if not checked and not found.undecided:
             found.undecided.append("nothing to check: the history has no final read")

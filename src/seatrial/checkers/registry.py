@@ -115,7 +115,7 @@ MODELS: Final[Mapping[str, Model]] = {
         needs_invocations=False,
     ),
     "rw-register": Model(
-        "transactions that write unique values to registers and read them: the same anomalies and levels",
+        "transactions that write unique values to registers and read them: Adya's anomalies, as for list-append",
         lambda: Transactional(name="rw-register", operations=RwRegister.operations, objects=RwRegister),
         _TRANSACTIONS,
         by_key=False,

@@ -20,6 +20,7 @@ from typing import Final
 
 from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
 from seatrial.history import Json, StatusSample
+from seatrial.inputs.wording import plural
 
 _SHOWN_MAX: Final = 5
 
@@ -85,7 +86,7 @@ def _divergence(group: str, one: int, other: int, index: int, sample: StatusSamp
     who = f"nodes {one} and {other} had" if one != other else f"node {one} had, at different times,"
     return Anomaly(
         name="replica-divergence",
-        message=f"{who} different states of group {group} after applying the same {index:,} entries",
+        message=f"{who} different states of group {group} after applying the same {plural(index, 'entry', 'entries')}",
         key=group,
         node=sample.node,
         time_ns=sample.time_ns,

@@ -97,7 +97,9 @@ class RunDirectory:
         """Raise PermissionError if a record is a link that leaves the directory, which may come from another user."""
         for path in (self.trial, self.verdict, self.history, self.faults, self.status, self.messages, self.standstills):
             if path.is_symlink() and not self.holds(path):
-                raise PermissionError(errno.EACCES, f"{path.name} is a link out of the run directory", str(path))
+                raise PermissionError(
+                    errno.EACCES, f"{path.name} is a link to a file outside the run directory", str(path)
+                )
 
     def load_history(self) -> History:
         return History.load(self.history)

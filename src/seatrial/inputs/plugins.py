@@ -138,7 +138,7 @@ def _file(path: Path) -> ModuleType:
         raise BadExtension(f"there is no file {path}")
     name = path.stem if path.stem not in sys.modules else f"{path.stem} ({path})"
     spec = importlib.util.spec_from_file_location(name, path)
-    assert spec is not None and spec.loader is not None, "a .py file has a loader"
+    assert spec is not None and spec.loader is not None, "a .py file always has a loader"
     module = importlib.util.module_from_spec(spec)
     if str(path.parent) not in sys.path:
         sys.path.append(str(path.parent))

@@ -60,7 +60,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     add(
         "--cluster-mutant",
         metavar="NAME",
-        help="plant this bug of seatrial's own in every simulated node (see `seatrial docs mutants`)",
+        help="apply this mutant, a deliberate bug, to every simulated node (see `seatrial docs mutants`)",
     )
     add("--cluster-keep", action="store_true", help="also keep the run directories of tests that passed")
     add(

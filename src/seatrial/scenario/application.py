@@ -17,6 +17,7 @@ from seatrial.checkers.base import Validity, Verdict
 from seatrial.checkers.kafka.application import Commit, Observation, Passed, Place, judge_application, stood_still
 from seatrial.history import Json
 from seatrial.inputs.suggestions import unknown_name_message
+from seatrial.inputs.wording import plural
 from seatrial.scenario.application_shape import Shape, as_id, as_value, extract, extractor
 from seatrial.scenario.commit_watcher import CommitWatch
 from seatrial.scenario.journal import Journal
@@ -287,7 +288,7 @@ class _Observer:
         gone = {r.id for r in seen.inputs if r.id not in made and r.offset < last.get((r.place, r.key), -1)}
         if not gone:
             return seen
-        why = f"compaction may have removed the outputs of {len(gone)} records"
+        why = f"compaction may have removed the outputs of {plural(len(gone), 'record')}"
         return replace(
             seen,
             inputs=[replace(record, routes=()) if record.id in gone else record for record in seen.inputs],

@@ -30,6 +30,7 @@ from seatrial.harness.workloads.user_workload import UserWorkload as UserWorkloa
 from seatrial.harness.workloads.user_workload import Workload as UserWorkload
 from seatrial.history import MessageSeen
 from seatrial.inputs.cancellation import cancel_and_wait
+from seatrial.inputs.wording import plural
 from seatrial.scenario.application import Applications, wait_for_commits
 from seatrial.scenario.application_shape import Expect, Identify, Results, Shape, as_topics
 from seatrial.scenario.checking import demand_valid, judge
@@ -92,8 +93,8 @@ class ScenarioCluster(RecordedCluster):
             made = self._logs[topic] = Log(self, topic, partitions=partitions, replication=replication)
         if made.partitions < partitions:
             raise ValueError(
-                f"topic {topic} already has {made.partitions} partitions; pass `partitions` in the first call for "
-                "the topic"
+                f"topic {topic} already has {plural(made.partitions, 'partition')}; "
+                "pass `partitions` in the first call for the topic"
             )
         return made
 

@@ -17,6 +17,7 @@ from aiokafka.client import AIOKafkaClient
 
 from seatrial.checkers.kafka.application import Commit, Place
 from seatrial.inputs.cancellation import cancel_and_wait
+from seatrial.inputs.wording import plural
 from seatrial.scenario.topic_reader import TRANSIENT, administered, connected, leaders_of, list_offsets
 
 PAUSE_S = 0.25
@@ -57,8 +58,12 @@ class CommitWatch:
 
     def describe(self) -> str:
         """Return how much was sampled."""
-        failed = f"; {self._failures} attempts failed, the last with {self._last_failure}" if self._failures else ""
-        return f"this broker keeps no journal, so commits were sampled {len(self._samples)} times{failed}"
+        failed = (
+            f"; {plural(self._failures, 'attempt')} failed, the last with {self._last_failure}"
+            if self._failures
+            else ""
+        )
+        return f"this broker keeps no journal, so commits were sampled {plural(len(self._samples), 'time')}{failed}"
 
     def commits(self, group: str) -> list[Commit]:
         return [

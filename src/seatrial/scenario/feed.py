@@ -43,9 +43,11 @@ def numbered(
     if keys is None and uses_key:
         raise ValueError("{k} requires keys, the number of keys to use in turn")
     if keys is not None and isinstance(key, str) and "{k}" not in key:
-        raise ValueError(f"with keys, the key needs a {{k}} for the key's number, and {key!r} has none")
+        raise ValueError(f"`keys` requires a {{k}} in `key` for the key's number, but {key!r} has none")
     if count > 1 and not uses_key and not any(callable(p) or (isinstance(p, str) and "{n}" in p) for p in parts):
-        raise ValueError("value needs a {n}, the record's number, unless the key or a header tells the records apart")
+        raise ValueError(
+            "`value` must contain {n}, the record's number, unless the key or a header makes each record unique"
+        )
 
     def fill(part: Part, number: int) -> bytes | None:
         if isinstance(part, str):

@@ -113,7 +113,9 @@ class Members:
         self._cluster.member_came(node)
         if wait:
             state = "learner" if learner else "voter"
-            await self._until(lambda told: _state(told, node) == state, f"node {node} as a {state}", timeout)
+            await self._until(
+                lambda told: _state(told, node) == state, f"addition of node {node} as a {state}", timeout
+            )
         return node
 
     async def promote(
@@ -135,7 +137,7 @@ class Members:
         passing = PASSING | {"NOT_CAUGHT_UP"} if wait else PASSING
         await self._ask("POST", path, None, via=via, timeout=timeout, passing=passing)
         if wait:
-            await self._until(lambda told: _state(told, node) == "voter", f"node {node} as a voter", timeout)
+            await self._until(lambda told: _state(told, node) == "voter", f"promotion of node {node}", timeout)
 
     async def remove(self, node: int, *, wait: bool = True, via: int | None = None, timeout: float = TIMEOUT_S) -> None:
         """Move a node's replicas away and remove it from the cluster. Its process keeps running.
@@ -154,7 +156,7 @@ class Members:
         await self._ask("DELETE", f"/api/v1/members/{node}", None, via=via, timeout=timeout)
         if wait:
             await self._until(
-                lambda told: _state(told, node) is None, f"cluster without node {node}", timeout, not_from=node
+                lambda told: _state(told, node) is None, f"removal of node {node}", timeout, not_from=node
             )
             self._cluster.member_left(node)
 
@@ -184,7 +186,7 @@ class Members:
         if wait:
             await self._until(
                 lambda told: _state(told, node) is None and _state(told, new) == "voter",
-                f"node {new} in the place of node {node}",
+                f"replacement of node {node} by node {new}",
                 timeout,
                 not_from=node,
             )
@@ -221,7 +223,9 @@ class Members:
         body = {"add": add, "remove": remove, "learners": learners}
         await self._ask("POST", path, body, via=via, timeout=timeout)
         if wait:
-            await self._until(lambda told: bool(told["settled"]), f"{partition} with {body}", timeout, path=path)
+            await self._until(
+                lambda told: bool(told["settled"]), f"reassignment of {partition} ({body})", timeout, path=path
+            )
 
     async def group(self, group: str, *, via: int, timeout: float = TIMEOUT_S) -> dict[str, Any]:
         """Query one node's view of a Raft group.
@@ -327,7 +331,10 @@ class Members:
                 return
             if loop.time() >= deadline:
                 waits = json.dumps(told.get("waiting_for")) if told.get("waiting_for") else "an unreported step"
-                raise Unavailable(f"no {what} within {timeout:g} s; the cluster is waiting for {waits}", definite=False)
+                raise Unavailable(
+                    f"the {what} did not complete within {timeout:g} s; the cluster is waiting for {waits}",
+                    definite=False,
+                )
             await asyncio.sleep(LOOK_AGAIN_S)
 
     async def _ask(

@@ -23,6 +23,7 @@ from seatrial.env import Rng
 from seatrial.harness.workloads.base import Endpoint, Unsupported, Workload
 from seatrial.harness.workloads.runner import run_final, run_workload
 from seatrial.history import History, Json, Op, OpType
+from seatrial.inputs.wording import plural
 from seatrial.scenario.checking import demand_valid
 from seatrial.scenario.errors import NotSupported, Unavailable
 from seatrial.scenario.run_records import Records
@@ -83,7 +84,7 @@ class Traffic:
         deadline, begun = loop.time() + timeout, self.acknowledged
         while (done := self.acknowledged - begun) < more:
             if loop.time() >= deadline:
-                text = f"{done} operations of the traffic were acknowledged within {timeout:g} s, not {more}"
+                text = f"only {done} of {more} operations of the traffic were acknowledged within {timeout:g} s"
                 raise Unavailable(text, definite=False)
             await asyncio.sleep(0.05)
 
@@ -154,8 +155,8 @@ class Traffic:
             if outcome.missing:
                 request, why = outcome.missing[0]
                 raise Unavailable(
-                    f"{len(outcome.missing)} final reads of {workload.name} got no response within {timeout:g} s, e.g. "
-                    f"{request.f} of {request.key} on node {request.node}: {why}",
+                    f"{plural(len(outcome.missing), 'final read')} of {workload.name} got no response within "
+                    f"{timeout:g} s, e.g. {request.f} of {request.key} on node {request.node}: {why}",
                     definite=True,
                 )
         evidence = Evidence(

@@ -10,6 +10,7 @@ import inspect
 from collections.abc import Awaitable, Callable
 from typing import Any, TypeVar, overload
 
+from seatrial.inputs.wording import plural
 from seatrial.scenario.errors import OperationError
 
 T = TypeVar("T")
@@ -107,6 +108,6 @@ async def retry(
             return await result if inspect.isawaitable(result) else result
         except on as error:
             if loop.time() >= deadline:
-                error.add_note(f"tried {attempts} times in {timeout:g} s")
+                error.add_note(f"tried {plural(attempts, 'time')} in {timeout:g} s")
                 raise
         await asyncio.sleep(min(pause * attempts, PAUSE_S_MAX))

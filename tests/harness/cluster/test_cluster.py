@@ -81,7 +81,7 @@ def test_without_status_a_cluster_has_no_leader_that_could_be_asked_for(tmp_path
 
     async def scenario(cluster: Cluster) -> None:
         await cluster.wait_for_consensus(20)
-        with pytest.raises(ClusterError, match="the driver of dummy has no status"):
+        with pytest.raises(ClusterError, match="the driver of dummy does not report it"):
             await cluster.wait_for_leader(20)
         await cluster.kill(1)
         (status,) = await cluster.status(1)

@@ -66,7 +66,7 @@ def test_no_consensus_while_entries_are_stored_that_are_not_committed_or_applied
     """As after a restart of all: they agree on a commit index that is behind what they acknowledged before it."""
     behind = {node: [says(node, 1, last_index=9)] for node in (1, 2, 3)}
     reason = disagreement(behind, [1, 2, 3])
-    assert reason is not None and "applied 7 of 7 committed of 9" in reason
+    assert reason is not None and "applied index 7, commit index 7 and last index 9" in reason
     assert disagreement({node: [says(node, 1, last_index=7)] for node in (1, 2, 3)}, [1, 2, 3]) is None
     assert disagreement({node: [says(node, 1, last_applied=6)] for node in (1, 2, 3)}, [1, 2, 3]) is not None
 

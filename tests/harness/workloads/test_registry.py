@@ -14,7 +14,8 @@ def test_every_listed_workload_can_be_made_and_bears_its_name() -> None:
     for name, line in names().items():
         if name in NEED_A_CLIENT:
             with pytest.raises(
-                BadExtension, match=f"{name} needs a client of your system with .*: --client FILE.py:NAME"
+                BadExtension,
+                match=f"{name} needs a client for your system that implements .*; pass --client FILE.py:NAME",
             ):
                 by_name(name)
         else:

@@ -107,7 +107,9 @@ def _repeats(ops: Sequence[StoredOp], differing: Sequence[StoredOp], repeated: i
     requests = [op for op in ops if op.type is OpType.INVOKE]
     writes = [op for op in requests if op.f == "write"]
     if any(op.f == "write" for op in differing) and all(op.value is None for op in writes):
-        raise UnreadableHistory("the invocation of a write has no value; it is required there too", writes[0].line)
+        raise UnreadableHistory(
+            "the invocation of a write has no value; the completion's value alone is not enough", writes[0].line
+        )
     clients = {op.client for op in differing}
     asked = {(op.client, op.f, op.key, repr(op.value)) for op in requests if op.client in clients}
     of_others = sum((op.client, op.f, op.key, repr(_echoed(op))) in asked for op in differing)

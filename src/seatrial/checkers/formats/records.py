@@ -21,6 +21,7 @@ from seatrial.checkers.formats.decoding import DEPTH_MAX, TOO_DEEP, StoredText, 
 from seatrial.checkers.formats.fast_transactions import Part, PartDecoder, Scalar
 from seatrial.checkers.formats.transaction_values import TransactionValues, is_transaction
 from seatrial.history import Json, OpType
+from seatrial.inputs.wording import plural
 
 _BLANK: Final = b" \t\r\n\0"  # a power loss leaves zeros in place of the last lines
 _NOT_CLIENTS: Final = ("nemesis", ":nemesis")  # Jepsen records its faults among the operations
@@ -148,7 +149,7 @@ class StoredRecords:
         for op in self.ops:
             distinct.setdefault((_stamp(op), op.type, op.f, str(op.client), op.key, repr(op.value)), op)
         if len(stamps) == len(distinct):
-            self.warnings.append(f"{len(self.ops) - len(distinct):,} duplicated records were ignored")
+            self.warnings.append(f"ignored {plural(len(self.ops) - len(distinct), 'duplicated record')}")
             self.ops = list(distinct.values())
 
 

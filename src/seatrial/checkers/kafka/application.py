@@ -21,6 +21,7 @@ from typing import NamedTuple, TypeAlias
 
 from seatrial.checkers.base import Anomaly, Validity, Verdict
 from seatrial.history import Json
+from seatrial.inputs.wording import plural
 
 SHOWN_MAX = 10  # anomalies of one kind
 
@@ -158,7 +159,7 @@ def _check_finished(seen: Observation, result: _Findings, *, required: bool) -> 
         result.undecided.append("the group has committed no offset of the input; check its name, or raise settle_s")
     elif required:
         result.undecided.append(
-            f"the group has not committed {len(left)} records of the input and may still process them; "
+            f"the group has not committed {plural(len(left), 'record')} of the input and may still be working; "
             f"the first: {left[0]}"
         )
 
@@ -166,7 +167,7 @@ def _check_finished(seen: Observation, result: _Findings, *, required: bool) -> 
 def _check_records(seen: Observation, outputs: Sequence[Passed], result: _Findings, *, exactly_once: bool) -> None:
     origins = {record.id: record for record in seen.inputs}
     if (ambiguous := len(seen.inputs) - len(origins)) > 0:
-        result.undecided.append(f"{ambiguous} records of the input repeat the id of another; give each a unique id")
+        result.undecided.append(f"the input has {plural(ambiguous, 'record')} with a repeated id; ids must be unique")
         return
     made: dict[str, list[Passed]] = defaultdict(list)
     for record in outputs:
@@ -180,12 +181,14 @@ def _check_records(seen: Observation, outputs: Sequence[Passed], result: _Findin
             if len(copies) > 1:
                 repeated.append((record, f"has {len(copies)} outputs{where}"))
             elif not copies and record.offset < done_to.get(record.place, 0) and not seen.incomplete:
-                lost.append((record, f"has no output{where}, and the application has gone on"))
+                lost.append((record, f"has no output{where}, although the application has moved past it"))
             elif not copies:
                 waiting.append(record)
     if waiting:
         because = f" ({seen.incomplete})" if seen.incomplete else ""
-        result.undecided.append(f"{len(waiting)} records have no output yet{because}; the first: {waiting[0]}")
+        result.undecided.append(
+            f"{plural(len(waiting), 'record has', 'records have')} no output yet{because}; the first: {waiting[0]}"
+        )
     if not outputs and not waiting:
         result.undecided.append("nothing to check: no input is expected to have an output")
     result.counts |= {"repeated": len(repeated), "waiting": len(waiting)}
@@ -238,7 +241,7 @@ def _reordered(origins: Mapping[str, Passed], outputs: Sequence[Passed]) -> list
         where = (origin.place, origin.key, record.place)
         before = latest.setdefault(where, origin)
         if before.offset > origin.offset:
-            found.append((origin, f"came out after {before}, but went in before it"))
+            found.append((origin, f"precedes {before} in the input, but follows it in the output"))
         else:
             latest[where] = origin
     return found
@@ -266,7 +269,9 @@ def _early(seen: Observation, made: Mapping[str, Sequence[Passed]], result: _Fin
     if not compared:
         result.not_checked.setdefault("early", "no commit of the group was observed")
     elif missed := sum(record.id not in compared for record in due):
-        result.approximate.setdefault("early", f"the order of commit and output is unknown for {missed} records")
+        result.approximate.setdefault(
+            "early", f"the order of commit and output is unknown for {plural(missed, 'record')}"
+        )
     return found
 
 
@@ -306,7 +311,7 @@ def _check_final(seen: Observation, final: Mapping[str, Json], result: _Findings
     elif wrong:
         why = seen.incomplete or ("no group was named" if seen.committed is None else "it has not committed its input")
         result.undecided.append(
-            f"{len(wrong)} keys differ, but the application may not have finished ({why}); "
+            f"{plural(len(wrong), 'key differs', 'keys differ')}, but the application may not have finished ({why}); "
             f"the first: {wrong[0][0]} {wrong[0][1]}"
         )
 

@@ -301,7 +301,7 @@ def _unexplained(columns: Columns, finding: Finding) -> Anomaly:
 
 
 def _anomaly(columns: Columns, finding: Finding, history: History) -> Anomaly:
-    assert finding.core is not None, "a key that is not linearizable has its core"
+    assert finding.core is not None, "a key that is not linearizable must have a core"
     account = tell(finding.core, columns, history)
     accused = history[account.accused.end]
     return Anomaly(

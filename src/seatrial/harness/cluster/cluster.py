@@ -96,7 +96,7 @@ class Cluster(NodeGroup):
             return None if self.has_links and self.links.has_clients else told
         if need == "messages":
             name = self.driver.name
-            how = "that requires the built-in server (--system own) with the option test_hooks=true"
+            how = "they require the built-in server (--system own) with the option test_hooks=true"
             return None if self.driver.test_hooks else f"{name} does not support message faults: {how}"
         return self.machines.lacks(need)
 
@@ -176,7 +176,7 @@ class Cluster(NodeGroup):
     def links(self) -> LinkControl:
         """The link control. Raises ClusterError if the cluster has no links."""
         if self._links is None:
-            raise ClusterError("this cluster has no links to break: start it with ClusterSpec(links=True)")
+            raise ClusterError("this cluster does not support network faults: start it with ClusterSpec(links=True)")
         return self._links
 
     @property
@@ -411,7 +411,7 @@ class Cluster(NodeGroup):
             DeadlineExceeded: There was no such leader in time.
         """
         if not self.driver.tells_leader:
-            raise ClusterError(f"the leader is unknown: the driver of {self.driver.name} has no status")
+            raise ClusterError(f"the leader is unknown: the driver of {self.driver.name} does not report it")
         excluded = {other_than} if isinstance(other_than, int) else set(other_than or ())
         allowed = set(self.nodes if among is None else among) - excluded
         name = group or self.driver.group

@@ -25,6 +25,7 @@ from seatrial.harness.cluster.driver import LinkStyle
 from seatrial.harness.cluster.errors import ClusterError, Unavailable
 from seatrial.harness.proxy.client import ProxyClient, ProxyError
 from seatrial.inputs.cancellation import run_shielded
+from seatrial.inputs.wording import plural
 
 # A nonzero value of any of these counters proves that a toxic took effect. The others only show that it was present.
 PROOF = (
@@ -298,4 +299,6 @@ async def _all(requests: Iterable[Any]) -> None:
     """Run requests concurrently to completion, and raise ClusterError with the first failure."""
     failed = [r for r in await asyncio.gather(*requests, return_exceptions=True) if isinstance(r, BaseException)]
     if failed:
-        raise ClusterError(f"the proxy refused {len(failed)} requests; the first: {failed[0]!r}") from failed[0]
+        raise ClusterError(
+            f"the proxy rejected {plural(len(failed), 'request')}; the first error: {failed[0]!r}"
+        ) from failed[0]

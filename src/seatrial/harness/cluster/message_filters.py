@@ -129,6 +129,6 @@ async def _attach(http: httpx.AsyncClient, node: int, url: str, request: Mapping
     if response.status_code == 404:
         raise ClusterError(f"node {node} has no message filters: it was started without --test-hooks")
     if response.status_code != 201:
-        raise ClusterError(f"node {node} refused the message filter {dict(request)}: {response.text}")
+        raise ClusterError(f"node {node} rejected the message filter {dict(request)}: {response.text}")
     number: int = response.json()["id"]
     return number

@@ -107,6 +107,6 @@ def disagreement(statuses: StatusByNode, nodes: Collection[int]) -> str | None:
             figures = (status.last_applied, status.commit_index, status.last_index)
             if len({figure for figure in figures if figure is not None}) > 1:
                 applied, committed, last = figures
-                of_all = f"{applied} of {committed} committed of {last} entries"
-                return f"group {group}: node {status.node} has applied {of_all}"
+                indexes = f"applied index {applied}, commit index {committed} and last index {last}"
+                return f"group {group}: node {status.node} has {indexes}"
     return None

@@ -142,7 +142,7 @@ class _Nowhere:
         raise AssertionError(f"{len(data)} bytes pushed into an unlinked stage")
 
     def end(self, how: End) -> None:
-        raise AssertionError("an end pushed into an unlinked stage")
+        raise AssertionError("the end of a stream was pushed into an unlinked stage")
 
 
 _NOWHERE = _Nowhere()

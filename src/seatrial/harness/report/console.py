@@ -167,7 +167,7 @@ def print_summary(console: rich.console.Console, summary: RunSummary, *, report:
 def _reached(summary: RunSummary) -> list[Text]:
     lines = []
     if summary.reached.reactions:
-        lines.append(f"faults with an election or client errors: {summary.reached.describe_reactions()}")
+        lines.append(f"faults followed by an election or client errors: {summary.reached.describe_reactions()}")
         lines.append(f"reached: {summary.reached.describe()}")
     if summary.tunables:
         lines.append("tunables: " + ", ".join(f"{name}={value}" for name, value in summary.tunables.items()))

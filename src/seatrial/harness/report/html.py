@@ -188,7 +188,7 @@ def _figures(records: RunRecords, bins: Bins, faults: Sequence[FaultRow]) -> lis
     if has_terms(records.statuses):
         tiles.append(("Leader changes", thousands(leader_changes(records.statuses)), f"in {plural(groups, 'group')}"))
     elif (elections := records.summary.reached.elections) is not None:
-        tiles.append(("Leader changes", thousands(elections), "as far as polling observed them"))
+        tiles.append(("Leader changes", thousands(elections), "seen by status polls"))
     if finals:
         answered = finals.count(OpType.OK)
         tiles.append(("Final reads", thousands(answered), f"of {thousands(len(finals))} succeeded"))

@@ -90,7 +90,7 @@ def _damage(case: Case) -> str | None:
     minority = (case.nodes - 1) // 2
     if len(damaged | leavers) > minority:
         gone = f"{sorted(damaged)} lose durable data" + (f" and {sorted(leavers)} are removed" if leavers else "")
-        return f"nodes {gone}, which is more than a minority of {case.nodes}"
+        return f"nodes {gone}, which is more than a minority of the {case.nodes} nodes"
     return None
 
 
@@ -102,7 +102,7 @@ def _leases(case: Case) -> str | None:
     fastest = max((abs(fault.value) for fault in case.faults if fault.kind == "clock-drift"), default=0.0)
     apart = 2 * (case.drift_ppm + fastest)
     if apart >= LEASE_DRIFT_PPM:
-        return f"clock rates may differ by {apart:g} ppm, and leases allow less than {LEASE_DRIFT_PPM}"
+        return f"clock rates may differ by {apart:g} ppm, but leases require less than {LEASE_DRIFT_PPM} ppm"
     return None
 
 

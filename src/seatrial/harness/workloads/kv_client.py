@@ -62,7 +62,7 @@ class KvClient:
         self._new_session()
 
     async def perform(self, request: Request) -> Completion:
-        assert request.key is not None, "a register operation names its key"
+        assert request.key is not None, "a register operation must have a key"
         match request.f:
             case "read":
                 completion, _ = await self._read(request)

@@ -81,7 +81,7 @@ class KvWorkload:
         return self._generator
 
     def client(self, endpoints: Sequence[Endpoint], number: int, rng: Rng) -> Client:
-        assert self._dialect is not None, "set-up finds out what the nodes speak"
+        assert self._dialect is not None, "`setup` must detect the protocol first"
         speaking = with_http(endpoints, self.name)
         nodes = NodeChoice(speaking, rng.child("nodes"))
         is_plain = all(_PLAIN_URL.match(endpoint.http or "") for endpoint in speaking)

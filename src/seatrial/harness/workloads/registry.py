@@ -194,7 +194,9 @@ def _made(name: str, settings: Settings) -> Workload:
         return RegistersOnClient(client, threads=False, open_http=open_http, **_SIMULATED_REGISTERS[name])
     if open_http is not None:
         if name not in _SIMULATED:
-            raise UnknownWorkload(f"workload {name!r} cannot be simulated; these can: {', '.join(_SIMULATED)}")
+            raise UnknownWorkload(
+                f"workload {name!r} cannot be simulated; the simulator supports: {', '.join(_SIMULATED)}"
+            )
         return _SIMULATED[name](open_http, settings.read_from)
     return LogWorkload(read_from=settings.read_from) if name == "log" else _MAKERS[name][0]()
 

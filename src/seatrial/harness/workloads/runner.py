@@ -235,7 +235,7 @@ async def _read_until_ok(client: Client, request: Request, *, record: Recorder, 
                 # Every attempt needs a new client number, because it may end as `info`.
                 completion = await _attempt(client, request, record, record.new_client())
         except TimeoutError:
-            last = f"no answer when time was up; before that: {last}"
+            last = f"the time limit expired during a request; the previous error was: {last}"
             continue
         if completion.type is OpType.OK:
             patience.succeeded()

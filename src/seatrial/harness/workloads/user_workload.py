@@ -277,10 +277,12 @@ def require_methods(workload: str, kind: type[Client], names: Sequence[str]) -> 
     """Raise BadExtension if the client class lacks one of these methods."""
     missing = [name for name in names if not callable(getattr(kind, name, None))]
     if missing and kind is Client:
-        needed = f"a client of your system with {', '.join(missing)}"
-        raise plugins.BadExtension(f"the workload {workload} needs {needed}: --client FILE.py:NAME")
+        needed = f"a client for your system that implements {', '.join(missing)}"
+        raise plugins.BadExtension(f"the workload {workload} needs {needed}; pass --client FILE.py:NAME")
     if missing:
-        raise plugins.BadExtension(f"the workload {workload} needs {kind.__name__} to have {' and '.join(missing)}")
+        raise plugins.BadExtension(
+            f"the workload {workload} needs {kind.__name__} to implement {' and '.join(missing)}"
+        )
 
 
 class _WithoutCas:
@@ -311,7 +313,7 @@ async def prepared(session: Session, first: Callable[[], Awaitable[None]], workl
             except Exception as error:
                 last = plugins.where(error) if str(error) or not isinstance(error, TimeoutError) else "no answer"
             if loop.time() + SETUP_PAUSE_S >= deadline:
-                raise SetupFailed(f"workload {workload} could not be prepared within {timeout:g} s; last: {last}")
+                raise SetupFailed(f"workload {workload} could not be prepared within {timeout:g} s; last error: {last}")
             await session.reconnect()
             await asyncio.sleep(SETUP_PAUSE_S)
     finally:

@@ -136,7 +136,9 @@ class AsyncAppendClient:
             if handed_over:
                 raise
             # The library raises these if its metadata, fetched during an election, lacks the partition.
-            return Completion(type=OpType.FAIL, error=f"not sent: no partition {request.key} is known: {error!r}")
+            return Completion(
+                type=OpType.FAIL, error=f"not sent: partition {request.key} is not in the metadata: {error!r}"
+            )
         return appended(answer.offset, request.value)
 
     def _record(self, request: Request) -> tuple[bytes | None, bytes | None]:
@@ -229,7 +231,7 @@ class AsyncPollClient:
         place = TopicPartition(*split_key(key))
         if self._assigned != place and (assigned := await self._assign(key)).type is not OpType.OK:
             return assigned
-        assert self._consumer is not None, "assigning makes the consumer"
+        assert self._consumer is not None, "`_assign` creates the consumer"
         try:
             async with asyncio.timeout(POLL_S_MAX):
                 found = await self._consumer.getmany(

@@ -32,6 +32,7 @@ from seatrial.harness.workloads.kafka.aiokafka_clients import (
 )
 from seatrial.harness.workloads.kafka.librdkafka_settings import bootstrap, split_key
 from seatrial.history import Json, OpType
+from seatrial.inputs.wording import plural
 
 READ_S_MAX: Final = 15.0
 ATTEMPT_S: Final = 2.0
@@ -183,7 +184,7 @@ async def _created(admin: AIOKafkaAdminClient, wanted: NewTopic) -> str:
     _, error_code, *_ = answer.topic_errors[0]
     error = for_code(error_code)
     if error in HOPELESS:
-        raise SetupFailed(f"topic {topic!r} with {partitions} partitions was rejected: {error.__name__}")
+        raise SetupFailed(f"topic {topic!r} with {plural(partitions, 'partition')} was rejected: {error.__name__}")
     if error not in (NoError, TopicAlreadyExistsError):  # an attempt that timed out may have succeeded
         return f"its creation was rejected: {error.__name__}"
     found = (await admin.describe_topics([topic]))[0]

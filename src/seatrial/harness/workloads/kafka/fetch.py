@@ -15,6 +15,8 @@ from aiokafka.protocol.api import Request
 from aiokafka.protocol.fetch import FetchRequest_v11
 from aiokafka.record.memory_records import MemoryRecords
 
+from seatrial.inputs.wording import plural
+
 FETCH_BYTES: Final = 4 << 20
 NOT_LEADER_OR_FOLLOWER: Final = 6
 
@@ -51,8 +53,8 @@ class Fetched:
         if self.error_code:
             return f"node {self.node} returned {for_code(self.error_code).__name__}"
         if self.preferred >= 0:
-            return f"node {self.node} named node {self.preferred}"
-        return f"node {self.node} served {len(self.records)} records up to {self.next_offset}"
+            return f"node {self.node} redirected the fetch to node {self.preferred}"
+        return f"node {self.node} served {plural(len(self.records), 'record')} up to offset {self.next_offset}"
 
 
 class _FetchV11(Request[FetchRequest_v11]):  # type: ignore[misc]

@@ -148,7 +148,7 @@ class PollClient:
         topic, partition = split_key(key)
         if self._consumer is None and (assigned := self._assign(key)).type is not OpType.OK:
             return assigned
-        assert self._consumer is not None, "assigning makes the consumer"
+        assert self._consumer is not None, "`_assign` creates the consumer"
         records: list[Json] = []
         failed: KafkaError | None = None
         try:

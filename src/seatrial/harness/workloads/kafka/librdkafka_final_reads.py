@@ -104,7 +104,7 @@ class FinalReadClient:
     ) -> list[Json]:
         """Read records until an end-of-partition event whose (server, offset) satisfies `is_end`."""
         records: list[Json] = []
-        last = "no end of the partition was reached"
+        last = "the end of the partition was not reached"
         while (left := deadline - time.monotonic()) > 0 and not self._is_closing.is_set():
             for message in consumer.consume(1000, min(left, 0.2)):
                 error = message.error()

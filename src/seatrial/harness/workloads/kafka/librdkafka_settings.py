@@ -34,7 +34,7 @@ def speakers(endpoints: Sequence[Endpoint], workload: str) -> list[Endpoint]:
 
 def split_key(key: str | None) -> tuple[str, int]:
     """Split a key such as "log/2" into ("log", 2)."""
-    assert key is not None, "an operation on a log names its partition"
+    assert key is not None, "a log operation must have a partition as its key"
     topic, _, partition = key.rpartition("/")
     return topic, int(partition)
 

@@ -96,7 +96,7 @@ class RawConnections:
         if code != REQUEST_TIMED_OUT:
             self.unanswered -= 1
         if code:
-            self.last_error = f"{self._servers[server]}: error {code} to a request of key {response.API_KEY}"
+            self.last_error = f"{self._servers[server]}: error {code} for a request with API key {response.API_KEY}"
         return response
 
     def _any(self) -> int:

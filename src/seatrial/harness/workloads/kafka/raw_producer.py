@@ -116,7 +116,7 @@ class RawProducer:
                 await self._end(plan)
         except TimeoutError:
             self._needs_epoch = True
-            return Completion(type=unsure, error=f"no answer in time; last {self._connections.last_error}")
+            return Completion(type=unsure, error=f"no response in time; last error: {self._connections.last_error}")
         except Refused as refused:
             error = f"{refused} (epoch {self._own.epoch}, protocol version {self._version})"
             self._own = NOBODY

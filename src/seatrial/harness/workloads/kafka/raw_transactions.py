@@ -142,7 +142,7 @@ class Bystander:
                 return Completion(type=OpType.OK, value=await operation(split_key(request.key)[1]))
         except (TimeoutError, Refused):
             kind = OpType.INFO if request.f == "pass-by" else OpType.FAIL
-            return Completion(type=kind, error=self._connections.last_error or "no answer in time")
+            return Completion(type=kind, error=self._connections.last_error or "no response in time")
 
     async def _read(self, partition: int) -> Json:
         """Fetch once. Some fetches wait for more data than exists, and some allow only a few batches."""

@@ -41,7 +41,7 @@ class SessionClient:
     async def perform(self, request: Request) -> Completion:
         if request.f == "append":
             return await self._appends.perform(request)
-        assert request.node is not None and request.key is not None, "a tail names its node and its partition"
+        assert request.node is not None and request.key is not None, "a tail request must have a node and a partition"
         try:
             async with asyncio.timeout(ANSWER_S):
                 answer = await self._asked(request.node, request.key)
@@ -66,7 +66,7 @@ class SessionClient:
         if known is not None and known.connected():
             return known
         address, secured = self._endpoints[node].kafka, for_aiokafka(self._endpoints[node].kafka_login)
-        assert address is not None, "only nodes that speak Kafka are asked"
+        assert address is not None, "the node must have a Kafka address"
         host, port = parse_address(address)
         async with asyncio.timeout(CONNECT_S):
             made = await create_conn(
