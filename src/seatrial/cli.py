@@ -51,9 +51,9 @@ def run_arguments(arguments: list[str]) -> int:
     except click.exceptions.Exit as end:  # raised by --help and --version
         return end.exit_code
     except click.ClickException as error:  # commands return their status; only bad usage is raised
-        return _complain(f"{error.format_message()}  (see `seatrial --help`)", USAGE_ERROR)
+        return _print_failure(f"{error.format_message()}  (see `seatrial --help`)", USAGE_ERROR)
     except BadTrial as error:
-        return _complain(str(error), USAGE_ERROR)
+        return _print_failure(str(error), USAGE_ERROR)
     except Exception as error:  # An internal error is not evidence about any cluster, so the status is never INVALID.
         if "--json" in arguments:
             print(dumps({"validity": "UNKNOWN", "reason": explain(error)}))
@@ -61,7 +61,7 @@ def run_arguments(arguments: list[str]) -> int:
     return result if isinstance(result, int) else 0
 
 
-def _complain(message: str, status: int) -> int:
+def _print_failure(message: str, status: int) -> int:
     print_error(message)
     return status
 

@@ -9,17 +9,17 @@ from typing import Any
 import pytest
 
 from seatrial.checkers.base import Validity, Verdict
-from seatrial.checkers.kafka.application import Commit, Observation, Passed, judge_application, stood_still
+from seatrial.checkers.kafka.application import Commit, Observation, TrackedRecord, judge_application, stood_still
 
 IN = ("t", 0)
 
 
-def records(ids: str, *, key: str | None = None, topic: str = "t") -> list[Passed]:
+def records(ids: str, *, key: str | None = None, topic: str = "t") -> list[TrackedRecord]:
     """Record N is written at position 10 * (N + 1)."""
-    return [Passed(id=id, topic=topic, offset=n, key=key, written=10 * (n + 1)) for n, id in enumerate(ids)]
+    return [TrackedRecord(id=id, topic=topic, offset=n, key=key, written=10 * (n + 1)) for n, id in enumerate(ids)]
 
 
-def judge(inputs: Sequence[Passed], outputs: Sequence[Passed] | None, **more: Any) -> Verdict:
+def judge(inputs: Sequence[TrackedRecord], outputs: Sequence[TrackedRecord] | None, **more: Any) -> Verdict:
     rules = {name: more.pop(name) for name in ("exactly_once", "final") if name in more}
     return judge_application(Observation(inputs=inputs, outputs=outputs, **more), **rules)
 

@@ -218,16 +218,16 @@ async def test_a_node_that_lags_refuses_no_change_by_what_it_has_not_heard_of(cl
     starved = {"rule": "drop-appends", "to": [behind], "side": "send", "group": "metadata"}
     async with cluster.filtered(cluster.others(behind), [starved]) as hunger:
         old = await cluster.members.add(learner=True, wait=False, via=leader)
-        await eventually(lambda: told_of(cluster, old, by=leader))
-        assert not await told_of(cluster, old, by=behind)
+        await eventually(lambda: describe_fault(cluster, old, by=leader))
+        assert not await describe_fault(cluster, old, by=behind)
         replacing = asyncio.create_task(cluster.members.replace(old, wait=False, via=behind))
         await for_a_while(lambda: is_undecided(replacing), seconds=0.4)
     assert hunger.bit
     new = await replacing
-    await eventually(lambda: told_of(cluster, new, by=behind))
+    await eventually(lambda: describe_fault(cluster, new, by=behind))
 
 
-async def told_of(cluster: ScenarioCluster, node: int, *, by: int) -> bool:
+async def describe_fault(cluster: ScenarioCluster, node: int, *, by: int) -> bool:
     """Whether it is a member, as one node has it."""
     return node in await cluster.members.states(via=by)
 

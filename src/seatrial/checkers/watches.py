@@ -31,7 +31,7 @@ Place: TypeAlias = tuple[int, str]  # revision and key
 
 
 @dataclass(slots=True)
-class _Known:
+class _Observations:
     """The combined observations of all operations."""
 
     # The value, and the first operation that reported it.
@@ -75,9 +75,9 @@ class Watches:
         return verdict(validity=Validity.VALID)
 
 
-def _known(history: History) -> _Known:
+def _known(history: History) -> _Observations:
     """Collect the observations. Raises ValueError for a malformed value."""
-    known = _Known()
+    known = _Observations()
     for request, ended in history.pairs():
         try:
             _learn(known, request, ended)
@@ -87,7 +87,7 @@ def _known(history: History) -> _Known:
     return known
 
 
-def _learn(known: _Known, request: Op, ended: Op | None) -> None:
+def _learn(known: _Observations, request: Op, ended: Op | None) -> None:
     if request.f == "change":
         known.written |= {(key, str(value)): ended for key, value in request.value.items()}
     if ended is None or ended.type is not OpType.OK:
@@ -109,7 +109,7 @@ def _text(value: Json) -> str | None:
 
 
 def _wrong(
-    op: Op, start: int, answers: list[list[tuple[int, str, Json]]], known: _Known, order: list[Place]
+    op: Op, start: int, answers: list[list[tuple[int, str, Json]]], known: _Observations, order: list[Place]
 ) -> Iterator[Anomaly]:
     where = "" if op.node is None else f" of node {op.node}"
     met: set[Place] = set()
@@ -140,7 +140,7 @@ def _wrong(
             yield _anomaly(op, key, "missing-event", text, teller)
 
 
-def _false(anomaly: partial[Anomaly], text: str, place: Place, value: Json, known: _Known) -> Iterator[Anomaly]:
+def _false(anomaly: partial[Anomaly], text: str, place: Place, value: Json, known: _Observations) -> Iterator[Anomaly]:
     """Yield the anomalies of an event that contradicts other observations of the same change."""
     agreed, teller = known.changes[place]
     if agreed != value:

@@ -246,10 +246,10 @@ def pytest_terminal_summary(terminalreporter: Any, config: pytest.Config) -> Non
 @pytest.fixture
 def cluster(request: pytest.FixtureRequest) -> Iterator[ScenarioCluster]:
     """A cluster for this test, with three nodes unless `@pytest.mark.cluster(...)` specifies otherwise."""
-    from seatrial.pytest_plugin.items import staged
+    from seatrial.pytest_plugin.items import provide_executor
 
-    for stage in staged(request._pyfuncitem):
-        yield stage.given
+    for executor in provide_executor(request._pyfuncitem):
+        yield executor.given
 
 
 @pytest.fixture

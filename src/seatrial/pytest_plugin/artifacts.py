@@ -36,7 +36,7 @@ LOG_LINES_KEPT = 10_000
 def leave_behind(
     directory: Path,
     *,
-    stage: Executor | None,
+    executor: Executor | None,
     wanted: ClusterRequest,
     seed: int,
     nodeid: str,
@@ -52,23 +52,23 @@ def leave_behind(
     judged = _verdict_of_test(failure, error, directory)
     if judged.validity is Validity.UNKNOWN:
         lines.append(f"verdict: UNKNOWN: {judged.reason}")
-    if stage is None:  # the cluster did not start, so only the nodes' own files exist
+    if executor is None:  # the cluster did not start, so only the nodes' own files exist
         if directory.exists():
             lines.append(f"run directory: {directory}")
         return "\n".join(lines), None
-    cluster = stage.cluster
+    cluster = executor.cluster
     page: Path | None = None
-    if (trouble := stage.sample_statuses()) is not None:
+    if (trouble := executor.sample_statuses()) is not None:
         lines.append(trouble)
     try:
         run = RunDirectory(directory)
-        _write(run, stage, _verdict(cluster, wanted, judged, seed=seed, replay=replay))
+        _write(run, executor, _verdict(cluster, wanted, judged, seed=seed, replay=replay))
         from seatrial.harness.report.html import render  # imported late because few tests fail
 
         page = render(run)
         lines += [f"run directory: {run.root}", f"report: {page}"]
-        if stage.directory not in (None, run.root):
-            lines.append(f"node files, shared by several tests: {stage.directory}")
+        if executor.directory not in (None, run.root):
+            lines.append(f"node files, shared by several tests: {executor.directory}")
     except Exception as error:  # the test's failure is still reported
         lines.append(f"the run directory {directory} could not be written: {type(error).__name__}: {error}")
     return "\n".join([*lines, *_nodes(cluster)]), page
@@ -83,15 +83,15 @@ def _nodes(cluster: ScenarioCluster) -> list[str]:
     return lines
 
 
-def _write(run: RunDirectory, stage: Executor, verdict: dict[str, Json]) -> None:
-    cluster = stage.cluster
+def _write(run: RunDirectory, executor: Executor, verdict: dict[str, Json]) -> None:
+    cluster = executor.cluster
     run.root.mkdir(parents=True, exist_ok=True)
     records = cluster.records
     _write_records(run.history, records.history)
     _write_records(run.faults, records.faults)
     _write_records(run.status, records.statuses)
     _write_records(run.messages, records.messages)
-    if stage.directory != run.root:  # If the directories are the same, the nodes' logs are already there.
+    if executor.directory != run.root:  # If the directories are the same, the nodes' logs are already there.
         for node in cluster.nodes:
             logs = run.node(node)
             logs.mkdir(parents=True, exist_ok=True)

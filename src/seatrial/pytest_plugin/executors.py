@@ -1,8 +1,8 @@
 """Executors, which run a test's cluster and coroutines either in the simulator or with real processes.
 
-    stage = open_stage(wanted, seed=7, directory=run_directory)
-    stage.run(lambda: test(cluster=stage.cluster), timeout_s=60)
-    stage.close()
+    executor = open_executor(wanted, seed=7, directory=run_directory)
+    executor.run(lambda: test(cluster=executor.cluster), timeout_s=60)
+    executor.close()
 
 The test's coroutine and those of its async fixtures run sequentially on the same loop. With real processes, the loop
 keeps running while synchronous functions are called (`Executor.beside`), and they use the cluster's methods without
@@ -67,7 +67,7 @@ class Executor(Protocol):
         """Stop the cluster and release all resources."""
 
 
-def open_stage(wanted: ClusterRequest, *, seed: int, directory: Path) -> Executor:
+def open_executor(wanted: ClusterRequest, *, seed: int, directory: Path) -> Executor:
     """Create the cluster. A real one is started now, and a simulated one with the first coroutine.
 
     Raises ValueError or ClusterError.

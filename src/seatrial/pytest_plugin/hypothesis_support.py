@@ -26,11 +26,11 @@ def is_given(item: pytest.Function) -> bool:
 
 
 @contextmanager
-def examples_anew(item: pytest.Function, *, seed: int, on_stage: Wrap) -> Generator[None]:
-    """Give each example new fixtures within this context. `on_stage` makes a test function synchronous."""
+def examples_anew(item: pytest.Function, *, seed: int, on_executor: Wrap) -> Generator[None]:
+    """Give each example new fixtures within this context. `on_executor` makes a test function synchronous."""
     function: Any = getattr(item.obj, "__func__", item.obj)
     inner, before = function.hypothesis.inner_test, dict(vars(function))
-    function.hypothesis.inner_test = _Examples(item, on_stage(inner)).as_function(inner)
+    function.hypothesis.inner_test = _Examples(item, on_executor(inner)).as_function(inner)
     _settle(function, seed, item.config.getoption("hypothesis_seed", None))
     try:
         yield

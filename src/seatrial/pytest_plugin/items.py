@@ -23,7 +23,7 @@ from _pytest.runner import runtestprotocol
 
 from seatrial.harness.cluster.errors import Unavailable
 from seatrial.pytest_plugin.artifacts import leave_behind
-from seatrial.pytest_plugin.executors import Executor, TestDeadlineExceeded, open_stage
+from seatrial.pytest_plugin.executors import Executor, TestDeadlineExceeded, open_executor
 from seatrial.pytest_plugin.hang_detector import BESIDE, REAL
 from seatrial.pytest_plugin.hypothesis_support import examples_anew, is_given
 from seatrial.pytest_plugin.reruns import RAISED
@@ -38,13 +38,13 @@ FIXTURE_TIMEOUT_S: Final = 60.0
 
 @dataclass(slots=True, kw_only=True)
 class Running:
-    """The state of a running test. `stage` is set when the `cluster` fixture is set up."""
+    """The state of a running test. `executor` is set when the `cluster` fixture is set up."""
 
     wanted: ClusterRequest
     seed: int
     directory: Path
     keep: bool
-    stage: Executor | None = None
+    executor: Executor | None = None
     failed: bool = False
 
 
@@ -76,9 +76,9 @@ def run_protocol(
 def _set_up(item: pytest.Item, running: Running, shared: Shared) -> None:
     """Replace `item.setup` for a test that shares its cluster."""
     shared.set_up(item)
-    if shared.stage is not None:
-        running.stage = shared.stage
-        shared.stage.cluster.draw_from(running.seed)
+    if shared.executor is not None:
+        running.executor = shared.executor
+        shared.executor.cluster.draw_from(running.seed)
     type(item).setup(item)
 
 
@@ -87,22 +87,22 @@ def _prepared(item: pytest.Item, running: Running) -> AbstractContextManager[Non
     if not isinstance(item, pytest.Function) or not is_given(item):
         return nullcontext()
 
-    def on_stage(function: Callable[..., Any]) -> Callable[..., Any]:
+    def on_executor(function: Callable[..., Any]) -> Callable[..., Any]:
         is_asynchronous = inspect.iscoroutinefunction(function)
         return _on_stage(function, running, running.wanted.timeout_s) if is_asynchronous else function
 
-    return examples_anew(item, seed=running.seed, on_stage=on_stage)
+    return examples_anew(item, seed=running.seed, on_executor=on_executor)
 
 
 def _run_test(item: pytest.Function, running: Running) -> None:
     """Run the test in place of `item.runtest`. An async test runs on the cluster's event loop."""
     function = item.obj
-    stage = running.stage
-    assert stage is not None, "another fixture named `cluster` hides Seatrial's; rename your fixture"
+    executor = running.executor
+    assert executor is not None, "another fixture named `cluster` hides Seatrial's; rename your fixture"
     if inspect.iscoroutinefunction(function):
         item.obj = _on_stage(function, running, running.wanted.timeout_s)
     else:
-        stage.beside()
+        executor.beside()
     try:
         if item.cls is not None and issubclass(item.cls, unittest.TestCase):
             _run_unittest(item)
@@ -142,18 +142,18 @@ def _is_of_the_system(error: BaseException | None) -> bool:
 
 def _on_stage(function: Callable[..., Any], running: Running, timeout_s: float) -> Callable[..., Any]:
     @functools.wraps(function)
-    def on_stage(*arguments: Any, **named: Any) -> Any:
+    def on_executor(*arguments: Any, **named: Any) -> Any:
         __tracebackhide__ = True
-        assert running.stage is not None
+        assert running.executor is not None
         try:
-            return running.stage.run(lambda: function(*arguments, **named), timeout_s=timeout_s)
+            return running.executor.run(lambda: function(*arguments, **named), timeout_s=timeout_s)
         except TestDeadlineExceeded as overdue:
             told = str(overdue)
         pytest.fail(told, pytrace=False)  # Omit the plugin's traceback. The message already has the test's stack.
 
     # Other plugins must see a synchronous function, not the coroutine function that it wraps.
-    del on_stage.__wrapped__
-    return on_stage
+    del on_executor.__wrapped__
+    return on_executor
 
 
 def all_awaited(item: pytest.Item) -> AbstractContextManager[None]:
@@ -167,7 +167,7 @@ def all_awaited(item: pytest.Item) -> AbstractContextManager[None]:
     return nothing_forgotten(written if is_asynchronous else f"{written}, and `async def {name}`")
 
 
-def staged(item: pytest.Item) -> Iterator[Executor]:
+def provide_executor(item: pytest.Item) -> Iterator[Executor]:
     """Yield the executor for the `cluster` fixture, until the end of the test or of the last test that shares it."""
     running = item.stash[RUNNING]
     shared = item.stash.get(SHARED, None)
@@ -176,21 +176,21 @@ def staged(item: pytest.Item) -> Iterator[Executor]:
         directory = directory.with_name(f"{directory.name}-shared")
         shutil.rmtree(directory, ignore_errors=True)
     try:
-        stage = running.stage = open_stage(running.wanted, seed=running.seed, directory=directory)
+        executor = running.executor = open_executor(running.wanted, seed=running.seed, directory=directory)
     except Unavailable as error:
         pytest.skip(str(error))
     if shared is None:
         try:
-            yield stage
+            yield executor
         finally:
-            stage.close()
+            executor.close()
         return
-    shared.stage, shared.has_failed = stage, False
+    shared.executor, shared.has_failed = executor, False
     try:
-        yield stage
+        yield executor
     finally:
-        shared.stage = None
-        stage.close()
+        shared.executor = None
+        executor.close()
         if not shared.has_failed and not running.keep:
             shutil.rmtree(directory, ignore_errors=True)
 
@@ -263,8 +263,8 @@ def _generator_fixture(function: Callable[..., Any], request: Any) -> Callable[.
 def complete(report: pytest.TestReport, item: pytest.Item, error: BaseException | None) -> None:
     """Add the trace digest to a report, and write the artifacts of a failed or kept run. `error` is its exception."""
     running = item.stash[RUNNING]
-    if report.when == "call" and running.stage is not None and (digest := running.stage.digest()) is not None:
-        _tell(report, item, "trace", digest)
+    if report.when == "call" and running.executor is not None and (digest := running.executor.digest()) is not None:
+        _add_property(report, item, "trace", digest)
     if not report.failed and not (running.keep and report.when == "call" and report.passed):
         return
     running.failed = running.failed or report.failed
@@ -274,7 +274,7 @@ def complete(report: pytest.TestReport, item: pytest.Item, error: BaseException 
         setattr(report, RAISED, f"{type(error).__name__}: {error}")
     section, page = leave_behind(
         running.directory,
-        stage=running.stage,
+        executor=running.executor,
         wanted=running.wanted,
         seed=running.seed,
         nodeid=item.nodeid,
@@ -283,10 +283,10 @@ def complete(report: pytest.TestReport, item: pytest.Item, error: BaseException 
     )
     report.sections.append(("seatrial", section))
     if page is not None:
-        _tell(report, item, "report", str(page))
+        _add_property(report, item, "report", str(page))
 
 
-def _tell(report: pytest.TestReport, item: pytest.Item, name: str, value: str) -> None:
+def _add_property(report: pytest.TestReport, item: pytest.Item, name: str, value: str) -> None:
     """Add a property to this report and to later ones, because JUnit XML reads properties from the last report."""
     report.user_properties = [*report.user_properties, (name, value)]
     item.user_properties.append((name, value))

@@ -33,7 +33,7 @@ class Shared:
     """A shared cluster. `is_over` means that it is unusable, and `has_failed` that one of its tests failed."""
 
     fixture: pytest.FixtureDef[Any]
-    stage: Executor | None = None
+    executor: Executor | None = None
     is_over: bool = False
     has_failed: bool = False
 
@@ -47,10 +47,10 @@ class Shared:
 
     def _settle(self) -> None:
         """Heal and check the cluster after the test's fixtures have been torn down."""
-        if self.stage is None:
+        if self.executor is None:
             return
         self.is_over = True
-        self.stage.run(self.stage.cluster.settle, timeout_s=SETTLE_TIMEOUT_S)
+        self.executor.run(self.executor.cluster.settle, timeout_s=SETTLE_TIMEOUT_S)
         self.is_over = False
 
 

@@ -100,12 +100,12 @@ class WithoutAwait:
         if asyncio._get_running_loop() is not None:
             return found
         if not callable(found):
-            return self._told(found)
+            return self._wrap(found)
 
         @functools.wraps(found)
         def called(*arguments: Any, **named: Any) -> Any:
             __tracebackhide__ = True
-            return self._told(found(*arguments, **named))
+            return self._wrap(found(*arguments, **named))
 
         return called
 
@@ -118,7 +118,7 @@ class WithoutAwait:
     def __dir__(self) -> list[str]:
         return dir(self._inner)
 
-    def _told(self, value: Any) -> Any:
+    def _wrap(self, value: Any) -> Any:
         __tracebackhide__ = True
         if inspect.iscoroutine(value):
             value = self._call(value)

@@ -46,14 +46,14 @@ def nothing_forgotten(instead: str) -> Generator[None]:
     except _NOT_FAILED:
         raise
     except BaseException as error:
-        if told := _told(warned, instead):
+        if told := _format_warnings(warned, instead):
             error.add_note(told)
         raise
     finally:
         for said in warned:
             if not _place(said):
                 warnings.showwarning(said.message, said.category, said.filename, said.lineno)
-    if told := _told(warned, instead):
+    if told := _format_warnings(warned, instead):
         raise NeverAwaited(told, pytrace=False)
 
 
@@ -74,7 +74,7 @@ def _is_ignored() -> bool:
     return any(action == "ignore" and text is not None and text.match(sample) for action, text, *_ in warnings.filters)
 
 
-def _told(warned: list[warnings.WarningMessage], instead: str) -> str:
+def _format_warnings(warned: list[warnings.WarningMessage], instead: str) -> str:
     places = dict.fromkeys(place for said in warned if (place := _place(said)))
     if not places:
         return ""

@@ -14,7 +14,14 @@ from pathlib import Path
 from typing import Any
 
 from seatrial.checkers.base import Validity, Verdict
-from seatrial.checkers.kafka.application import Commit, Observation, Passed, Place, judge_application, stood_still
+from seatrial.checkers.kafka.application import (
+    Commit,
+    Observation,
+    Place,
+    TrackedRecord,
+    judge_application,
+    stood_still,
+)
 from seatrial.history import Json
 from seatrial.inputs.suggestions import unknown_name_message
 from seatrial.inputs.wording import plural
@@ -154,7 +161,7 @@ class _Observer:
         self._servers, self._shape, self._journal, self._watch = servers, shape, journal, watch
         self._sources = [Topic(servers, name) for name in shape.inputs]
         self._sinks = [Topic(servers, name) for name in shape.outputs]
-        self._inputs: list[Passed] = []
+        self._inputs: list[TrackedRecord] = []
         self._compacted: dict[str, bool] = {}  # For each topic with gaps in its offsets, whether it is compacted.
         self._output_count = 0
 
@@ -178,7 +185,7 @@ class _Observer:
         topics = [Topic(self._servers, name, seen.committed) for name in sorted(names)]
         return [topic.name for topic in topics if await topic.read_on() or topic.has_open_transaction]
 
-    async def _without_later_inputs(self, outputs: list[Passed]) -> list[Passed]:
+    async def _without_later_inputs(self, outputs: list[TrackedRecord]) -> list[TrackedRecord]:
         """Omit the outputs of inputs that arrived after the check began, so that they are not reported as invented."""
         known = {record.id for record in self._inputs}
         if all(output.id in known for output in outputs):
@@ -220,7 +227,7 @@ class _Observer:
         commits = self._watch.commits(self._shape.group) if self._journal is None else self._journal.commits
         return [commit for commit in commits if commit.place[0] in self._shape.inputs]
 
-    def _from_topics(self) -> tuple[list[Passed] | None, dict[str, Json]]:
+    def _from_topics(self) -> tuple[list[TrackedRecord] | None, dict[str, Json]]:
         shape = self._shape
         records = [record for topic in self._sinks for record in topic.records]
         self._output_count = len(records)
@@ -244,12 +251,12 @@ class _Observer:
             raise ValueError(f"key {key!r} is in several output partitions, so its last value is undefined")
         return position > other_position
 
-    async def _from_test(self) -> tuple[list[Passed] | None, dict[str, Json]]:
+    async def _from_test(self) -> tuple[list[TrackedRecord] | None, dict[str, Json]]:
         results: Any = self._shape.results
         found = results() if callable(results) else results
         found = await found if inspect.isawaitable(found) else found
         if self._shape.final is None:
-            return [Passed(id=as_id(id)) for id in found], {}
+            return [TrackedRecord(id=as_id(id)) for id in found], {}
         try:
             pairs = found if isinstance(found, Mapping) else dict(found)
         except (TypeError, ValueError) as error:
@@ -331,6 +338,8 @@ class _Observer:
         return replace(seen, not_checked=skipped, approximate=approximate, incomplete=incomplete)
 
 
-def _passed(record: Any, id: str, written: int | None = None) -> Passed:
+def _passed(record: Any, id: str, written: int | None = None) -> TrackedRecord:
     key = None if record.key is None else as_id(record.key)
-    return Passed(id=id, topic=record.topic, partition=record.partition, offset=record.offset, key=key, written=written)
+    return TrackedRecord(
+        id=id, topic=record.topic, partition=record.partition, offset=record.offset, key=key, written=written
+    )

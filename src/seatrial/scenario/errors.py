@@ -57,11 +57,11 @@ class CheckFailed(AssertionError):
     """
 
     def __init__(self, verdicts: Sequence[Verdict]) -> None:
-        super().__init__("\n".join(_told(verdict) for verdict in verdicts))
+        super().__init__("\n".join(_format_verdict(verdict) for verdict in verdicts))
         self.verdicts = tuple(verdicts)
 
 
-def _told(verdict: Verdict) -> str:
+def _format_verdict(verdict: Verdict) -> str:
     lines = [f"{verdict.checker}: {verdict.validity.name}" + (f": {verdict.reason}" if verdict.reason else "")]
     if verdict.validity is Validity.INVALID:
         lines += [f"  {anomaly.name}: {anomaly.message}" for anomaly in verdict.anomalies[:SHOWN_MAX]]

@@ -69,7 +69,7 @@ class Simulation:
             EventStorm: The run exceeded its event limit.
         """
         hosts = self.hosts
-        task = hosts.harness.spawn(self._whole(body), name="scenario")
+        task = hosts.harness.spawn(self._run_body(body), name="scenario")
         over = run_world(hosts.world, hosts.world.now_us + int(virtual_s * 1_000_000), until=task)
         failure = task.exception() if over else None
         if not over:
@@ -83,7 +83,7 @@ class Simulation:
         result: T = task.result()
         return result
 
-    async def _whole(self, body: Body[T]) -> T:
+    async def _run_body(self, body: Body[T]) -> T:
         if self._boot:
             self._boot = False
             await self.cluster.start_all()

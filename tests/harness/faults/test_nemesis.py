@@ -17,7 +17,7 @@ from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.errors import Unavailable
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.faults import registry
-from seatrial.harness.faults.base import NothingToHit, choose_nodes, injected
+from seatrial.harness.faults.base import NoTarget, choose_nodes, injected
 from seatrial.harness.faults.nemesis import run_plan
 from seatrial.harness.faults.plan import FaultPlan, PlannedFault
 from seatrial.harness.faults.targets import Target
@@ -310,7 +310,7 @@ def test_a_leader_that_nobody_knows_is_not_hit() -> None:
     async def scenario(cluster: Cluster) -> None:
         await cluster.kill(2)
         await cluster.kill(3)
-        with pytest.raises(NothingToHit, match="there was no leader for 2 s"):
+        with pytest.raises(NoTarget, match="there was no leader for 2 s"):
             await choose_nodes(Target.LEADER, cluster, Rng(1))
 
     with_cluster(scenario, links=False)

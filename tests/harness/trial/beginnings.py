@@ -19,4 +19,4 @@ def assert_no_violation_in_a_beginning(run: RunDirectory) -> None:
         assert watch.watched
         for part in range(PARTS):
             new = [whole[len(whole) * part // PARTS : len(whole) * (part + 1) // PARTS] for whole in (ops, statuses)]
-            assert watch.look(*new) == "", (kept, part)
+            assert watch.add_records(*new) == "", (kept, part)

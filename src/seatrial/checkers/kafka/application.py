@@ -29,7 +29,7 @@ Place: TypeAlias = tuple[str, int]  # topic and partition
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Passed:
+class TrackedRecord:
     """An input or output record.
 
     Attributes:
@@ -58,7 +58,7 @@ class Passed:
 
 
 class Commit(NamedTuple):
-    """An offset that the application's group committed. `position` is comparable with `Passed.written`."""
+    """An offset that the application's group committed. `position` is comparable with `TrackedRecord.written`."""
 
     place: Place
     offset: int
@@ -80,8 +80,8 @@ class Observation:
         approximate: The checks that may have missed an anomaly, with the reason.
     """
 
-    inputs: Sequence[Passed]
-    outputs: Sequence[Passed] | None
+    inputs: Sequence[TrackedRecord]
+    outputs: Sequence[TrackedRecord] | None
     values: Mapping[str, Json] = field(default_factory=dict)
     committed: Mapping[Place, int] | None = None
     commits: Sequence[Commit] = ()
@@ -89,13 +89,13 @@ class Observation:
     not_checked: Mapping[str, str] = field(default_factory=dict)
     approximate: Mapping[str, str] = field(default_factory=dict)
 
-    def uncommitted(self) -> list[Passed]:
+    def uncommitted(self) -> list[TrackedRecord]:
         """Return the inputs that the group has not committed past."""
         committed = self.committed or {}
         return [record for record in self.inputs if record.offset >= committed.get(record.place, 0)]
 
 
-Finding: TypeAlias = tuple[Passed, str]
+Finding: TypeAlias = tuple[TrackedRecord, str]
 
 
 @dataclass(slots=True)
@@ -164,17 +164,19 @@ def _check_finished(seen: Observation, result: _Findings, *, required: bool) -> 
         )
 
 
-def _check_records(seen: Observation, outputs: Sequence[Passed], result: _Findings, *, exactly_once: bool) -> None:
+def _check_records(
+    seen: Observation, outputs: Sequence[TrackedRecord], result: _Findings, *, exactly_once: bool
+) -> None:
     origins = {record.id: record for record in seen.inputs}
     if (ambiguous := len(seen.inputs) - len(origins)) > 0:
         result.undecided.append(f"the input has {plural(ambiguous, 'record')} with a repeated id; ids must be unique")
         return
-    made: dict[str, list[Passed]] = defaultdict(list)
+    made: dict[str, list[TrackedRecord]] = defaultdict(list)
     for record in outputs:
         made[record.id].append(record)
     done_to = _furthest(seen.inputs, made) if seen.committed is None else seen.committed
     lost: list[Finding] = []
-    waiting: list[Passed] = []
+    waiting: list[TrackedRecord] = []
     repeated: list[Finding] = []
     for record in seen.inputs:
         for where, copies in _by_route(record, made.get(record.id, [])):
@@ -207,25 +209,25 @@ def _check_records(seen: Observation, outputs: Sequence[Passed], result: _Findin
         result.not_checked.setdefault("reordered", "no key repeats; feed the input with keys=N")
 
 
-def _by_route(record: Passed, outputs: Sequence[Passed]) -> list[tuple[str, Sequence[Passed]]]:
+def _by_route(record: TrackedRecord, outputs: Sequence[TrackedRecord]) -> list[tuple[str, Sequence[TrackedRecord]]]:
     """Return a (phrase for messages, existing outputs) pair for each topic in which the input must have an output."""
     if record.routes is None:
         return [("", outputs)]
     return [(f" in {topic}", [out for out in outputs if out.topic == topic]) for topic in record.routes]
 
 
-def _is_stray(output: Passed, origins: Mapping[str, Passed]) -> bool:
+def _is_stray(output: TrackedRecord, origins: Mapping[str, TrackedRecord]) -> bool:
     origin = origins.get(output.id)
     return origin is not None and origin.routes is not None and output.topic not in origin.routes
 
 
-def _furthest(inputs: Sequence[Passed], made: Collection[str]) -> dict[Place, int]:
+def _furthest(inputs: Sequence[TrackedRecord], made: Collection[str]) -> dict[Place, int]:
     return {record.place: record.offset for record in inputs if record.id in made}
 
 
-def _reordered(origins: Mapping[str, Passed], outputs: Sequence[Passed]) -> list[Finding]:
+def _reordered(origins: Mapping[str, TrackedRecord], outputs: Sequence[TrackedRecord]) -> list[Finding]:
     """Find reordered outputs. Only each input's first output counts, because a replay repeats earlier records."""
-    latest: dict[tuple[Place, str, Place], Passed] = {}  # by input partition, input key and output partition
+    latest: dict[tuple[Place, str, Place], TrackedRecord] = {}  # by input partition, input key and output partition
     met: set[tuple[str, Place]] = set()
     places = defaultdict(set)
     for record in outputs:
@@ -247,8 +249,8 @@ def _reordered(origins: Mapping[str, Passed], outputs: Sequence[Passed]) -> list
     return found
 
 
-def _early(seen: Observation, made: Mapping[str, Sequence[Passed]], result: _Findings) -> list[Finding]:
-    pending: dict[Place, deque[Passed]] = defaultdict(deque)
+def _early(seen: Observation, made: Mapping[str, Sequence[TrackedRecord]], result: _Findings) -> list[Finding]:
+    pending: dict[Place, deque[TrackedRecord]] = defaultdict(deque)
     for record in seen.inputs:
         pending[record.place].append(record)
     found = []
@@ -275,7 +277,7 @@ def _early(seen: Observation, made: Mapping[str, Sequence[Passed]], result: _Fin
     return found
 
 
-def _went_back(inputs: Sequence[Passed], commits: Sequence[Commit]) -> list[Finding]:
+def _went_back(inputs: Sequence[TrackedRecord], commits: Sequence[Commit]) -> list[Finding]:
     """Find committed offsets that went backward.
 
     A lower offset is reported only if the group then advanced from it, because a single one may be a late retry.
@@ -299,7 +301,10 @@ def _went_back(inputs: Sequence[Passed], commits: Sequence[Commit]) -> list[Find
 
 def _check_final(seen: Observation, final: Mapping[str, Json], result: _Findings) -> None:
     wrong = [
-        (Passed(id=key, key=key), f"ends as {_format_value(seen.values.get(key))}, not {_format_value(final.get(key))}")
+        (
+            TrackedRecord(id=key, key=key),
+            f"ends as {_format_value(seen.values.get(key))}, not {_format_value(final.get(key))}",
+        )
         for key in {**final, **seen.values}
         if not _is_same(seen.values.get(key), final.get(key))
     ]
@@ -330,7 +335,7 @@ def _format_value(value: Json) -> str:
     return "absent" if value is None else repr(value)
 
 
-def _anomaly(name: str, record: Passed, what: str) -> Anomaly:
+def _anomaly(name: str, record: TrackedRecord, what: str) -> Anomaly:
     detail: dict[str, Json] = {"id": record.id}
     if record.offset >= 0:
         detail |= {"topic": record.topic, "partition": record.partition, "offset": record.offset}

@@ -25,7 +25,7 @@ _SHOWN_MAX: Final = 10
 
 
 @dataclass(slots=True)
-class _Known:
+class _HighestOffset:
     """The highest acknowledged offset of a partition so far, and its operation."""
 
     offset: int = -1
@@ -65,11 +65,11 @@ class LogSessions:
 
 def _judged(history: History, malformed: dict[str | None, str]) -> tuple[int, list[Anomaly]]:
     """Return the number of tails and their anomalies. Keys that cannot be checked are added to `malformed`."""
-    everybody: dict[str, _Known] = {}
-    own: dict[tuple[int, str], _Known] = {}
+    everybody: dict[str, _HighestOffset] = {}
+    own: dict[tuple[int, str], _HighestOffset] = {}
     last: dict[tuple[int, str], tuple[int, Op]] = {}
     # For each pending read: what had been acknowledged when it began.
-    under_way: dict[int, tuple[Op, _Known, _Known]] = {}
+    under_way: dict[int, tuple[Op, _HighestOffset, _HighestOffset]] = {}
     found: list[Anomaly] = []
     tails = 0
     for op, request in history.answered():
@@ -77,14 +77,14 @@ def _judged(history: History, malformed: dict[str | None, str]) -> tuple[int, li
         session = (op.client, key)
         if op.type is OpType.INVOKE:
             if op.f == TAIL:
-                all_known, known = everybody.get(key, _Known()), own.get(session, _Known())
-                began = (op, _Known(all_known.offset, all_known.op), _Known(known.offset, known.op))
+                all_known, known = everybody.get(key, _HighestOffset()), own.get(session, _HighestOffset())
+                began = (op, _HighestOffset(all_known.offset, all_known.op), _HighestOffset(known.offset, known.op))
                 under_way[op.index] = began
         elif op.type is OpType.OK and op.f == "append":
             offset = op.value[0] if isinstance(op.value, list | tuple) and op.value else None
             if isinstance(offset, int):
-                everybody.setdefault(key, _Known()).learn(offset, op)
-                own.setdefault(session, _Known()).learn(offset, op)
+                everybody.setdefault(key, _HighestOffset()).learn(offset, op)
+                own.setdefault(session, _HighestOffset()).learn(offset, op)
         elif op.type is OpType.OK and op.f == TAIL and request is not None:
             began = under_way.pop(request.index)
             if type(op.value) is not int:
@@ -96,7 +96,9 @@ def _judged(history: History, malformed: dict[str | None, str]) -> tuple[int, li
     return tails, found
 
 
-def _wrong(op: Op, end: int, began: tuple[Op, _Known, _Known], before: tuple[int, Op] | None) -> Iterator[Anomaly]:
+def _wrong(
+    op: Op, end: int, began: tuple[Op, _HighestOffset, _HighestOffset], before: tuple[int, Op] | None
+) -> Iterator[Anomaly]:
     invoked, everybody, own = began
     where = "" if op.node is None else f" from node {op.node}"
     told = f"client {op.client} read the end offset {end} of {op.key}{where}"

@@ -213,7 +213,7 @@ class Dependencies:
             if so_far > length[state]:
                 continue
             if node == end and not (anti and last):
-                return self._told(first, begin, state, came)
+                return self._trace_back(first, begin, state, came)
             for edge in self._out[node]:
                 kind, target = edge & _KIND, edge >> _BITS
                 if target not in nodes or (kind != _PASS and kind not in kinds):
@@ -230,7 +230,7 @@ class Dependencies:
                     (waiting.append if kind != _PASS else waiting.appendleft)((further, following))
         return None
 
-    def _told(
+    def _trace_back(
         self,
         first: Edge,
         begin: tuple[int, int],

@@ -45,7 +45,7 @@ Delay = Annotated[float, msgspec.Meta(ge=0, le=CENTURY_MS)]
 Period = Annotated[float, msgspec.Meta(gt=0, le=CENTURY_MS)]
 
 
-class NothingToHit(ClusterError):
+class NoTarget(ClusterError):
     """No node currently matches the target. Nothing was done."""
 
 
@@ -259,10 +259,10 @@ async def _restart_after_errors(cluster: Cluster, injection: Injection) -> None:
 async def choose_nodes(
     target: Target | Role | tuple[int, ...], cluster: Cluster, rng: Rng, *, room: int | None = None
 ) -> tuple[int, ...]:
-    """Return the named nodes, or those that the target currently selects. Raises NothingToHit."""
+    """Return the named nodes, or those that the target currently selects. Raises NoTarget."""
     if isinstance(target, tuple):
         if unknown := sorted(set(target) - set(cluster.nodes)):
-            raise NothingToHit(f"there is no node {unknown[0]}; the cluster has {list(cluster.nodes)}")
+            raise NoTarget(f"there is no node {unknown[0]}; the cluster has {list(cluster.nodes)}")
         return target
     if isinstance(target, Role):
         return (await node_with(target, cluster),)
@@ -271,11 +271,11 @@ async def choose_nodes(
         try:
             leader = await cluster.wait_for_leader(LEADER_TIMEOUT_S, among=cluster.running())
         except DeadlineExceeded as error:
-            raise NothingToHit(f"there was no leader for {LEADER_TIMEOUT_S:g} s") from error
+            raise NoTarget(f"there was no leader for {LEADER_TIMEOUT_S:g} s") from error
     view = View(nodes=cluster.nodes, running=cluster.running(), leader=leader, room=room)
     targets = choose(target, view, rng)
     if not targets:
-        raise NothingToHit(f"no node matches the target {target}; the running nodes are {list(cluster.running())}")
+        raise NoTarget(f"no node matches the target {target}; the running nodes are {list(cluster.running())}")
     return targets
 
 

@@ -20,7 +20,7 @@ from seatrial.env import Rng
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.errors import ClusterError, Unavailable
 from seatrial.harness.cluster.node_group import NodeState
-from seatrial.harness.faults.base import Fault, FaultFailed, Injection, NothingToHit, choose_nodes, injected
+from seatrial.harness.faults.base import Fault, FaultFailed, Injection, NoTarget, choose_nodes, injected
 from seatrial.harness.faults.ordering import Steps, end_of, start_of
 from seatrial.harness.faults.plan import FaultPlan, PlannedFault
 from seatrial.harness.faults.process import Pause
@@ -96,7 +96,7 @@ class _Stopped(Exception):
     """The run ended before the fault could start."""
 
 
-class _Never(NothingToHit):
+class _Never(NoTarget):
     """This fault cannot be injected into this cluster, however long it waits."""
 
 
@@ -205,7 +205,7 @@ class _Nemesis:
         return True
 
     async def _watched(self, trigger: Trigger, turn: _Turn, default: tuple[int, ...]) -> tuple[int, ...]:
-        """Return the nodes that a trigger watches. Raises NothingToHit."""
+        """Return the nodes that a trigger watches. Raises NoTarget."""
         if trigger.on is Target.ALL:  # This includes the nodes that are down.
             return self._cluster.nodes
         rng = self._rng.child(f"trigger/{turn.number}")
@@ -360,7 +360,7 @@ class _Nemesis:
         return evidence
 
     async def _choose(self, turn: _Turn, rng: Rng, deadline_ns: int) -> tuple[int, ...]:
-        """Choose targets so that at most a minority is unavailable, waiting if necessary. Raises NothingToHit."""
+        """Choose targets so that at most a minority is unavailable, waiting if necessary. Raises NoTarget."""
         number, planned, fault = turn.number, replace(turn.planned, target=turn.target), turn.fault
         if not fault.takes_out or planned.over_budget:
             if fault.takes_out and not planned.ordered and planned.when is None:
@@ -420,14 +420,14 @@ class _Nemesis:
     async def _room(self, needed: int, deadline_ns: int, calm_s: float) -> int:
         """Wait until `needed` more nodes may become unavailable and `calm_s` has passed since the last heal.
 
-        Return the number of nodes that may become unavailable. Raises NothingToHit or _Stopped.
+        Return the number of nodes that may become unavailable. Raises NoTarget or _Stopped.
         """
         budget = budget_of(len(self._cluster.nodes))
         while (room := budget - len(self._lost())) < needed or self._now_ns() < self._healed_ns + int(calm_s * 1e9):
             if self._stop.is_set():
                 raise _Stopped
             if self._now_ns() >= deadline_ns:
-                raise NothingToHit(f"nodes {sorted(self._lost())} were still down after {self._patience_s:g} s")
+                raise NoTarget(f"nodes {sorted(self._lost())} were still down after {self._patience_s:g} s")
             await asyncio.sleep(POLL_S)
         return room
 

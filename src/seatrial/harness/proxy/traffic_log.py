@@ -16,7 +16,7 @@ from seatrial.harness.proxy.link import Link
 SEGMENTS_MAX = 50_000
 MERGED_US = 2_000  # pieces of one stream within this interval are merged
 
-Passed = Callable[[int, int | None, int], None]  # came_us, went_us, bytes
+OnSegment = Callable[[int, int | None, int], None]  # came_us, went_us, bytes
 
 
 class Segments:
@@ -50,7 +50,7 @@ class Segments:
 class FollowedLink(Link):
     """A link that reports each piece when it is delivered or dropped."""
 
-    def __init__(self, *, passed: Passed, now_us: Callable[[], int], **named: Any) -> None:
+    def __init__(self, *, passed: OnSegment, now_us: Callable[[], int], **named: Any) -> None:
         super().__init__(**named)
         self._passed = passed
         self._now_us = now_us

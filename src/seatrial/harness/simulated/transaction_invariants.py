@@ -38,12 +38,12 @@ class TransactionPromises:
             self._open[name] = [(producer_id, one.number) for producer_id, one in machine.transactions.open()]
             if entry.data[0] in (CommandKind.COMMIT, CommandKind.ABORT):
                 key = COMMAND_HEAD.unpack_from(entry.data)[4], NUMBER.unpack_from(entry.data, COMMAND_HEAD.size)[0]
-                yield from self._told(key, commits=entry.data[0] == CommandKind.COMMIT)
+                yield from self._check_marker(key, commits=entry.data[0] == CommandKind.COMMIT)
         elif isinstance(machine, groups.GroupsMachine):
             pending = (one for group in machine.groups.values() for one in group.pending)
             self._open[name] = [(one.producer_id, one.number) for one in pending]
             if isinstance(command := groups.decode_command(entry.data), groups.EndOffsets):
-                yield from self._told((command.producer_id, command.number), commits=command.commits)
+                yield from self._check_marker((command.producer_id, command.number), commits=command.commits)
         for place, keys in self._open.items():
             for key in keys:
                 if key not in self._coordinated.values():
@@ -61,7 +61,7 @@ class TransactionPromises:
             key = self._coordinated[command.transactional_id] = known.markers.producer_id, known.number
             self._commits.setdefault(key, known.state == TransactionState.COMMITTING)
 
-    def _told(self, key: Key, *, commits: bool) -> Broken:
+    def _check_marker(self, key: Key, *, commits: bool) -> Broken:
         if self._commits.get(key) != commits:
             ended = "committed" if commits else "aborted"
             yield "marker-without-decision", f"{_named(key)} is {ended} here, but not in its coordinator's log"

@@ -69,9 +69,9 @@ class _Watch(threading.Thread):
             except RuntimeError:  # the loop is closed
                 return
             if looks:
-                self._look(looks)
+                self._check(looks)
 
-    def _look(self, looks: int) -> None:
+    def _check(self, looks: int) -> None:
         stack = traceback.extract_stack(sys._current_frames()[self._main])
         if any(Path(frame.filename).name == "bdb.py" for frame in stack):  # stopped at a breakpoint
             return

@@ -52,7 +52,7 @@ async def looked_for(run: RunDirectory) -> AsyncIterator[asyncio.Future[str]]:
             start_new_session=True,  # Ctrl-C must reach only the harness, which then stops the child.
         )
     assert process.stdout is not None
-    told = asyncio.ensure_future(_told(process.stdout))
+    told = asyncio.ensure_future(_read_violation(process.stdout))
     try:
         yield told
     finally:
@@ -62,7 +62,7 @@ async def looked_for(run: RunDirectory) -> AsyncIterator[asyncio.Future[str]]:
         await process.wait()
 
 
-async def _told(output: asyncio.StreamReader) -> str:
+async def _read_violation(output: asyncio.StreamReader) -> str:
     return (await output.read()).decode().strip()
 
 
@@ -83,7 +83,9 @@ class Watch:
         self._said: list[StatusSample] = []
         self._faults: list[FaultEvent] = []  # A fault may wipe a node, whose term then starts again.
 
-    def look(self, ops: Sequence[Op], statuses: Sequence[StatusSample], faults: Sequence[FaultEvent] = ()) -> str:
+    def add_records(
+        self, ops: Sequence[Op], statuses: Sequence[StatusSample], faults: Sequence[FaultEvent] = ()
+    ) -> str:
         """Add these records, and return the first violation that they reveal, or "" if there is none."""
         for checker, recent in self.watched:
             for op in ops:
@@ -107,7 +109,7 @@ def first_violation(run: RunDirectory, sleep: Callable[[float], None] = time.sle
     faults = RecordReader(run.faults, FaultEvent)
     while True:
         began = time.process_time()
-        if found := watch.look(ops.more(), statuses.more(), faults.more()):
+        if found := watch.add_records(ops.more(), statuses.more(), faults.more()):
             return found
         sleep(max(PAUSE_S, min(PAUSE_PER_CHECK * (time.process_time() - began), PAUSE_S_MAX)))
 

@@ -72,7 +72,7 @@ class _Pool(ProcessPoolExecutor):
 
     def __init__(self, jobs: int) -> None:
         super().__init__(
-            jobs, mp_context=multiprocessing.get_context("fork"), initializer=begin_below, initargs=(os.getpid(),)
+            jobs, mp_context=multiprocessing.get_context("fork"), initializer=init_worker, initargs=(os.getpid(),)
         )
 
     def __exit__(self, *raised: object) -> None:
@@ -82,7 +82,7 @@ class _Pool(ProcessPoolExecutor):
         self.shutdown(wait=True, cancel_futures=True)
 
 
-def begin_below(parent: int) -> None:
+def init_worker(parent: int) -> None:
     """Initialize a worker process: ignore interrupts, which the parent handles, and exit when the parent does."""
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     die_with_parent(parent)

@@ -30,7 +30,7 @@ from seatrial.harness.report.junit import junit
 from seatrial.harness.rundir import RunDirectory
 from seatrial.harness.trial.dask_runner import NoWorkers, on_workers
 from seatrial.harness.trial.model import BadTrial, Trial
-from seatrial.harness.trial.process_pool import begin_below, in_batches
+from seatrial.harness.trial.process_pool import in_batches, init_worker
 from seatrial.harness.trial.run import plan_of
 from seatrial.harness.trial.run_command import fresh_directory, require_place_for_junit
 from seatrial.harness.trial.verdict import write
@@ -147,7 +147,7 @@ def _run(root: Path, options: list[str], seed: int) -> Verdict:
             stdin=subprocess.DEVNULL,
             capture_output=True,
             timeout=seconds,
-            preexec_fn=partial(begin_below, os.getpid()),
+            preexec_fn=partial(init_worker, os.getpid()),
         )
         # Ignore earlier output, which a user's client may have printed.
         verdict: Verdict = json_library.loads(done.stdout.splitlines()[-1])

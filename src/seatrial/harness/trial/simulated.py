@@ -101,14 +101,14 @@ def _simulate(trial: Trial, run: RunDirectory, console: Console) -> dict[str, Js
     hosts = TrialHosts(seed=trial.seed, nodes=trial.nodes, duration_s=trial.duration_s, options=trial.options)
     driver = systems.by_name(trial.system, None, {**trial.options, "test_hooks": "true"})
     cluster = SimulatedCluster(hosts, driver, Rng(trial.seed).child("simulated"))
-    heard = Heard()
+    progress_log = ProgressLog()
     console.phase("simulating")
     with client_log_of(run), files_of(run) as sinks:
-        task = hosts.harness.spawn(_whole(trial, cluster, workloads, plan, sinks, heard), name="trial")
-        failures = _run_to_the_end(hosts, task, trial, heard, console)
+        task = hosts.harness.spawn(_run_trial(trial, cluster, workloads, plan, sinks, progress_log), name="trial")
+        failures = _run_to_the_end(hosts, task, trial, progress_log, console)
     if task.done() and isinstance(error := task.exception(), (CouldNotRun, CannotRecord)):
         raise error
-    collected = task.result() if task.done() and task.exception() is None else heard.collected
+    collected = task.result() if task.done() and task.exception() is None else progress_log.collected
     if collected is None:
         raise CouldNotRun("; ".join(failures) or _unfinished(task))
     if not task.done() or task.exception() is not None:
@@ -119,7 +119,7 @@ def _simulate(trial: Trial, run: RunDirectory, console: Console) -> dict[str, Js
     return conclude(trial, run, workloads, collected, cluster, started, more=more)
 
 
-class Heard:
+class ProgressLog:
     """Buffers the trial's progress, which is displayed between time slices and never from simulated code."""
 
     def __init__(self) -> None:
@@ -145,17 +145,17 @@ class Heard:
             console.progress(self.latest)
 
 
-async def _whole(
+async def _run_trial(
     trial: Trial,
     cluster: SimulatedCluster,
     workloads: Sequence[Workload],
     plan: FaultPlan,
     sinks: Sinks,
-    heard: Heard,
+    progress_log: ProgressLog,
 ) -> Collected:
     """Run the trial on the harness's simulated host."""
     await cluster.start_all()
-    audience: Audience = heard
+    audience: Audience = progress_log
     endpoints = await prepare(cluster, workloads, audience)
     return await carry_out(
         trial,
@@ -166,18 +166,20 @@ async def _whole(
         clock=cluster.clock,
         sinks=sinks,
         audience=audience,
-        begun=heard.begun,
+        begun=progress_log.begun,
     )
 
 
-def _run_to_the_end(hosts: TrialHosts, task: Any, trial: Trial, heard: Heard, console: Console) -> list[str]:
+def _run_to_the_end(
+    hosts: TrialHosts, task: Any, trial: Trial, progress_log: ProgressLog, console: Console
+) -> list[str]:
     """Advance virtual time until the task is done, and return any failures that prevented that."""
     world = hosts.world
     until_us = int((trial.duration_s + VIRTUAL_S_BESIDE_FAULTS) * 1_000_000)
     try:
         while not task.done() and world.now_us < until_us:
             run_world(world, min(until_us, world.now_us + SLICE_US), until=task)
-            heard.show(console)
+            progress_log.show(console)
     except EventStorm as storm:
         return [f"the simulation did not finish: {storm}"]
     except SimEscape as escaped:

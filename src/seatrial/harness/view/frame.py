@@ -62,7 +62,7 @@ def faults_at(events: Sequence[FaultEvent], at_ns: int, nodes: Collection[int]) 
     """Return the faults that are active at a time."""
     ends = {event.id: event for event in events if event.type == "heal"}
     return [
-        told_of(event, nodes, ends.get(event.id))
+        describe_fault(event, nodes, ends.get(event.id))
         for event in events
         if event.type == "inject"
         and event.time_ns <= at_ns
@@ -70,7 +70,7 @@ def faults_at(events: Sequence[FaultEvent], at_ns: int, nodes: Collection[int]) 
     ]
 
 
-def told_of(began: FaultEvent, nodes: Collection[int], healed: FaultEvent | None = None) -> dict[str, Any]:
+def describe_fault(began: FaultEvent, nodes: Collection[int], healed: FaultEvent | None = None) -> dict[str, Any]:
     """Describe a fault and the links that it acts on."""
     told = {"fault": began.fault, "description": began.description, "targets": list(began.targets)}
     evidence = (healed.evidence if healed is not None else None) or {}

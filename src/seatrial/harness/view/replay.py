@@ -52,11 +52,11 @@ class RunView:
         if asked and not asked.isdecimal():
             return refused(400, f"at={asked}: expected nanoseconds since the run began")
         try:
-            return JSONResponse(self._told(int(asked) if asked else None))
+            return JSONResponse(self._state_at(int(asked) if asked else None))
         except (OSError, ValueError) as error:
             return refused(500, str(error))
 
-    def _told(self, at_ns: int | None) -> dict[str, Any]:
+    def _state_at(self, at_ns: int | None) -> dict[str, Any]:
         records = self._records
         records.read_on()
         summary = load_summary(self._run.verdict)

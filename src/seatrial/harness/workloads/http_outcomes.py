@@ -51,10 +51,10 @@ def after_exception(f: str, error: httpx.HTTPError, *, node: int) -> Completion:
     """Return the completion of an operation whose exchange with `node` raised an error."""
     never_sent = isinstance(error, NEVER_SENT)
     text = f"node {node}: {type(error).__name__}: {error}".rstrip(": ")
-    return replace(ended(f, definite=never_sent, error=text), disconnected=isinstance(error, DISCONNECTED))
+    return replace(error_completion(f, definite=never_sent, error=text), disconnected=isinstance(error, DISCONNECTED))
 
 
-def ended(f: str, *, definite: bool, error: str) -> Completion:
+def error_completion(f: str, *, definite: bool, error: str) -> Completion:
     """Return `fail` if the operation definitely had no effect, and `info` otherwise."""
     kind = OpType.FAIL if definite or f in READ_ONLY else OpType.INFO
     return Completion(type=kind, error=error)

@@ -18,7 +18,7 @@ import httpx
 from seatrial.env import Rng
 from seatrial.harness.workloads import kv_api
 from seatrial.harness.workloads.base import Completion, Request
-from seatrial.harness.workloads.http_outcomes import REFUSALS, after_exception, ended, open_client
+from seatrial.harness.workloads.http_outcomes import REFUSALS, after_exception, error_completion, open_client
 from seatrial.harness.workloads.node_choice import NodeChoice
 from seatrial.harness.workloads.payload import Payload
 from seatrial.history import Json, OpType
@@ -168,5 +168,7 @@ class KvClient:
 def _refused(f: str, node: int, response: httpx.Response) -> Completion:
     """Classify an error status. It is definite if the server says so or if it rejected the request itself."""
     text, definite = kv_api.read_error(response)
-    completion = ended(f, definite=definite or response.status_code in REFUSALS, error=f"node {node}: {text}")
+    completion = error_completion(
+        f, definite=definite or response.status_code in REFUSALS, error=f"node {node}: {text}"
+    )
     return replace(completion, http_status=response.status_code)

@@ -15,7 +15,7 @@ from itertools import islice
 from typing import TYPE_CHECKING, Final
 
 from seatrial.harness.trial.dask_runner import on_workers
-from seatrial.harness.trial.process_pool import begin_below
+from seatrial.harness.trial.process_pool import init_worker
 from seatrial.sim.case import Outcome
 
 if TYPE_CHECKING:
@@ -43,7 +43,7 @@ def _run_batch(run: RunBatch, seeds: list[tuple[int, Line]]) -> bytes:
 
 
 def _main() -> None:
-    begin_below(int(sys.argv[1]))
+    init_worker(int(sys.argv[1]))
     answer = os.fdopen(os.dup(1), "wb")
     os.dup2(2, 1)  # output of a case must not mix with the result
     seeds, run = pickle.load(sys.stdin.buffer)

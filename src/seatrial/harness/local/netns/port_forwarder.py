@@ -73,10 +73,10 @@ class PortForwarder:
         now = monotonic()
         for room in self._rooms:
             if room.look_at <= now:
-                self._look(room)
+                self._sync_ports(room)
                 room.look_at = now + room.pause
 
-    def _look(self, room: _Room) -> None:
+    def _sync_ports(self, room: _Room) -> None:
         """Listen on exactly those outside ports on which the node listens."""
         wanted = room.listeners.ports() & room.entrances.keys()
         room.pause = LOOK_S if wanted != room.open else min(room.pause * LOOK_GROWTH, LOOK_S_MAX)

@@ -15,7 +15,7 @@ from typing import Any
 import httpx
 
 from seatrial.harness.workloads.base import Completion
-from seatrial.harness.workloads.http_outcomes import ended
+from seatrial.harness.workloads.http_outcomes import error_completion
 from seatrial.history import Json
 
 EXCHANGE_S = 2.0
@@ -38,7 +38,7 @@ class EtcdError(Exception):
         self.passing = passing
 
     def completion(self, f: str, *, node: int) -> Completion:
-        return ended(f, definite=self.definite, error=f"node {node}: {self}")
+        return error_completion(f, definite=self.definite, error=f"node {node}: {self}")
 
 
 def encode(text: str) -> str:

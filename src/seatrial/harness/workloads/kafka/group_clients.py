@@ -60,7 +60,7 @@ def group_settings(servers: str, name: str, group: str) -> dict[str, Any]:
     }
 
 
-class _Held(ConsumerRebalanceListener):  # type: ignore[misc]
+class _Uncommitted(ConsumerRebalanceListener):  # type: ignore[misc]
     """A member's uncommitted progress: the next offset of each partition that it still owns."""
 
     def __init__(self) -> None:
@@ -93,7 +93,7 @@ class GroupMemberClient:
         self._settings = group_settings(servers, name, group)
         self._topic = topic
         self._consumer: AIOKafkaConsumer | None = None
-        self._held = _Held()
+        self._held = _Uncommitted()
         self._left: _Left | None = None
         self._client_settings = shared_settings(servers, f"{name}-late") | {"retry_backoff_ms": BACKOFF_MS}
 
@@ -115,7 +115,7 @@ class GroupMemberClient:
 
     async def _joined(self) -> AIOKafkaConsumer:
         if self._consumer is None:
-            self._held = _Held()
+            self._held = _Uncommitted()
             consumer = AIOKafkaConsumer(**self._settings)
             consumer.subscribe([self._topic], listener=self._held)
             self._consumer = await started(consumer, JOIN_S)
