@@ -1,4 +1,4 @@
-"""Keep the import paths of earlier releases working.
+"""Keep the import paths and attribute names of earlier releases working.
 
 `former_names.txt` maps each old module name to its current one. Importing an old name returns the current module
 object, so `isinstance`, `except` and monkeypatching behave the same under both names.
@@ -42,6 +42,43 @@ class FormerNames:
 
     def exec_module(self, module: ModuleType) -> None:
         sys.modules[module.__name__] = importlib.import_module(current_names()[module.__name__])
+
+
+def sync_renamed_methods(cls: type, renamed: dict[str, str]) -> None:
+    """Make an override of a method under its old or its new name apply to both names.
+
+    Call this from `__init_subclass__`. `renamed` maps old names to new ones, and the base class must define both.
+    """
+    for old, new in renamed.items():
+        nearest = next(vars(base) for base in cls.__mro__ if old in vars(base) or new in vars(base))
+        if (old in nearest) != (new in nearest):
+            method = nearest[old if old in nearest else new]
+            setattr(cls, old, method)
+            setattr(cls, new, method)
+
+
+class _Forward:
+    """A descriptor that reads another attribute of the same class or instance."""
+
+    def __init__(self, name: str) -> None:
+        self._name = name
+
+    def __get__(self, instance: object, owner: type) -> object:
+        return getattr(owner if instance is None else instance, self._name)
+
+
+def link_renamed_attributes(cls: type, renamed: dict[str, str]) -> None:
+    """Let a class attribute be set and read under its old or its new name.
+
+    The value is stored under the old name, and the new name forwards to it. Older code can therefore also assign the
+    attribute after the class was created. Call this for the base class and from its `__init_subclass__`.
+    """
+    for old, new in renamed.items():
+        value = next(vars(base)[new] for base in cls.__mro__ if new in vars(base))
+        if not isinstance(value, _Forward):
+            if old not in vars(cls):
+                setattr(cls, old, value)
+            setattr(cls, new, _Forward(old))
 
 
 # The finder goes first. Otherwise the standard one would load a second copy through a moved package's `__path__`.

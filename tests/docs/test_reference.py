@@ -84,9 +84,9 @@ VERDICT_KEYS = {
 INTERNAL = {
     name: members.split()
     for name, members in {
-        "cluster": "close connected_majority draw_from excuse_exit excuse_exits exits_of filtered hear lacks "
-        "allow_late_exit "
-        "last_state links look member_came member_left overdue_nodes poll sent_messages still_serving",
+        "cluster": "allow_late_exit close connected_majority draw_from excuse_exit excuse_exits exits_of filtered "
+        "last_state links member_came member_left overdue_nodes poll record_messages sent_messages still_serving "
+        "unsupported_reason",
         "cluster.kv": "close",
         "cluster.log()": "close",
         "cluster.members": "close",

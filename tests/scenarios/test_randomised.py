@@ -54,7 +54,7 @@ def plan_for(cluster: ScenarioCluster, kinds: str, seconds: float) -> FaultPlan:
 
 def seconds_for_one(kind: str) -> float:
     """In which every plan of this kind has room for a strike, however late it begins and however long it lasts."""
-    _, longest_us = FAULTS[kind].on_us or QUICK.on_us
+    _, longest_us = FAULTS[kind].duration_range_us or QUICK.on_us
     return (FIRST_AT_US[1] + longest_us) / SECOND_US
 
 

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from seatrial.checkers.base import Evidence, Validity, Verdict
+from seatrial.former_names import sync_renamed_methods
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.status import StatusByNode, agreed_leader, of_group
@@ -66,6 +67,10 @@ class ScenarioCluster(RecordedCluster):
         members: The membership client.
         history: The recorded operations, to which a test can add its own.
     """
+
+    def __init_subclass__(cls, **settings: Any) -> None:
+        super().__init_subclass__(**settings)
+        sync_renamed_methods(cls, {"look": "sample_statuses", "hear": "record_messages"})
 
     def __init__(self, inner: Cluster, surroundings: EnvironmentOps, *, seed: int, journal: Path | None = None) -> None:
         super().__init__(inner, surroundings, seed=seed)
@@ -450,11 +455,9 @@ class ScenarioCluster(RecordedCluster):
     async def sample_statuses(self) -> None:
         """Record every node's current status and the recent messages between nodes."""
         await self.statuses()
-        await self.hear()
+        await self.record_messages()
 
-    look = sample_statuses  # its name in older releases
-
-    async def hear(self) -> None:
+    async def record_messages(self) -> None:
         """Record the recent messages between nodes."""
         since = self.records.recorder.since_begin_ns
         # An error is harmless, because the messages are only used for a diagram.
@@ -469,6 +472,10 @@ class ScenarioCluster(RecordedCluster):
                 )
                 for one in await self.sent_messages()
             ]
+
+    # Their names in older releases.
+    look = sample_statuses
+    hear = record_messages
 
     def last_state(self) -> dict[int, str]:
         """Describe each node's process and its last reported status of each group, without querying it."""

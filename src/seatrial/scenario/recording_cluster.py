@@ -214,7 +214,7 @@ class RecordedCluster(Cluster):
             nodes: The nodes' ids. The default is all nodes.
         """
         hit = [node for node in (self.nodes if nodes is None else sorted(nodes)) if node in self._up()]
-        if self.lacks("power") is None:
+        if self.unsupported_reason("power") is None:
             await self.machines.power_off(hit)
         else:
             await asyncio.gather(*(self._inner.kill(node) for node in hit))

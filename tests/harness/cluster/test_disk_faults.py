@@ -190,7 +190,7 @@ def test_where_running_processes_cannot_be_held_nodes_have_to_be_started_for_it(
     async def run() -> None:
         spec = ClusterSpec(system=f"{NOTEBOOK}:Careful", nodes=1, links=False)
         async with spawn_cluster(spec) as cluster:
-            assert "ClusterSpec(needs=" in str(cluster.lacks("disks"))
+            assert "ClusterSpec(needs=" in str(cluster.unsupported_reason("disks"))
             with pytest.raises(Unavailable, match="started for it"):
                 async with cluster.machines.full_disk(1, Counter()):
                     pass

@@ -52,7 +52,7 @@ def test_faults_follow_each_other_and_end_before_the_run(
 ) -> None:
     plan = generate(choices, nodes=nodes, duration_us=seconds * SECOND_US, seed=seed)
     for before, after in pairwise(plan.faults):
-        if not registry.by_name(before.kind).takes_out and registry.by_name(after.kind).crash:
+        if not registry.by_name(before.kind).takes_out and registry.by_name(after.kind).kills_only:
             continue  # it strikes meanwhile
         assert after.at_us >= before.at_us + before.duration_us + QUICKEST * RAPID.calm_us[0] // 100
     assert all(fault.at_us + fault.duration_us <= seconds * SECOND_US for fault in plan.faults)
@@ -75,7 +75,7 @@ def test_every_fault_that_three_nodes_can_suffer_has_its_place(seed: int, more_s
     plan = generate(parse_kinds(",".join(kinds)), nodes=3, duration_us=(30 + more_s) * SECOND_US, seed=seed)
     assert {fault.kind for fault in plan.faults} == set(kinds)
     short = {fault.kind for fault in plan.faults if fault.duration_us < QUICKEST * STEADY.on_us[0] // 100}
-    assert short <= {kind for kind, fault in FAULTS.items() if fault.crash or fault.on_us}
+    assert short <= {kind for kind, fault in FAULTS.items() if fault.kills_only or fault.duration_range_us}
 
 
 @given(seeds)

@@ -16,6 +16,7 @@ from itertools import permutations
 from pathlib import Path
 from typing import Any, Literal, Protocol, TypeAlias, TypeVar
 
+from seatrial.former_names import sync_renamed_methods
 from seatrial.harness.cluster.connectivity import Cuts, Link, connected_majority, links_between_groups, links_of
 from seatrial.harness.cluster.driver import DRIVER_NEEDS, Driver, NoAnswer, driver_lacks
 from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded, NodeExited, Unavailable
@@ -68,6 +69,10 @@ class Cluster(NodeGroup):
     has_packets = False  # whether the network supports faults of individual packets
     machines: Machines
 
+    def __init_subclass__(cls, **settings: Any) -> None:
+        super().__init_subclass__(**settings)
+        sync_renamed_methods(cls, {"lacks": "unsupported_reason"})
+
     def __init__(self) -> None:
         self._links: LinkControl | None = None
         self.companions: dict[str, Cluster] = {}  # The companion services by name. Each has a member on every node.
@@ -75,7 +80,7 @@ class Cluster(NodeGroup):
         self._excused: set[tuple[str, int]] = set()
         self.may_exit: Counter[int] = Counter()  # For each node, the number of active faults that allow it to exit.
 
-    def lacks(self, need: str) -> str | None:
+    def unsupported_reason(self, need: str) -> str | None:
         """Return why this cluster lacks a capability, or None if it has it.
 
         `need` is "links", "packets", "clients", "messages", "logs", "leaders", "companions", or a key of
@@ -98,7 +103,9 @@ class Cluster(NodeGroup):
             name = self.driver.name
             how = "they require the built-in server (--system own) with the option test_hooks=true"
             return None if self.driver.test_hooks else f"{name} does not support message faults: {how}"
-        return self.machines.lacks(need)
+        return self.machines.unsupported_reason(need)
+
+    lacks = unsupported_reason  # its name in older releases
 
     # -- unexpected exits
 
@@ -290,7 +297,7 @@ class Cluster(NodeGroup):
         return self.links.applied("duplicate", {"percent": percent}, links)
 
     def _check_packets(self) -> None:
-        if reason := self.lacks("packets"):
+        if reason := self.unsupported_reason("packets"):
             raise Unavailable(reason)
 
     def timeout(self, links: Sequence[Link]) -> LinkContext:

@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 from typing import Final, Literal, TypeAlias
 
 from seatrial.env import Rng
+from seatrial.former_names import sync_renamed_methods
 from seatrial.harness.cluster.errors import Unavailable
 from seatrial.harness.cluster.file_corruption import Damage
 
@@ -60,13 +61,19 @@ class Machines(ABC):
     Each context adds its evidence to `counted`, which is complete after the context is left.
     """
 
+    def __init_subclass__(cls, **settings: object) -> None:
+        super().__init_subclass__(**settings)
+        sync_renamed_methods(cls, {"lacks": "unsupported_reason"})
+
     @abstractmethod
-    def lacks(self, need: str) -> str | None:
+    def unsupported_reason(self, need: str) -> str | None:
         """Return why a capability (a key of `NEEDS`) is missing, or None if it is available."""
+
+    lacks = unsupported_reason  # its name in older releases
 
     def check(self, need: str) -> None:
         """Raise Unavailable if the capability is missing."""
-        if reason := self.lacks(need):
+        if reason := self.unsupported_reason(need):
             raise Unavailable(reason)
 
     @abstractmethod

@@ -22,11 +22,12 @@ from collections.abc import AsyncGenerator, AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from types import EllipsisType
-from typing import Annotated, Any, ClassVar
+from typing import TYPE_CHECKING, Annotated, Any, ClassVar
 
 import msgspec
 
 from seatrial.env import Rng
+from seatrial.former_names import link_renamed_attributes
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded
 from seatrial.harness.faults.roles import node_with
@@ -44,9 +45,14 @@ CENTURY_MS = 100 * 365 * 86_400_000  # clocks count nanoseconds in 64 bits
 Delay = Annotated[float, msgspec.Meta(ge=0, le=CENTURY_MS)]
 Period = Annotated[float, msgspec.Meta(gt=0, le=CENTURY_MS)]
 
+RENAMED_ATTRIBUTES = {"crash": "kills_only", "by_name": "explicit_only", "on_us": "duration_range_us"}
+
 
 class NoTarget(ClusterError):
     """No node currently matches the target. Nothing was done."""
+
+
+NothingToHit = NoTarget  # its name in older releases
 
 
 class FaultFailed(ClusterError):
@@ -100,19 +106,26 @@ class Fault(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     # The targets from which a generated plan picks one at random.
     targets: ClassVar[tuple[Target, ...]] = (Target.LEADER, Target.ONE)
     nodes_min: ClassVar[int] = 1  # the minimum cluster size
-    needs: ClassVar[str] = ""  # a required capability, as named in `Cluster.lacks`
+    needs: ClassVar[str] = ""  # a required capability, as named in `Cluster.unsupported_reason`
     takes_out: ClassVar[bool] = True  # whether its targets count as unavailable while it is active
     over_budget: ClassVar[bool] = False  # True if the fault always makes more than a minority of the nodes unavailable.
-    crash: ClassVar[bool] = False  # True if the fault only kills processes, so that many injections fit into a run.
+    # True if the fault only kills processes, so that many injections fit into a run.
+    kills_only: ClassVar[bool] = False
     # True if `--faults all` excludes the fault, for example because it breaks a reasonable assumption.
-    by_name: ClassVar[bool] = False
+    explicit_only: ClassVar[bool] = False
     # True if a target may exit during the fault. It is then restarted, and the exit is not a crash.
     may_exit: ClassVar[bool] = False
     # The minimum and maximum duration of the fault. None lets the plan choose.
-    on_us: ClassVar[tuple[int, int] | None] = None
+    duration_range_us: ClassVar[tuple[int, int] | None] = None
+
+    if TYPE_CHECKING:  # The names in older releases, which `link_renamed_attributes` defines.
+        crash: ClassVar[bool]
+        by_name: ClassVar[bool]
+        on_us: ClassVar[tuple[int, int] | None]
 
     def __init_subclass__(cls, **settings: Any) -> None:
         super().__init_subclass__(**settings)
+        link_renamed_attributes(cls, RENAMED_ATTRIBUTES)
         if "name" not in vars(cls):
             cls.name = plugins.kebab(cls.__name__)
 
@@ -139,7 +152,7 @@ class Fault(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         """
         if len(cluster.nodes) < self.nodes_min:
             return f"{self.name} needs at least {self.nodes_min} nodes; the cluster has {len(cluster.nodes)}"
-        return cluster.lacks(self.needs) if self.needs else None
+        return cluster.unsupported_reason(self.needs) if self.needs else None
 
     def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect | None, None]:
         """Apply the fault, `yield` once, and undo it. A subclass must implement this as an async generator.
@@ -156,6 +169,9 @@ class Fault(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
             ClusterError: The fault cannot be applied or undone.
         """
         raise TypeError(f"{type(self).__name__} has no method inject")
+
+
+link_renamed_attributes(Fault, RENAMED_ATTRIBUTES)
 
 
 @asynccontextmanager

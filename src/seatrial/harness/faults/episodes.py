@@ -134,7 +134,7 @@ class _Composer:
         If only a few kinds were requested, an outage lasts longer than a failover.
         """
         fault = self._single(choice, until_chance=1)
-        if by_name(fault.kind).on_us is None and fault.until is None:
+        if by_name(fault.kind).duration_range_us is None and fault.until is None:
             is_long = fault.kind in OUTAGES and len(self._choices) <= len(OUTAGES)
             duration_us = self._failovers(1.5, 3) if is_long else self._log_uniform(STEADY.on_us[0], self._failover)
             fault = replace(fault, duration_us=duration_us)
@@ -175,7 +175,7 @@ class _Composer:
 
     def _single(self, choice: Choice, *, until_chance: float) -> PlannedFault:
         fault = plan_one(choice, 0, STEADY, self._rng, self._setting.tells_leader)
-        if by_name(fault.kind).on_us is not None:
+        if by_name(fault.kind).duration_range_us is not None:
             return fault
         causes_failover = self._has_leader and fault.kind in OUTAGES and fault.target is Target.LEADER
         if causes_failover and self._rng.chance(until_chance):

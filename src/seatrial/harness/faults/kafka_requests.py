@@ -60,8 +60,8 @@ class _RequestFault(Fault):
     needs: ClassVar[str] = "messages"
     targets: ClassVar[tuple[Target, ...]] = (Target.ALL,)
     takes_out: ClassVar[bool] = False
-    by_name: ClassVar[bool] = True  # it has no effect without a Kafka workload
-    on_us: ClassVar[tuple[int, int] | None] = (2_000_000, 3_000_000)
+    explicit_only: ClassVar[bool] = True  # it has no effect without a Kafka workload
+    duration_range_us: ClassVar[tuple[int, int] | None] = (2_000_000, 3_000_000)
     client_id: str = ""
 
     def rules(self) -> list[dict[str, Any]]:
@@ -176,7 +176,10 @@ class _OnCoordinator(_RequestFault):
 class Rebalance(_OnCoordinator):
     """Make each member of a consumer group, or of all groups, rejoin at its next heartbeat."""
 
-    on_us: ClassVar[tuple[int, int] | None] = (3_500_000, 5_500_000)  # clients send a heartbeat every 3 to 5 s
+    duration_range_us: ClassVar[tuple[int, int] | None] = (
+        3_500_000,
+        5_500_000,
+    )  # clients send a heartbeat every 3 to 5 s
     group: str = ""
 
     def rules(self) -> list[dict[str, Any]]:

@@ -244,7 +244,7 @@ class PowerFailure(Fault):
     """Cut the targets' power, so that unsynced writes are lost or torn, and restart them afterwards."""
 
     needs: ClassVar[str] = "power"
-    crash: ClassVar[bool] = True
+    kills_only: ClassVar[bool] = True
     # Writes older than this count as written back to the disk. This applies only to real processes.
     written_back_s: Annotated[float, msgspec.Meta(ge=0)] = WRITTEN_BACK_S
 
@@ -264,9 +264,9 @@ class Ext4PowerFailure(Fault):
 
     name: ClassVar[str] = "ext4-power-failure"
     needs: ClassVar[str] = "images"
-    crash: ClassVar[bool] = True
+    kills_only: ClassVar[bool] = True
     # Excluded from `all`, so that `all` means the same faults for root as for other users.
-    by_name: ClassVar[bool] = True
+    explicit_only: ClassVar[bool] = True
 
     async def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
         effect = Effect()
@@ -281,7 +281,7 @@ class BitFlip(Fault):
 
     targets: ClassVar[tuple[Target, ...]] = (Target.ONE,)
     needs: ClassVar[str] = "files"
-    by_name: ClassVar[bool] = True
+    explicit_only: ClassVar[bool] = True
     may_exit: ClassVar[bool] = True
     cut: ClassVar[bool] = False
     files: str = "*"

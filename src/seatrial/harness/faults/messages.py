@@ -40,7 +40,10 @@ class Messages(Fault):
 
     nodes_min: ClassVar[int] = 2
     needs: ClassVar[str] = "messages"
-    on_us: ClassVar[tuple[int, int] | None] = (2_000_000, 3_000_000)  # the rules need some traffic to take effect
+    duration_range_us: ClassVar[tuple[int, int] | None] = (
+        2_000_000,
+        3_000_000,
+    )  # the rules need some traffic to take effect
     rule: str = "drop-appends"
     value: float = 0
     direction: Literal["in", "out", "both"] = "both"

@@ -463,7 +463,7 @@ class _Nemesis:
 async def _release(turn: _Turn, begun: asyncio.Event) -> None:
     """Disarm the fault's trigger once the fault has begun, which releases a held call."""
     with suppress(TimeoutError):
-        await asyncio.wait_for(begun.wait(), None if turn.fault.crash else HOLD_S)
+        await asyncio.wait_for(begun.wait(), None if turn.fault.kills_only else HOLD_S)
     await turn.trigger.aclose()
 
 

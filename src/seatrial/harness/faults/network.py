@@ -171,7 +171,7 @@ class ResetConnections(NetworkFault):
     """Reset every existing and new connection between the targets and the other nodes with an RST."""
 
     name: ClassVar[str] = "reset"
-    on_us: ClassVar[tuple[int, int] | None] = (50_000, 200_000)
+    duration_range_us: ClassVar[tuple[int, int] | None] = (50_000, 200_000)
 
     def begin(self, cluster: Cluster, rng: Rng, targets: tuple[int, ...]) -> tuple[str, LinkContext]:
         return f"reset the connections of {node_names(targets)}", cluster.reset(links_touching(cluster, targets))

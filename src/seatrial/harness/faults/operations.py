@@ -140,7 +140,7 @@ class Wipe(Fault):
     targets: ClassVar[tuple[Target, ...]] = (Target.ONE,)
     needs: ClassVar[str] = "files"
     nodes_min: ClassVar[int] = 2
-    by_name: ClassVar[bool] = True
+    explicit_only: ClassVar[bool] = True
 
     async def leave(self, cluster: Cluster, node: int) -> None:
         """Prepare the cluster for the loss of a node."""

@@ -172,7 +172,7 @@ def every_kind(*, nodes: int, has: Collection[str]) -> tuple[str, ...]:
     return tuple(
         name
         for name, fault in FAULTS.items()
-        if nodes >= fault.nodes_min and (not fault.needs or fault.needs in has) and not fault.by_name
+        if nodes >= fault.nodes_min and (not fault.needs or fault.needs in has) and not fault.explicit_only
     )
 
 
@@ -201,7 +201,7 @@ def wide_pace(shortest_s: float, longest_s: float) -> Pace:
 
 def pace_of(choices: Sequence[Choice]) -> Pace:
     """Return RAPID if all choices are crashes, and STEADY otherwise."""
-    return RAPID if choices and all(by_name(choice.kind).crash for choice in choices) else STEADY
+    return RAPID if choices and all(by_name(choice.kind).kills_only for choice in choices) else STEADY
 
 
 def generate(
@@ -227,7 +227,7 @@ def generate(
         return FaultPlan()
     pace = pace or pace_of(choices)
     kinds = {choice.kind for choice in choices}
-    crashes = [choice for choice in choices if by_name(choice.kind).crash]
+    crashes = [choice for choice in choices if by_name(choice.kind).kills_only]
     for percent in range(100, QUICKEST - 1, -5):
         plan = _generate(choices, crashes, nodes, duration_us, seed, pace.quickened(percent / 100), tells_leader)
         if kinds <= {fault.kind for fault in plan.faults}:
@@ -290,7 +290,7 @@ def _widen(
 ) -> list[PlannedFault]:
     """Return the fault with a duration from a wide pace, possibly followed by a second outage that overlaps it."""
     kind = by_name(fault.kind)
-    if kind.on_us is not None:
+    if kind.duration_range_us is not None:
         return [fault]
     shortest, longest = pace.on_us
     is_first = all(earlier.kind != fault.kind for earlier in before)
@@ -320,7 +320,7 @@ def plan_one(choice: Choice, at_us: int, pace: Pace, rng: Rng, tells_leader: boo
     asked_for = choice.target in LEAVE_NO_MAJORITY
     return PlannedFault(
         at_us=at_us,
-        duration_us=rng.integer(*(fault.on_us or pace.on_us)),
+        duration_us=rng.integer(*(fault.duration_range_us or pace.on_us)),
         kind=choice.kind,
         target=target,
         settings=fault.draw(rng),

@@ -30,7 +30,7 @@ ALONE_MS = (1_000, 3_000)
 class Kill(Fault):
     """Kill nodes with SIGKILL, and restart them afterwards."""
 
-    crash: ClassVar[bool] = True
+    kills_only: ClassVar[bool] = True
 
     async def end(self, cluster: Cluster, node: int) -> ExitReport:
         """End one node's process."""
@@ -94,7 +94,7 @@ class KillAll(Kill):
 class Terminate(Kill):
     """Stop nodes gracefully with SIGTERM, and restart them afterwards."""
 
-    crash: ClassVar[bool] = False
+    kills_only: ClassVar[bool] = False
 
     async def end(self, cluster: Cluster, node: int) -> ExitReport:
         return await cluster.terminate(node)
@@ -106,7 +106,7 @@ class Terminate(Kill):
 class Restart(Terminate):
     """Stop nodes gracefully and restart them immediately, as in a rolling upgrade."""
 
-    on_us: ClassVar[tuple[int, int] | None] = (0, 0)
+    duration_range_us: ClassVar[tuple[int, int] | None] = (0, 0)
 
 
 class Pause(Fault):

@@ -89,7 +89,7 @@ class Trigger(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
 
     @property
     def needs(self) -> str:
-        """The required capability, as named in `Cluster.lacks`."""
+        """The required capability, as named in `Cluster.unsupported_reason`."""
         return "calls" if self.syscall else "logs" if self.log else "leaders"
 
     def describe(self) -> str:
@@ -115,7 +115,7 @@ _Poll: TypeAlias = Callable[[], Awaitable[str | None]]
 @asynccontextmanager
 async def armed(trigger: Trigger, cluster: Cluster, nodes: Sequence[int]) -> AsyncIterator[Wait]:
     """Watch these nodes during the block, and yield a function that waits for the event. Raises ClusterError."""
-    if reason := cluster.lacks(trigger.needs):
+    if reason := cluster.unsupported_reason(trigger.needs):
         raise Unavailable(reason)
     if trigger.leader_change:
         leaders = _Leaders(cluster, trigger.nth)

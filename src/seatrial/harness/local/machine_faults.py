@@ -171,7 +171,7 @@ class LocalMachines(Machines):
             node, self._data(node), history=history, phase=phase, hold_s=hold_s, reads=reads
         )
 
-    def lacks(self, need: str) -> str | None:
+    def unsupported_reason(self, need: str) -> str | None:
         unwatched = need in needed_at_start(WATCHED) - self._needs and (need == "power" or not self._needs)
         if unwatched or (need == "images" and self.images is None):
             return machine_lacks(need) or (

@@ -20,7 +20,7 @@ class SimulatedMachines(Machines):
     def __init__(self, hosts: TrialHosts) -> None:
         self._hosts = hosts
 
-    def lacks(self, need: str) -> str | None:
+    def unsupported_reason(self, need: str) -> str | None:
         return simulation_lacks(need)
 
     def _server(self, node: int) -> TrialServer:
@@ -82,18 +82,18 @@ class SimulatedMachines(Machines):
     def hit_calls(
         self, node: int, on: CallKind, counted: Counter[str], **how: Any
     ) -> contextlib.AbstractAsyncContextManager[None]:
-        raise Unavailable(str(self.lacks("calls")))
+        raise Unavailable(str(self.unsupported_reason("calls")))
 
     def damage(self, node: int, files: str, rng: Rng, *, cut: bool) -> Damage:
-        raise Unavailable(str(self.lacks("files")))
+        raise Unavailable(str(self.unsupported_reason("files")))
 
     def stalled_output(self, node: int, counted: Counter[str]) -> contextlib.AbstractAsyncContextManager[None]:
-        raise Unavailable(str(self.lacks("output")))
+        raise Unavailable(str(self.unsupported_reason("output")))
 
     def limited(
         self, node: int, what: Literal["memory", "files"], counted: Counter[str]
     ) -> contextlib.AbstractAsyncContextManager[None]:
-        raise Unavailable(str(self.lacks("limits")))
+        raise Unavailable(str(self.unsupported_reason("limits")))
 
     async def power_off(self, nodes: Sequence[int], written_back_s: float = WRITTEN_BACK_S) -> int:
         lost = 0

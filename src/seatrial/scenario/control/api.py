@@ -200,7 +200,7 @@ class ControlApi:
     async def state(self, request: Request) -> Response:
         nodes = await self._sample()
         events, now_ns = self._cluster.records.faults, self._committed[-1][0]
-        await self._cluster.hear()
+        await self._cluster.record_messages()
         messages = self._cluster.records.messages
         del messages[:-MESSAGES_KEPT]
         begin_ns = max(self._committed[0][0], now_ns - RATES_NS)
