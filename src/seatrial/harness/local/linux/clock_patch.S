@@ -1,4 +1,4 @@
-# The code of clock_patch.py: it replaces the kernel's clock functions in a process.
+# The machine code with which clock_patch.py replaces the vDSO's clock functions in a process.
 #   gcc -c clock_patch.S -o patch.o && objcopy -O binary -j .text patch.o patch.bin && xxd -p patch.bin
 .intel_syntax noprefix
 .text

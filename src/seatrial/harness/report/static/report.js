@@ -1,5 +1,5 @@
 "use strict";
-// Zoom, hover and copy.  Everything is readable without this script; it only moves what is already drawn.
+// Adds zooming, tooltips and copy buttons. The report is fully readable without this script.
 (() => {
   const byId = (id) => document.getElementById(id);
   const data = JSON.parse(byId("run-data").textContent);
@@ -122,7 +122,7 @@
     try {
       await navigator.clipboard.writeText(command.textContent);
     } catch {
-      // Browsers refuse the clipboard to some local files; a selection can be copied by hand.
+      // Browsers deny clipboard access to some local files, so select the text for copying by hand.
       getSelection().selectAllChildren(command);
       return;
     }

@@ -1,15 +1,15 @@
 "use strict";
-// Shows GET /state twice a second; every button is one request of the control API.  Text is only ever set as text.
+// Polls GET /state twice a second. Each button sends one control API request. Data is never inserted as HTML.
 
 const ACTIONS = [["kill", "Kill"], ["pause", "Pause"], ["isolate", "Isolate"], ["cut-clients", "Disconnect clients"],
   ["slow-disk", "Slow disk"], ["disk-full", "Fill disk"], ["clock-skew", "Skew clock", { offset_ms: 60000 }],
   ["request-error", "Fail a produce"], ["drop-response", "Drop a response"], ["rebalance", "Rebalance"]];
 const SVG = ["g", "line", "circle", "text", "svg", "rect", "path", "title"];
 const $ = (id) => document.getElementById(id);
-let chosen = null; // the link that the buttons below the picture are for: "1-2"
-let at = null; // the moment that is shown, in ns; null: the last one
-let playing = null; // since when, and from where
-let last = null; // what was told last
+let chosen = null; // the selected link, such as "1-2"
+let at = null; // the time that is shown, in ns, or null for the latest
+let playing = null; // during playback: when it started, and at which time of the run
+let last = null; // the last response of GET /state
 
 function element(name, attributes = {}, ...children) {
   const made = SVG.includes(name) ? document.createElementNS("http://www.w3.org/2000/svg", name) : document.createElement(name);
@@ -21,14 +21,14 @@ function element(name, attributes = {}, ...children) {
   return made;
 }
 
-// Takes what is new without losing where the keyboard is.
+// Replaces an element's children without losing the keyboard focus.
 function replace(place, children) {
   const focused = place.contains(document.activeElement) ? document.activeElement.id : null;
   place.replaceChildren(...children);
   if (focused) $(focused)?.focus();
 }
 
-// Where a token is asked for, it stands behind the page's address: #TOKEN.
+// If the server requires a token, it is in the fragment of the page's URL: #TOKEN.
 async function ask(method, path, body) {
   const headers = location.hash ? { Authorization: `Bearer ${decodeURIComponent(location.hash.slice(1))}` } : {};
   const answer = await fetch(path, { method, headers, body: body && JSON.stringify(body) });
@@ -50,7 +50,7 @@ async function act(method, path, body) {
 
 const begin = (fault, more) => act("POST", "faults", { fault, ...more });
 const seconds = (ns) => `${(ns / 1e9).toFixed(1)} s`;
-const isStored = (told) => told.end_ns !== undefined; // a run that is read from its files: nothing can be done to it
+const isStored = (told) => told.end_ns !== undefined; // a stored run, which accepts no faults
 
 function button(id, text, onclick, kind = "") {
   return element("button", { id, class: kind, onclick }, text);
@@ -167,7 +167,7 @@ function faultLabels(faults, x, width, top) {
   });
 }
 
-// Rates and latency over time: as wide as there is room, so that text stays as it is.
+// Draws rates and latency over time at the available width, so that the text is not stretched.
 function charts(told) {
   const rates = told.rates, width = Math.max($("rates").clientWidth, 200), height = 130, top = 16, span = rates.end_ns - rates.begin_ns;
   const x = (ns) => ((ns - rates.begin_ns) / span) * width, low = height - 16;
@@ -224,7 +224,7 @@ function messages(drawn) {
   return [element("div", { class: "names" }, ...drawn.rows.map(([node]) => element("span", {}, `node ${node}`))), svg];
 }
 
-// The last verdict that was asked for (POST /verdict).
+// Shows the result of the last POST /verdict.
 function application(told) {
   const total = (name) => (told.stats[name] ?? 0).toLocaleString("en");
   const still = Object.entries(told.stood_still_ms).map(([fault, ms]) => `${ms.toLocaleString("en")} ms after ${fault}`).join(", ");
@@ -252,7 +252,7 @@ async function show() {
       ? `The run has ended. To replay it: seatrial view ${last.directory}` : `No response: ${error.message}`;
     return;
   }
-  if (!last && told.verdict && told.rates.faults.length) at = (told.rates.faults[0][0] + told.rates.faults[0][1]) / 2; // a fault is what one wants to see
+  if (!last && told.verdict && told.rates.faults.length) at = (told.rates.faults[0][0] + told.rates.faults[0][1]) / 2; // start in the middle of the first fault
   last = told;
   if (told.nodes.length === 0) {
     $("summary").textContent = `${told.system}: the cluster is starting …`;

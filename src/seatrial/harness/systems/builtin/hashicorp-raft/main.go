@@ -1,4 +1,4 @@
-// Registers on hashicorp/raft: GET and PUT /api/v1/kv/KEY, on every node; followers pass requests on to the leader.
+// Registers on hashicorp/raft: GET and PUT /api/v1/kv/KEY, on every node. Followers forward requests to the leader.
 //
 //	hashicorp-raft -node 1 -peers 1=127.0.0.1:7001,2=… -forward 1=127.0.0.1:7101,2=… -http 127.0.0.1:8001 -data DIR
 package main
@@ -29,7 +29,7 @@ import (
 
 const timeout = 2 * time.Second
 
-// addresses are where this node reaches each one, itself included.
+// addresses holds the address at which this node reaches each node, including itself.
 type addresses map[raft.ServerID]raft.ServerAddress
 
 func (a addresses) String() string { return fmt.Sprint(map[raft.ServerID]raft.ServerAddress(a)) }
@@ -44,7 +44,7 @@ func (a addresses) Set(text string) error {
 
 func (a addresses) ServerAddr(id raft.ServerID) (raft.ServerAddress, error) { return a[id], nil }
 
-// write is an entry of the log. Version: of the value that it replaces; 0: there is none; nil: whatever there is.
+// write is a log entry. Version is the version that the key must have: 0 if it must not exist, and nil for any.
 type write struct {
 	Key, Value string
 	Version    *uint64
@@ -60,7 +60,7 @@ type registers struct {
 	values map[string]register
 }
 
-// Apply says whether it was written.
+// Apply returns whether the value was written.
 func (r *registers) Apply(entry *raft.Log) any {
 	var asked write
 	if err := json.Unmarshal(entry.Data, &asked); err != nil {
@@ -167,7 +167,7 @@ func (s *server) serve(w http.ResponseWriter, r *http.Request) {
 		s.put(w, r)
 		return
 	}
-	// A leader that lost the others does not know it: what is committed behind the question shows that it leads still.
+	// An isolated leader may not know that it was deposed. Committing an entry after the request proves that it leads.
 	if err := s.node.Barrier(timeout).Error(); err != nil {
 		refuse(w, err)
 		return
@@ -200,7 +200,7 @@ func (s *server) put(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// refuse says whether the write surely was not done: with these errors it never came into the log.
+// refuse sends an error that says whether the write definitely failed, which is so if it never entered the log.
 func refuse(w http.ResponseWriter, err error) {
 	never := errors.Is(err, raft.ErrNotLeader) || errors.Is(err, raft.ErrEnqueueTimeout)
 	w.WriteHeader(http.StatusServiceUnavailable)
@@ -215,14 +215,14 @@ func check[T any](made T, err error) T {
 }
 
 func main() {
-	id := flag.String("node", "1", "this node")
+	id := flag.String("node", "1", "the id of this node")
 	peers, forward := addresses{}, addresses{}
-	flag.Var(peers, "peers", "where Raft reaches each node")
-	flag.Var(forward, "forward", "where a follower passes requests on to")
-	clients := flag.String("http", "127.0.0.1:8000", "where clients come")
-	directory := flag.String("data", ".", "where the log and the snapshots are")
-	sync := flag.Bool("sync", true, "acknowledge what is on disk; false: what the kernel has")
-	election := flag.Duration("election-timeout", time.Second, "for so long a leader is not heard before an election")
+	flag.Var(peers, "peers", "the Raft address of each node")
+	flag.Var(forward, "forward", "the address of each node to which followers forward requests")
+	clients := flag.String("http", "127.0.0.1:8000", "the listen address for clients")
+	directory := flag.String("data", ".", "the directory of the log and the snapshots")
+	sync := flag.Bool("sync", true, "fsync the log before acknowledging a write")
+	election := flag.Duration("election-timeout", time.Second, "the time without a heartbeat after which a follower starts an election")
 	threshold := flag.Uint64("snapshot-threshold", 1000, "the number of new log entries that causes a snapshot")
 	trailing := flag.Uint64("trailing-logs", 500, "the number of log entries to keep after a snapshot")
 	join := flag.Bool("join", false, "wait to be added to a running cluster instead of bootstrapping one")
