@@ -188,7 +188,7 @@ def collect(preparation: Preparation, go_on: Callable[[], NoReturn]) -> NoReturn
 
 
 def _said_already(*_: object, **__: object) -> None:
-    """Discard a warning. This replaces `warnings.showwarning`, which pytest bypasses when it records a test."""
+    """Discard a warning. This replaces `warnings.showwarning`, and does not affect the warnings recorded for tests."""
 
 
 def _rehearse() -> None:

@@ -41,10 +41,10 @@ class ClusterView(Protocol):
         """Start a node that waits to be added, and return its new number and its addresses."""
 
     def member_came(self, node: int) -> None:
-        """Count the node as one of the cluster's nodes."""
+        """Add the node to the cluster's list of nodes."""
 
     def member_left(self, node: int) -> None:
-        """Stop counting the node as one of the cluster's nodes."""
+        """Remove the node from the cluster's list of nodes."""
 
     async def wait_for_leader(self, timeout: float, *, group: str | None = None) -> int: ...
 

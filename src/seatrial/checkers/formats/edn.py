@@ -123,7 +123,10 @@ def _collection(opened: str, values: list[Any]) -> Json:
 
 
 def _without_namespaces(value: Json) -> Json:
-    """Read `:op/type` as `:type`. Beside a plain `:type`, a key such as `:raw/value` is a different field."""
+    """Strip the namespaces from keys, so that `:op/type` is read as `:type`.
+
+    If the map has a plain `:type`, namespaced keys such as `:raw/value` are separate fields.
+    """
     if not isinstance(value, dict) or "type" in value:
         return value
     own = next((name.removesuffix("type") for name in value if name.endswith("/type")), "")

@@ -32,7 +32,7 @@ class _Transaction(NamedTuple):
 
 
 class AtomicCommit:
-    """The atomic commit checker."""
+    """Checks that each transaction's records and offset are committed together or not at all."""
 
     name = "atomic-commit"
 

@@ -69,7 +69,7 @@ class _Partition:
 
 
 class CompactedLog:
-    """The compacted log checker."""
+    """Checks that compaction keeps the last record of each key."""
 
     name = "compacted-log"
 

@@ -56,7 +56,7 @@ class _Transaction(NamedTuple):
 
 
 class ExactlyOnce:
-    """The exactly-once checker."""
+    """Checks that each input record has its outputs exactly once."""
 
     name = "exactly-once"
 

@@ -51,7 +51,7 @@ class _Seen(NamedTuple):
 
 
 class GroupOffsets:
-    """The consumer group checker."""
+    """Checks that a consumer group receives every acknowledged record and that its offsets never decrease."""
 
     name = "group-offsets"
 

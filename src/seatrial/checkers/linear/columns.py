@@ -103,7 +103,7 @@ class ColumnHistory(History):
 
 
 class _Builder:
-    """Columns under construction, and the IDs of the values seen so far."""
+    """Builds the columns of one register, and assigns an ID to each new value."""
 
     __slots__ = ("add_row", "ids", "key", "rows", "values")
 

@@ -43,7 +43,7 @@ _READABLE_MAX: Final = 8  # A cycle with more transactions than this is listed o
 
 
 class Objects(Protocol):
-    """The objects that the transactions used, and the dependencies that they prove."""
+    """The interface of a data type's analysis (lists or registers), which infers dependencies between transactions."""
 
     undecided: list[str]
     reads: int

@@ -53,7 +53,7 @@ def _own_reads(here: _List, number: int) -> Iterator[list[Json]]:
 
 
 class ListAppend(TransactionObjects[_List]):
-    """The state of a history's lists."""
+    """Infers the dependencies between the transactions of a list-append history."""
 
     operations = frozenset({APPEND, READ})
 

@@ -109,7 +109,7 @@ class _Stream:
         self._indeterminate: list[tuple[int, _Event]] = []
 
     def add(self, events: Sequence[_Event]) -> None:
-        """Record events. Events with equal times keep the order of their lines, which only adds constraints."""
+        """Record events. Events with equal times keep their line order, which can only make the check stricter."""
         begins, ends, in_flight, time_ns = self.begins, self.ends, self._in_flight, self._time_ns
         for position, event in enumerate(events, self.events):
             if event.time_ns < time_ns:

@@ -54,7 +54,7 @@ class _Seen(NamedTuple):
 
 
 class RwRegister(TransactionObjects[_Register]):
-    """The state of a history's registers."""
+    """Infers the dependencies between the transactions of a read-write register history."""
 
     operations = frozenset({WRITE, READ})
 

@@ -134,7 +134,7 @@ class Polygraph:
         return known, choices
 
     def _constrains(self, reader: int, place: int, writer: int) -> bool:
-        """Return whether the level constrains the anti-dependency of this read on this writer."""
+        """Return whether the isolation level takes the anti-dependency from this read to this writer into account."""
         isolation, reads = self.rules.isolation, self.members[reader].reads
         if isolation is Isolation.CURSOR:
             return reads[place].is_overwritten
@@ -225,7 +225,7 @@ def _extend(reach: list[int], arcs: _Arcs) -> bool:
 
 
 def _satisfy(reach: list[int], choices: list[tuple[_Arcs, _Arcs]]) -> bool:
-    """Backtrack over the choices, and take every choice that is forced before making a guess."""
+    """Return whether the choices can all be made without a cycle. This backtracks, and makes forced choices first."""
     steps = 0
     stack: list[tuple[list[int], list[tuple[_Arcs, _Arcs]], _Arcs]] = [(reach, choices, [])]
     while stack:

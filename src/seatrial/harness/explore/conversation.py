@@ -90,7 +90,7 @@ class Conversation:
             await self.until(self.advance, timeout)
 
     async def perform(self, request: Request, *, client: int = 0, scripted: bool = True) -> Completion:
-        """Send one request. It is recorded as indeterminate if this call is cancelled."""
+        """Send one request. If this call is cancelled, the request is recorded with an unknown outcome."""
         number = client if scripted else self.workload.clients
         if number not in self._clients:
             self._sessions += 1

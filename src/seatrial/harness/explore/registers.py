@@ -88,7 +88,10 @@ class Registers:
         return (Durability(),)
 
     def pad(self, number: int) -> int:
-        """Return the value that the store receives for a number. Number 0, which the probe writes, is the longest."""
+        """Return the padded value that is stored for a number.
+
+        Number 0, which tests the size limit, gets the longest.
+        """
         if not self._abilities.long_values:
             return number
         rng = self._rng.child(str(number))

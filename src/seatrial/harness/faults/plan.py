@@ -158,7 +158,7 @@ QUICKEST = 40  # Durations shrink to no less than this percentage, because short
 
 @dataclass(frozen=True, slots=True)
 class Choice:
-    """A fault kind and its requested target. None lets the fault choose."""
+    """A requested kind of fault and its target. With a target of None, the plan picks one of the fault's own."""
 
     kind: str
     target: Target | Role | None = None

@@ -37,7 +37,7 @@ class Kill(Fault):
         return await cluster.kill(node)
 
     def proves(self, report: ExitReport) -> bool:
-        """Return whether this exit shows that the fault took effect."""
+        """Return whether this exit report shows that the fault took effect."""
         return report.exit_status == -signal.SIGKILL
 
     async def come_back(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> list[ExitReport]:

@@ -154,7 +154,7 @@ class Nodes(NodeGroup):
         return None
 
     def _can_serve(self, node: int) -> bool:
-        """Return whether the node has the peers that it needs. If not, any response counts as a successful start."""
+        """Return whether enough peers are up for the node to become ready. If not, any response counts as started."""
         return True
 
     # -- node state

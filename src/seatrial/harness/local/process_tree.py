@@ -98,7 +98,7 @@ def send(pids: Iterable[int], number: signal.Signals) -> None:
 
 
 def hold(pids: Collection[int]) -> None:
-    """Stop the processes until `release`."""
+    """Stop the processes with SIGSTOP, and keep other faults from resuming them until `release`."""
     with _pausing:
         _paused.update(pids)
         send(pids, signal.SIGSTOP)

@@ -153,7 +153,7 @@ class Connection:
         )
 
     def start(self, accepted: socket.socket, toxics: Sequence[Toxic]) -> None:
-        """Take over the accepted socket, and connect to the server unless a hold prevents it."""
+        """Take over the accepted socket, and connect to the server unless a `hold` toxic prevents it."""
         counters = self.proxy.counters
         counters.connections_accepted += 1
         counters.connections_open_now += 1

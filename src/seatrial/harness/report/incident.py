@@ -37,7 +37,7 @@ class LogSize(msgspec.Struct, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class LogLine:
-    """A line of a node's log. The line that marks the anomaly has no source."""
+    """A line of a node's log. The marker line that is inserted at the time of the anomaly has no `source`."""
 
     time_ns: int
     source: str

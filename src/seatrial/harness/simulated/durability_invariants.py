@@ -35,7 +35,7 @@ class Recovered(Protocol):
 
 
 class Promises:
-    """The acknowledgements of all nodes in a run."""
+    """Records what each node has acknowledged, to check that the node still has it after a restart."""
 
     def __init__(self) -> None:
         self._votes: dict[Place, tuple[int, int]] = {}  # (term, candidate)

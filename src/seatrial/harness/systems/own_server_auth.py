@@ -138,5 +138,5 @@ class OwnClients:
 
 
 def _tls_directory(place: NodePlace) -> Path:
-    """Return the directory `tls` beside `nodes`, given that the node's data is in nodes/N/data."""
+    """Return the cluster's `tls` directory, which is next to its `nodes` directory."""
     return place.directory.absolute().parents[2] / "tls"

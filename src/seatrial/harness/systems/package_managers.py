@@ -43,7 +43,7 @@ class CannotInstall(Exception):
 
 
 def pip_command() -> list[str] | None:
-    """Return a command that installs packages for this interpreter. An environment made by uv has no pip."""
+    """Return a command that installs packages for this interpreter, using pip, uv or Python's bundled pip."""
     pip = ["install", "--quiet", "--disable-pip-version-check"]
     if importlib.util.find_spec("pip") is not None:
         return [sys.executable, "-m", "pip", *pip]

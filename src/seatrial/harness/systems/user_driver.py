@@ -346,7 +346,7 @@ class UserDriver:
         )
 
     async def _status(self, place: NodePlace) -> Status:
-        """Call the `status` or `leader` that the most derived class defines, and validate the result."""
+        """Return the node's validated status, from `status` or `leader`, whichever the nearest subclass defines."""
         kind = type(self._brought)
         name = next(name for base in kind.__mro__ for name in ("status", "leader") if name in vars(base))
         result = await self._ask(getattr(self._brought, name), place.as_node())

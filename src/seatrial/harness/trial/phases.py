@@ -454,7 +454,7 @@ async def _note_standstills(collected: Collected, sink: Callable[[Standstill], N
 async def _write_messages(cluster: Cluster, recorder: Recorder, sink: Callable[[MessageSeen], None]) -> None:
     """Record the messages between nodes.
 
-    Only the diagram uses them, so an unresponsive proxy is simply retried later.
+    Only the report's message diagram uses them, so an unresponsive proxy is simply retried later.
     """
     while True:
         with suppress(ClusterError):

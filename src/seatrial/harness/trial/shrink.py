@@ -138,7 +138,7 @@ def _as_it_went(plan: Plan, run: RunDirectory) -> tuple[dict[str, Any], ...]:
 
 
 class _Runs:
-    """An `Attempt` that runs trials in one directory and prints each result."""
+    """A callable that implements `Attempt`. It runs each trial in the same directory and prints the result."""
 
     def __init__(self, place: RunDirectory, verdict: Mapping[str, Any]) -> None:
         self._place = place

@@ -66,7 +66,7 @@ def run_simulated(trial: Trial, run: RunDirectory, *, quiet: bool) -> dict[str, 
 
 
 def named(trial: Trial) -> tuple[tuple[Workload, ...], FaultPlan]:
-    """Resolve the trial's names for the simulator. Raises BadTrial for anything that it does not support."""
+    """Look up the trial's workloads and faults for the simulator. Raises BadTrial if one is not supported."""
     if trial.system != "own":
         raise BadTrial(
             f"system {trial.system!r} cannot be simulated, because it is an external program; use --env "

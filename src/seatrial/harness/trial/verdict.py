@@ -30,7 +30,10 @@ MANY_KINDS = 12  # If at least this many kinds of faults are requested, up to a 
 
 
 def check_assumptions(trial: Trial, evidence: Evidence, unfinished: Sequence[str]) -> Verdict:
-    """Return UNKNOWN if the run itself proves nothing. Like etcd's robustness tests, this validates the assumptions."""
+    """Return UNKNOWN if the run proves nothing, for example because no fault took effect.
+
+    etcd's robustness tests validate their assumptions in the same way.
+    """
     problems = list(unfinished)
     acknowledged = sum(op.type is OpType.OK for op in evidence.history)
     if acknowledged == 0:

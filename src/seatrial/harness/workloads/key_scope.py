@@ -17,7 +17,7 @@ from seatrial.checkers.txn.checker import Transactional
 
 @dataclass(frozen=True, slots=True)
 class ScopedChecker:
-    """A checker that sees only the operations whose key begins with `prefix`, named after the workload.
+    """Wraps a checker so that it sees only one workload's operations, whose keys begin with `prefix`.
 
     The verdict on registers or transactions also reports the acknowledged writes that the final reads miss.
     """

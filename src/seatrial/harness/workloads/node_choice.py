@@ -1,4 +1,4 @@
-"""Chooses the node that a client talks to. It stays with one node until an error, unless a request is pinned.
+"""Chooses the node for a client's requests. A client keeps its node until an error, unless a request names one.
 
 All choices come from the client's own random stream.
 """

@@ -325,7 +325,7 @@ def scoped(request: Request, prefix: str) -> Request:
 
 
 def _everywhere(request: Request, endpoints: Sequence[Endpoint], *, any_node: bool) -> list[Request]:
-    """Copy the request for every node, unless it is pinned or the client routes requests itself."""
+    """Copy the request for every node, unless it already names a node or the client routes requests itself."""
     if any_node or request.node is not None:
         return [request]
     return [replace(request, node=endpoint.node) for endpoint in endpoints]

@@ -59,7 +59,7 @@ _LOCKS: Final = [threading.Lock() for _ in range(64)]
 
 @cache
 def unavailable() -> str | None:
-    """Return why clock faults do not work on this host, after trying them on a throw-away process."""
+    """Try a clock fault on a throw-away process. Return the reason if it does not work on this host, or None."""
     if reason := unsupported_host():
         return reason
     try:
@@ -207,7 +207,7 @@ class _Skew:
         return 1000 * round(self._offset_ms * 1000 + self._drift_ppm * (time.monotonic() - self._began))
 
     def keep_up(self) -> None:
-        """Collect the evidence so far, and patch the processes that are new."""
+        """Collect the evidence so far, and patch any processes that have started since the last call."""
         self._find_distorted_waits()
         for process in family(self._pid()):
             try:

@@ -55,7 +55,7 @@ sys.exit("an injected write error had no effect")
 
 @cache
 def unavailable() -> str | None:
-    """Return why disk faults do not work on this host, after trying them on a throw-away process."""
+    """Try a disk fault on a throw-away process. Return the reason if it does not work on this host, or None."""
     if reason := unsupported_host():
         return reason
     try:
@@ -94,7 +94,10 @@ def _probe(directory: Path) -> str | None:
 
 
 def cannot_attach() -> str | None:
-    """Return why the filter cannot be installed in a running process. Nodes must then be started under it."""
+    """Return why the filter cannot be attached to a running process, or None.
+
+    If it cannot, nodes must start with it.
+    """
     return ptrace.unavailable() or _probe_attach()
 
 
@@ -196,7 +199,10 @@ class DiskCalls:
         self._interruptions.close()
 
     def _open_memory(self) -> None:
-        """Open the memory of a node's thread for the supervisor. Yama allows this only to an ancestor of the node."""
+        """Open the memory of a node's thread for the supervisor.
+
+        The harness must do this, because the Yama security module allows it only to an ancestor of the node.
+        """
         try:
             thread = int(self._memory.recv(32))
         except (OSError, ValueError):  # The supervisor has exited, which is reported as a crash.
@@ -375,7 +381,7 @@ class DiskCalls:
 
 @dataclass(frozen=True, slots=True)
 class Trigger:
-    """A fault at the `nth` matching file operation, and the following ones up to `times` in all (0 is unlimited).
+    """A fault on `times` consecutive matching file operations, starting with the `nth`. A `times` of 0 is unlimited.
 
     `action` is the name of an errno, "short" for half of a write followed by ENOSPC, "stop" to block this and every
     later file operation until the node is killed, or "stop-after" to block only the later ones. `label`, `kind` and

@@ -40,7 +40,7 @@ _PROBE: Final = (
 
 @cache
 def unavailable() -> str | None:
-    """Return why images cannot be mounted on this host, after trying it in a throw-away process."""
+    """Try to mount an image in a throw-away process. Return the reason if that fails on this host, or None."""
     if sys.platform != "linux":
         return f"it requires Linux, and this is {sys.platform}"
     if os.geteuid() != 0:

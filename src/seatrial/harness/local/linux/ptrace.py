@@ -41,7 +41,7 @@ _tracing = threading.Lock()  # A process can have only one tracer, and faults ca
 
 @cache
 def unavailable() -> str | None:
-    """Return why ptrace does not work on this host, after trying it, or None."""
+    """Try ptrace. Return the reason if it does not work on this host, or None."""
     if reason := unsupported_host():
         return reason
     with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as tried:

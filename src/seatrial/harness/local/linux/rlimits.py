@@ -31,7 +31,7 @@ RESTORE_ROUNDS = 3  # A process can fork between being listed and being restored
 
 @cache
 def unavailable() -> str | None:
-    """Return why these limits do not work on this host, after trying them on a throw-away process."""
+    """Try these limits on a throw-away process. Return the reason if they do not work on this host, or None."""
     if sys.platform != "linux":
         return f"it requires Linux, and this is {sys.platform}"
     with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as probe:
@@ -132,6 +132,6 @@ def _memory(pid: int) -> int:
 
 
 def _first_free_file(pid: int) -> int:
-    """Return the lowest free descriptor number. Higher descriptors stay open under that limit."""
+    """Return the lowest free descriptor number. Using it as the limit blocks new files, and open ones keep working."""
     taken = {int(entry.name) for entry in Path(f"/proc/{pid}/fd").iterdir()}
     return next(number for number in range(len(taken) + 1) if number not in taken)

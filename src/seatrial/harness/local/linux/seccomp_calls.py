@@ -57,7 +57,10 @@ def read_proc(path: str) -> str:
 
 
 def copy_descriptor(pid: int, descriptor: int) -> int:
-    """Duplicate a descriptor of another process. Some builds of Python have no `os.pidfd_open`. Raises OSError."""
+    """Duplicate a descriptor of another process. Raises OSError.
+
+    This does not rely on `os.pidfd_open`, which some builds of Python lack.
+    """
     libc = ctypes.CDLL(None, use_errno=True)
     copy = process = int(libc.syscall(PIDFD_OPEN, pid, 0))
     if process >= 0:
@@ -69,7 +72,7 @@ def copy_descriptor(pid: int, descriptor: int) -> int:
 
 
 class Request:
-    """The operation that a call requests. It has not happened yet, and it can still fail.
+    """The file operation that a syscall requests. It has not happened yet, and it can still fail.
 
     `kind` is the kind of a `persistence.Operation`, or "map" for a writable shared mapping, "flush" for a write-back
     that guarantees nothing, or "rewrite" for a change that can only be found by comparing the file.
@@ -93,7 +96,7 @@ class Request:
 
 
 class Call:
-    """An intercepted call. `open_memory` returns a descriptor for the memory of a thread."""
+    """An intercepted syscall. The callback `open_memory` returns a descriptor for reading a thread's memory."""
 
     def __init__(self, thread: int, number: int, arguments: list[int], open_memory: Callable[[int], int]) -> None:
         self.thread = thread

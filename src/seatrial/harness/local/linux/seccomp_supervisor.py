@@ -82,7 +82,7 @@ class Rule:
     unexamined: int = 0  # The calls of the node that could not be examined while the rule was active.
 
     def takes(self, call: Call, request: Request, operation: Operation) -> bool:
-        """Return whether the rule applies to a call. Each call must be passed only once."""
+        """Return whether the rule applies to a syscall. This counts matches, so pass each syscall only once."""
         classes = {
             "write": call.name in seccomp_exec.WRITES,
             "sync": request.durable or request.kind in ("sync", "flush"),

@@ -91,7 +91,7 @@ class Tracker(ABC):
             self._thread = 0
 
     def is_busy(self) -> bool:
-        """Return whether `settle` may have to wait for another thread."""
+        """Return whether another thread's syscall may still be in progress, so that `settle` would have to wait."""
         return self._pending is not None and self._thread != 0
 
     @abstractmethod
@@ -100,7 +100,7 @@ class Tracker(ABC):
 
     @abstractmethod
     def unexamined(self) -> None:
-        """Account for a call whose effect is unknown."""
+        """Record that a syscall could not be examined, so its effect is unknown."""
 
     @abstractmethod
     def _complete(self, request: Request) -> None:

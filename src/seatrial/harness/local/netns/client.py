@@ -31,7 +31,7 @@ ANSWER_S = 30.0  # it normally responds within milliseconds, but the host may be
 
 @cache
 def unavailable() -> str | None:
-    """Return why this host cannot create network namespaces and how to fix that, after trying it, or None."""
+    """Try to create a network namespace. Return the reason and the fix if that fails, or None."""
     if sys.platform != "linux":
         return f"network namespaces require Linux, and this is {sys.platform}"
     tried = subprocess.run(COMMAND, capture_output=True, text=True, timeout=ANSWER_S)

@@ -29,7 +29,7 @@ Ready = Callable[[int], None]  # receives the epoll events
 
 
 class _Room:
-    """A node's namespace and its outside sockets by port."""
+    """A node's network namespace, and the sockets outside it on which clients connect, by port."""
 
     def __init__(self, namespace: int, listeners: Listeners, entrances: dict[int, socket.socket]) -> None:
         self.namespace = namespace

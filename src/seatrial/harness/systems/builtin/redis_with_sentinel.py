@@ -158,7 +158,7 @@ class Redis(Driver):
         return Status(leader=next(id for id, at in node.peers.items() if (at.host, at.port) == (host, int(port))))
 
     async def digest(self, node: Node) -> str:
-        """Read every key from this node's server."""
+        """Return a digest of all keys on this node's own server."""
         async with connected(node.address("peer")) as redis:
             keys, pipeline = sorted(await redis.keys()), redis.pipeline(transaction=False)
             for key in keys:

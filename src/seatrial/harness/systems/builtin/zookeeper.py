@@ -170,7 +170,10 @@ class ZooKeeper(Driver):
         return Status(leader=self.led.get(epoch), term=epoch, applied=max(int(server["Zxid"], 16), epoch << 32))
 
     async def digest(self, node: Node) -> str:
-        """Return the size of this node's tree. Reading the tree would need a session, which is itself a write."""
+        """Return the size of this node's tree as its digest.
+
+        Reading the tree would need a session, which is a write.
+        """
         return f"{(await server_details(node))['Node count']} znodes"
 
     async def send_invalid_requests(self, node: Node) -> None:

@@ -98,7 +98,7 @@ async def transact(
 async def put_if_all_exist(http: httpx.AsyncClient, base: str, key: str, value: Json, first: str, end: str) -> bool:
     """Put one key in a transaction if every key in [first, end) has a VERSION above 0.
 
-    The comparison is repeated, because its purpose is to make the transaction slow to apply.
+    The transaction repeats the comparison several times, to make it slow to apply.
     """
     compare = {
         "key": encode(first),

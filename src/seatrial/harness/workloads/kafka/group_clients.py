@@ -86,7 +86,8 @@ class GroupMemberClient:
     """A group member with the operations `consume`, `offset-commit`, `rejoin` and `late-commit`.
 
     `consume` returns {partition: [[offset, value], …]}, and `offset-commit` returns {partition: next offset}.
-    `late-commit` commits what the member held when it left, and returns {} if that is rejected.
+    `late-commit` commits the offsets that were uncommitted when the member last left the group, and returns {} if that
+    is rejected.
     """
 
     def __init__(self, servers: str, name: str, *, group: str, topic: str) -> None:

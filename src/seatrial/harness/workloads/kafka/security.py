@@ -1,6 +1,6 @@
 """TLS and SASL settings for the harness's Kafka clients, in each library's format.
 
-A bootstrap list carries its login, so code that passes the list on does not need to handle credentials.
+The credentials are attached to the bootstrap list (`Servers`), so code that passes the list on need not handle them.
 """
 
 from __future__ import annotations
