@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 if TYPE_CHECKING:
-    from seatrial.pytest_plugin.runner import ClusterTestRunner  # noqa: F401  of the key's type
+    from seatrial.pytest_plugin.runner import ClusterTestRunner  # noqa: F401 (used in the type of a stash key)
     from seatrial.scenario import ScenarioCluster
 
 # The module search path at pytest's startup, before any conftest or test changed it.
@@ -60,7 +60,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     add(
         "--cluster-mutant",
         metavar="NAME",
-        help="plant this bug of seatrial's own in every simulated node (see `seatrial docs mutants`)",
+        help="apply this mutant, a deliberate bug, to every simulated node (see `seatrial docs mutants`)",
     )
     add("--cluster-keep", action="store_true", help="also keep the run directories of tests that passed")
     add(
@@ -159,7 +159,7 @@ def pytest_runtest_protocol(item: pytest.Item, nextitem: pytest.Item | None) -> 
 
 @pytest.hookimpl(optionalhook=True, tryfirst=True)
 def pytest_timeout_set_timer(item: pytest.Item, settings: Any) -> bool | None:
-    """Store pytest-timeout's settings for the conductor, which applies them to each run of the test.
+    """Store pytest-timeout's settings for `ClusterTestRunner`, which applies them to each run of the test.
 
     The timer is suppressed in simulator processes, and also here for simulated tests, because it would kill this
     process.
@@ -246,10 +246,10 @@ def pytest_terminal_summary(terminalreporter: Any, config: pytest.Config) -> Non
 @pytest.fixture
 def cluster(request: pytest.FixtureRequest) -> Iterator[ScenarioCluster]:
     """A cluster for this test, with three nodes unless `@pytest.mark.cluster(...)` specifies otherwise."""
-    from seatrial.pytest_plugin.items import staged
+    from seatrial.pytest_plugin.items import provide_executor
 
-    for stage in staged(request._pyfuncitem):
-        yield stage.given
+    for executor in provide_executor(request._pyfuncitem):
+        yield executor.given
 
 
 @pytest.fixture

@@ -26,11 +26,11 @@ def is_given(item: pytest.Function) -> bool:
 
 
 @contextmanager
-def examples_anew(item: pytest.Function, *, seed: int, on_stage: Wrap) -> Generator[None]:
-    """Give each example new fixtures within this context. `on_stage` makes a test function synchronous."""
+def examples_anew(item: pytest.Function, *, seed: int, on_executor: Wrap) -> Generator[None]:
+    """Give each example new fixtures within this context. `on_executor` makes a test function synchronous."""
     function: Any = getattr(item.obj, "__func__", item.obj)
     inner, before = function.hypothesis.inner_test, dict(vars(function))
-    function.hypothesis.inner_test = _Examples(item, on_stage(inner)).as_function(inner)
+    function.hypothesis.inner_test = _Examples(item, on_executor(inner)).as_function(inner)
     _settle(function, seed, item.config.getoption("hypothesis_seed", None))
     try:
         yield
@@ -52,7 +52,7 @@ def _settle(function: Any, seed: int, given: object) -> None:
         settings,
         deadline=None if settings.deadline == default.deadline else settings.deadline,
         suppress_health_check={*settings.suppress_health_check, hypothesis.HealthCheck.function_scoped_fixture},
-        # This phase traces every line.
+        # Skip the explain phase, which traces every line and is very slow.
         phases=[phase for phase in settings.phases if phase is not hypothesis.Phase.explain],
     )
 
@@ -71,7 +71,8 @@ class _Examples:
         def example(*arguments: Any, **named: Any) -> None:
             __tracebackhide__ = True
             self._set_up()
-            self._failed = True  # until it passes, so that a failed example's cluster can be inspected
+            # Assume failure until the example passes, so that a failed example's cluster is kept for inspection.
+            self._failed = True
             self._call(*arguments, **{name: self._item.funcargs.get(name, value) for name, value in named.items()})
             self._tear_down()
             self._failed = False

@@ -33,7 +33,8 @@ class TestLoop:
     def __init__(self) -> None:
         self._runner = Runner()
         self._thread: Thread | None = None
-        self._turns: SimpleQueue[Event | None] = SimpleQueue()  # one event per turn of the helper thread; None stops it
+        # Each event makes the helper thread run the loop once more. None stops the thread.
+        self._turns: SimpleQueue[Event | None] = SimpleQueue()
         self._turn: Event | None = None
 
     def run(self, coroutine: Coroutine[Any, Any, Any]) -> Any:
@@ -52,7 +53,8 @@ class TestLoop:
 
     def _take_turns(self, loop: asyncio.AbstractEventLoop) -> None:
         while turn := self._turns.get():
-            with suppress(SystemExit, KeyboardInterrupt):  # raised by a task; ends the turn but not the thread
+            # If a task raises one of these, the loop stops, but the thread must stay alive.
+            with suppress(SystemExit, KeyboardInterrupt):
                 loop.run_forever()
             turn.set()
 
@@ -98,12 +100,12 @@ class WithoutAwait:
         if asyncio._get_running_loop() is not None:
             return found
         if not callable(found):
-            return self._told(found)
+            return self._wrap(found)
 
         @functools.wraps(found)
         def called(*arguments: Any, **named: Any) -> Any:
             __tracebackhide__ = True
-            return self._told(found(*arguments, **named))
+            return self._wrap(found(*arguments, **named))
 
         return called
 
@@ -116,7 +118,7 @@ class WithoutAwait:
     def __dir__(self) -> list[str]:
         return dir(self._inner)
 
-    def _told(self, value: Any) -> Any:
+    def _wrap(self, value: Any) -> Any:
         __tracebackhide__ = True
         if inspect.iscoroutine(value):
             value = self._call(value)

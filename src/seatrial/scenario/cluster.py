@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from seatrial.checkers.base import Evidence, Validity, Verdict
+from seatrial.former_names import sync_renamed_methods
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.status import StatusByNode, agreed_leader, of_group
@@ -30,6 +31,7 @@ from seatrial.harness.workloads.user_workload import UserWorkload as UserWorkloa
 from seatrial.harness.workloads.user_workload import Workload as UserWorkload
 from seatrial.history import MessageSeen
 from seatrial.inputs.cancellation import cancel_and_wait
+from seatrial.inputs.wording import plural
 from seatrial.scenario.application import Applications, wait_for_commits
 from seatrial.scenario.application_shape import Expect, Identify, Results, Shape, as_topics
 from seatrial.scenario.checking import demand_valid, judge
@@ -66,6 +68,10 @@ class ScenarioCluster(RecordedCluster):
         history: The recorded operations, to which a test can add its own.
     """
 
+    def __init_subclass__(cls, **settings: Any) -> None:
+        super().__init_subclass__(**settings)
+        sync_renamed_methods(cls, {"look": "sample_statuses", "hear": "record_messages"})
+
     def __init__(self, inner: Cluster, surroundings: EnvironmentOps, *, seed: int, journal: Path | None = None) -> None:
         super().__init__(inner, surroundings, seed=seed)
         self.history = HistoryHandle(self.records)
@@ -92,8 +98,8 @@ class ScenarioCluster(RecordedCluster):
             made = self._logs[topic] = Log(self, topic, partitions=partitions, replication=replication)
         if made.partitions < partitions:
             raise ValueError(
-                f"topic {topic} already has {made.partitions} partitions; pass `partitions` in the first call for "
-                "the topic"
+                f"topic {topic} already has {plural(made.partitions, 'partition')}; "
+                "pass `partitions` in the first call for the topic"
             )
         return made
 
@@ -373,7 +379,7 @@ class ScenarioCluster(RecordedCluster):
                 raise exited
             return not self.driver.tells_leader or _is_led(statuses) or None
 
-        decide({})  # report crashes before nodes are restarted
+        decide({})  # Report any crash first, because the nodes are about to be restarted.
         await self.heal_everything(timeout)
         await self.wait_until("leader of every group", timeout, decide)
         bad = [verdict for verdict in self._judged() if verdict.validity is Validity.INVALID]
@@ -381,7 +387,7 @@ class ScenarioCluster(RecordedCluster):
         demand_valid(bad)
 
     async def _compare_replicas(self, timeout: float) -> None:
-        """Compare the nodes' digests, retrying until two are at the same index. etcd adds entries of its own."""
+        """Compare the nodes' digests. Retry until two are at the same index, because etcd appends entries by itself."""
         loop = asyncio.get_running_loop()
         deadline = loop.time() + timeout
         await self.statuses(digest=True, timeout=DIGEST_TIMEOUT_S)
@@ -449,14 +455,13 @@ class ScenarioCluster(RecordedCluster):
     async def sample_statuses(self) -> None:
         """Record every node's current status and the recent messages between nodes."""
         await self.statuses()
-        await self.hear()
+        await self.record_messages()
 
-    look = sample_statuses  # its name in older releases
-
-    async def hear(self) -> None:
+    async def record_messages(self) -> None:
         """Record the recent messages between nodes."""
         since = self.records.recorder.since_begin_ns
-        with contextlib.suppress(ClusterError):  # they are only used for a diagram
+        # An error is harmless, because the messages are only used for a diagram.
+        with contextlib.suppress(ClusterError):
             self.records.messages += [
                 MessageSeen(
                     time_ns=since(one.sent_us),
@@ -467,6 +472,10 @@ class ScenarioCluster(RecordedCluster):
                 )
                 for one in await self.sent_messages()
             ]
+
+    # Their names in older releases.
+    look = sample_statuses
+    hear = record_messages
 
     def last_state(self) -> dict[int, str]:
         """Describe each node's process and its last reported status of each group, without querying it."""

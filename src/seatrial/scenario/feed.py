@@ -43,9 +43,11 @@ def numbered(
     if keys is None and uses_key:
         raise ValueError("{k} requires keys, the number of keys to use in turn")
     if keys is not None and isinstance(key, str) and "{k}" not in key:
-        raise ValueError(f"with keys, the key needs a {{k}} for the key's number, and {key!r} has none")
+        raise ValueError(f"`keys` requires a {{k}} in `key` for the key's number, but {key!r} has none")
     if count > 1 and not uses_key and not any(callable(p) or (isinstance(p, str) and "{n}" in p) for p in parts):
-        raise ValueError("value needs a {n}, the record's number, unless the key or a header tells the records apart")
+        raise ValueError(
+            "`value` must contain {n}, the record's number, unless the key or a header makes each record unique"
+        )
 
     def fill(part: Part, number: int) -> bytes | None:
         if isinstance(part, str):
@@ -58,7 +60,8 @@ def numbered(
     def record(number: int) -> Record:
         return Record(fill(key, number), fill(value, number), [(name, fill(p, number)) for name, p in headers.items()])
 
-    return chain([record(first)], map(record, range(first + 1, first + count)))  # a faulty function fails at once
+    # Build the first record now, so that an error in a user's function is raised at once.
+    return chain([record(first)], map(record, range(first + 1, first + count)))
 
 
 class Records(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
@@ -120,7 +123,8 @@ class Sending:
         try:
             async with asyncio.timeout(STARTS_TIMEOUT_S):
                 await producer.start()
-                await producer.partitions_for(topic)  # creates a new topic before the first fault
+                # This creates the topic if it is new, before any fault can interfere.
+                await producer.partitions_for(topic)
         except (KafkaError, TimeoutError) as error:
             await producer.stop()
             raise ClusterError(f"topic {topic} does not accept records: {error!r}") from error

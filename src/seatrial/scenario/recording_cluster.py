@@ -63,7 +63,8 @@ class RecordedCluster(Cluster):
         """Reseed all random choices from now on."""
         self.seed = seed
         self.rng = Rng(seed).child("scenario")
-        self._damages = self._filters = self._injections = 0  # counters that give each its own random stream
+        # These counters give each damage, filter and injection its own random stream.
+        self._damages = self._filters = self._injections = 0
 
     # -- identity and addresses
 
@@ -213,7 +214,7 @@ class RecordedCluster(Cluster):
             nodes: The nodes' ids. The default is all nodes.
         """
         hit = [node for node in (self.nodes if nodes is None else sorted(nodes)) if node in self._up()]
-        if self.lacks("power") is None:
+        if self.unsupported_reason("power") is None:
             await self.machines.power_off(hit)
         else:
             await asyncio.gather(*(self._inner.kill(node) for node in hit))

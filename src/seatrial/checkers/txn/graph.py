@@ -70,7 +70,10 @@ class Dependencies:
                 self.add(source, after[place + 1], kind)
 
     def chain(self, targets: Sequence[int]) -> range:
-        """Add one auxiliary node per target. An edge to the i-th node precedes all targets from the i-th on."""
+        """Add a chain of auxiliary nodes, one per target.
+
+        An edge to the i-th node reaches all targets from the i-th on.
+        """
         nodes = range(len(self._out), len(self._out) + len(targets))
         self._out += ([target << _BITS | _PASS] for target in targets)
         for here, further in pairwise(nodes):
@@ -210,7 +213,7 @@ class Dependencies:
             if so_far > length[state]:
                 continue
             if node == end and not (anti and last):
-                return self._told(first, begin, state, came)
+                return self._trace_back(first, begin, state, came)
             for edge in self._out[node]:
                 kind, target = edge & _KIND, edge >> _BITS
                 if target not in nodes or (kind != _PASS and kind not in kinds):
@@ -227,7 +230,7 @@ class Dependencies:
                     (waiting.append if kind != _PASS else waiting.appendleft)((further, following))
         return None
 
-    def _told(
+    def _trace_back(
         self,
         first: Edge,
         begin: tuple[int, int],

@@ -1,7 +1,7 @@
 """Node statuses, and the conclusions that can be drawn from all of them together.
 
-One node's claim proves nothing: a leader is a node that a majority names in the same term. A status describes the
-moment at which it was taken, not the present.
+A node counts as the leader only if a majority reports it as the leader of the same term. A status may be outdated by
+the time that it is read.
 """
 
 from __future__ import annotations
@@ -107,6 +107,6 @@ def disagreement(statuses: StatusByNode, nodes: Collection[int]) -> str | None:
             figures = (status.last_applied, status.commit_index, status.last_index)
             if len({figure for figure in figures if figure is not None}) > 1:
                 applied, committed, last = figures
-                of_all = f"{applied} of {committed} committed of {last} entries"
-                return f"group {group}: node {status.node} has applied {of_all}"
+                indexes = f"applied index {applied}, commit index {committed} and last index {last}"
+                return f"group {group}: node {status.node} has {indexes}"
     return None

@@ -245,8 +245,9 @@ class PowerFailure(Fault):
     """Cut the targets' power, so that unsynced writes are lost or torn, and restart them afterwards."""
 
     needs: ClassVar[str] = "power"
-    crash: ClassVar[bool] = True
-    written_back_s: Annotated[float, msgspec.Meta(ge=0)] = WRITTEN_BACK_S  # applies to real processes
+    kills_only: ClassVar[bool] = True
+    # Writes older than this count as written back to the disk. This applies only to real processes.
+    written_back_s: Annotated[float, msgspec.Meta(ge=0)] = WRITTEN_BACK_S
 
     async def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
         before = {node: cluster.node_state(node).incarnation for node in nodes}
@@ -264,8 +265,9 @@ class Ext4PowerFailure(Fault):
 
     name: ClassVar[str] = "ext4-power-failure"
     needs: ClassVar[str] = "images"
-    crash: ClassVar[bool] = True
-    by_name: ClassVar[bool] = True  # so that `all` means the same for root as for other users
+    kills_only: ClassVar[bool] = True
+    # Excluded from `all`, so that `all` means the same faults for root as for other users.
+    explicit_only: ClassVar[bool] = True
 
     async def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
         effect = Effect()
@@ -280,7 +282,7 @@ class BitFlip(Fault):
 
     targets: ClassVar[tuple[Target, ...]] = (Target.ONE,)
     needs: ClassVar[str] = "files"
-    by_name: ClassVar[bool] = True
+    explicit_only: ClassVar[bool] = True
     may_exit: ClassVar[bool] = True
     cut: ClassVar[bool] = False
     files: str = "*"
@@ -306,7 +308,7 @@ class BitFlip(Fault):
         except ClusterError:
             if damage is None:
                 raise
-            if cluster.node_state(node).state != "down":  # It hangs, or only one of its processes has exited.
+            if cluster.node_state(node).state != "down":  # The node hangs, or only one of its processes has exited.
                 await cluster.kill(node)
         if cluster.node_state(node).state == "down" and damage is not None:
             effect.counted["damages_refused"] += damage.repair()

@@ -171,7 +171,7 @@ class ResetConnections(NetworkFault):
     """Reset every existing and new connection between the targets and the other nodes with an RST."""
 
     name: ClassVar[str] = "reset"
-    on_us: ClassVar[tuple[int, int] | None] = (50_000, 200_000)
+    duration_range_us: ClassVar[tuple[int, int] | None] = (50_000, 200_000)
 
     def begin(self, cluster: Cluster, rng: Rng, targets: tuple[int, ...]) -> tuple[str, LinkContext]:
         return f"reset the connections of {node_names(targets)}", cluster.reset(links_touching(cluster, targets))
@@ -195,7 +195,7 @@ class Flapping(NetworkFault):
         """Flap in the background, and collect the evidence of all cuts."""
         total = LinkFault("hold", cluster.links_between(targets))
         cuts: list[LinkFault] = []
-        # For the connected majority, the links count as cut the whole time.
+        # Register the links as cut for the whole fault, so that the targets do not count toward the connected majority.
         cluster.links.cuts.add(total.links)
         flapping = asyncio.ensure_future(self._flap(cluster, targets, cuts))
         try:

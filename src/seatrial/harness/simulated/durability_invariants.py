@@ -1,7 +1,7 @@
 """Tracks the votes, entries and snapshots that each node has acknowledged and must still have after a restart.
 
-An acknowledgement counts from the moment its message is sent. Only the last of each kind is kept, because it supersedes
-the node's earlier ones. The caller must exclude nodes whose disks were deliberately damaged.
+An acknowledgement counts from the moment its message is sent. Only a node's latest vote and latest acknowledgement are
+kept, because they supersede the earlier ones. The caller must exclude nodes whose disks were deliberately damaged.
 
 Sources: Raft figure 2 (persistent state), §5.3, §7.
 """
@@ -35,7 +35,7 @@ class Recovered(Protocol):
 
 
 class Promises:
-    """The acknowledgements of all nodes in a run."""
+    """Records what each node has acknowledged, to check that the node still has it after a restart."""
 
     def __init__(self) -> None:
         self._votes: dict[Place, tuple[int, int]] = {}  # (term, candidate)

@@ -30,14 +30,14 @@ from seatrial.harness.report.junit import junit
 from seatrial.harness.rundir import RunDirectory
 from seatrial.harness.trial.dask_runner import NoWorkers, on_workers
 from seatrial.harness.trial.model import BadTrial, Trial
-from seatrial.harness.trial.process_pool import begin_below, in_batches
+from seatrial.harness.trial.process_pool import in_batches, init_worker
 from seatrial.harness.trial.run import plan_of
 from seatrial.harness.trial.run_command import fresh_directory, require_place_for_junit
 from seatrial.harness.trial.verdict import write
 from seatrial.inputs.terminal import printable
 
 OVERTIME_S: Final = 3600.0  # the time beyond its duration that a run has to download its system, start, read and check
-TRIES: Final = 3  # if this many runs all fail before they can be checked, the others would too
+TRIES: Final = 3  # Give up after this many runs if all of them failed before they could be checked.
 
 Verdict = dict[str, Any]
 Files = dict[str, bytes]
@@ -45,7 +45,7 @@ Files = dict[str, bytes]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Repeats:
-    """The limits on the number of runs and their start time, and where they run: `jobs` locally or `on` a scheduler."""
+    """The limits of a repeated run, and where it runs: in `jobs` local processes, or `on` a Dask scheduler."""
 
     runs: int | None = None
     budget_s: float | None = None
@@ -147,9 +147,10 @@ def _run(root: Path, options: list[str], seed: int) -> Verdict:
             stdin=subprocess.DEVNULL,
             capture_output=True,
             timeout=seconds,
-            preexec_fn=partial(begin_below, os.getpid()),
+            preexec_fn=partial(init_worker, os.getpid()),
         )
-        verdict: Verdict = json_library.loads(done.stdout.splitlines()[-1])  # a user's client may have printed too
+        # Ignore earlier output, which a user's client may have printed.
+        verdict: Verdict = json_library.loads(done.stdout.splitlines()[-1])
     except subprocess.TimeoutExpired:
         return _unknown(f"it did not end within {seconds:g} s")
     except (IndexError, ValueError):

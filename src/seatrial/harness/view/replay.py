@@ -35,7 +35,7 @@ LAST_LOOK_S = 1.5  # how long the page is still served after the run ends
 
 
 class RunView:
-    """The routes. `GET /state?at=NS` returns one moment, and the latest without `at`."""
+    """The HTTP routes of a run's page. `GET /state?at=NS` returns the state at a time, or the latest without `at`."""
 
     def __init__(self, run: RunDirectory, token: str = "") -> None:
         self._run = run
@@ -52,11 +52,11 @@ class RunView:
         if asked and not asked.isdecimal():
             return refused(400, f"at={asked}: expected nanoseconds since the run began")
         try:
-            return JSONResponse(self._told(int(asked) if asked else None))
+            return JSONResponse(self._state_at(int(asked) if asked else None))
         except (OSError, ValueError) as error:
             return refused(500, str(error))
 
-    def _told(self, at_ns: int | None) -> dict[str, Any]:
+    def _state_at(self, at_ns: int | None) -> dict[str, Any]:
         records = self._records
         records.read_on()
         summary = load_summary(self._run.verdict)
@@ -123,7 +123,7 @@ def shown(run: RunDirectory) -> Iterator[str]:
         yield url
     finally:
         assert process.stdin is not None
-        process.stdin.close()  # it also closes if this process is killed
+        process.stdin.close()  # The server exits when its stdin closes, which also happens if this process is killed.
         process.wait()
 
 

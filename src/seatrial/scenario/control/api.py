@@ -91,7 +91,7 @@ class ControlApi:
     """The API's routes, with one method per route."""
 
     def __init__(self, cluster: ScenarioCluster, token: str = "", user_faults: Sequence[str] = ()) -> None:
-        """`user_faults` lists the only user-defined faults (`file.py:Name`) that a request may name."""
+        """Create the API. `user_faults` lists the only user-defined faults (`file.py:Name`) that a request may name."""
         self._user_faults = user_faults
         self._cluster = cluster
         self._token = token
@@ -152,7 +152,10 @@ class ControlApi:
         self.sending.cancel()
 
     async def _nodes(self) -> list[tuple[dict[str, Any], Sequence[NodeStatus]]]:
-        """Return each node's description and statuses. This is polled, so the recorded statuses are discarded."""
+        """Return each node's description and statuses.
+
+        Discard the recorded statuses, which would grow with each poll.
+        """
         statuses = await self._cluster.statuses()
         self._cluster.records.statuses.clear()
         return [
@@ -197,7 +200,7 @@ class ControlApi:
     async def state(self, request: Request) -> Response:
         nodes = await self._sample()
         events, now_ns = self._cluster.records.faults, self._committed[-1][0]
-        await self._cluster.hear()
+        await self._cluster.record_messages()
         messages = self._cluster.records.messages
         del messages[:-MESSAGES_KEPT]
         begin_ns = max(self._committed[0][0], now_ns - RATES_NS)

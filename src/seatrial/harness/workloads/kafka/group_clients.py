@@ -60,7 +60,7 @@ def group_settings(servers: str, name: str, group: str) -> dict[str, Any]:
     }
 
 
-class _Held(ConsumerRebalanceListener):  # type: ignore[misc]
+class _Uncommitted(ConsumerRebalanceListener):  # type: ignore[misc]
     """A member's uncommitted progress: the next offset of each partition that it still owns."""
 
     def __init__(self) -> None:
@@ -86,14 +86,15 @@ class GroupMemberClient:
     """A group member with the operations `consume`, `offset-commit`, `rejoin` and `late-commit`.
 
     `consume` returns {partition: [[offset, value], …]}, and `offset-commit` returns {partition: next offset}.
-    `late-commit` commits what the member held when it left, and returns {} if that is rejected.
+    `late-commit` commits the offsets that were uncommitted when the member last left the group, and returns {} if that
+    is rejected.
     """
 
     def __init__(self, servers: str, name: str, *, group: str, topic: str) -> None:
         self._settings = group_settings(servers, name, group)
         self._topic = topic
         self._consumer: AIOKafkaConsumer | None = None
-        self._held = _Held()
+        self._held = _Uncommitted()
         self._left: _Left | None = None
         self._client_settings = shared_settings(servers, f"{name}-late") | {"retry_backoff_ms": BACKOFF_MS}
 
@@ -115,7 +116,7 @@ class GroupMemberClient:
 
     async def _joined(self) -> AIOKafkaConsumer:
         if self._consumer is None:
-            self._held = _Held()
+            self._held = _Uncommitted()
             consumer = AIOKafkaConsumer(**self._settings)
             consumer.subscribe([self._topic], listener=self._held)
             self._consumer = await started(consumer, JOIN_S)

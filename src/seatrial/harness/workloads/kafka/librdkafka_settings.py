@@ -34,7 +34,7 @@ def speakers(endpoints: Sequence[Endpoint], workload: str) -> list[Endpoint]:
 
 def split_key(key: str | None) -> tuple[str, int]:
     """Split a key such as "log/2" into ("log", 2)."""
-    assert key is not None, "an operation on a log names its partition"
+    assert key is not None, "a log operation must have a partition as its key"
     topic, _, partition = key.rpartition("/")
     return topic, int(partition)
 
@@ -46,7 +46,7 @@ def _shared(servers: str, client_id: str) -> dict[str, Json]:
         "client.id": client_id,
         "broker.address.family": "v4",
         "socket.timeout.ms": 1000,
-        "socket.connection.setup.timeout.ms": 1000,  # its minimum
+        "socket.connection.setup.timeout.ms": 1000,  # the smallest value that librdkafka accepts
         "socket.nagle.disable": True,
         "api.version.request.timeout.ms": 1000,
         "reconnect.backoff.ms": 20,

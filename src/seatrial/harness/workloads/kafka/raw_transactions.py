@@ -53,7 +53,7 @@ def _name(producer: int) -> str:
 
 
 class RawGenerator:
-    """A generator whose clients are the producers, then the readers, and last the `pass-by` client."""
+    """Generates the requests of the producers, of the readers, and of the last client, which performs `pass-by`."""
 
     def __init__(self, rng: Rng, producers: int) -> None:
         self._rng = rng
@@ -142,7 +142,7 @@ class Bystander:
                 return Completion(type=OpType.OK, value=await operation(split_key(request.key)[1]))
         except (TimeoutError, Refused):
             kind = OpType.INFO if request.f == "pass-by" else OpType.FAIL
-            return Completion(type=kind, error=self._connections.last_error or "no answer in time")
+            return Completion(type=kind, error=self._connections.last_error or "no response in time")
 
     async def _read(self, partition: int) -> Json:
         """Fetch once. Some fetches wait for more data than exists, and some allow only a few batches."""
@@ -172,7 +172,10 @@ class Bystander:
         return await stable_offset(self._connections, name)
 
     async def _read_all(self, partition: int) -> Json:
-        """Append a record and read up to it. It is unreadable while an earlier transaction is open."""
+        """Append a marker record and read the partition up to it.
+
+        This waits until all earlier transactions have ended.
+        """
         last = await self._append(partition, NOBODY, -1)
         records: list[Json] = []
         offset = 0
