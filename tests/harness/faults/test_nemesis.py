@@ -263,7 +263,7 @@ def test_a_fault_that_finds_no_room_in_time_is_skipped_with_the_reason() -> None
         await cluster.kill(2)
         (skip,) = await run(cluster, planned("pause"), patience=0.5)
         assert skip.type == "skip"
-        assert skip.reason == "nodes [2] were still down after 0.5 s"
+        assert skip.reason == "nodes [2] were down for as long as the fault could wait"
         assert_whole_processes(cluster)
 
     def assert_whole_processes(cluster: Cluster) -> None:
@@ -424,3 +424,19 @@ class Shy(Fault):
         assert len(set(numbers)) == len(numbers)
 
     with_cluster(scenario)
+
+
+@pytest.mark.parametrize("is_slow", [False, True])
+def test_a_node_that_outlives_its_grace_period_is_killed_and_restarted(tmp_path, is_slow):
+    description = Path(DUMMY).read_text().replace("{here}", str(Path(DUMMY).parent))
+    if is_slow:
+        description = description.replace("command = [", """command = ["sh", "-c", 'trap "" TERM; exec "$@"', "sh", """)
+    (tmp_path / "slow.toml").write_text(description)
+
+    async def scenario(cluster):
+        fault = planned("restart", target=(1,), settings={"grace_ms": 200 if is_slow else 60_000})
+        _, heal = await run(cluster, fault)
+        assert heal.bit and heal.evidence.get("processes_killed_at_timeout", 0) == is_slow
+        assert_whole(cluster)
+
+    with_cluster(scenario, system=str(tmp_path / "slow.toml"))

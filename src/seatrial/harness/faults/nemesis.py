@@ -427,7 +427,7 @@ class _Nemesis:
             if self._stop.is_set():
                 raise _Stopped
             if self._now_ns() >= deadline_ns:
-                raise NoTarget(f"nodes {sorted(self._lost())} were still down after {self._patience_s:g} s")
+                raise NoTarget(f"nodes {sorted(self._lost())} were down for as long as the fault could wait")
             await asyncio.sleep(POLL_S)
         return room
 

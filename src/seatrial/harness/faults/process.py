@@ -11,6 +11,7 @@ import asyncio
 import contextlib
 import signal
 from collections.abc import AsyncGenerator, Sequence
+from dataclasses import replace
 from typing import Annotated, Any, ClassVar
 
 import msgspec
@@ -92,12 +93,20 @@ class KillAll(Kill):
 
 
 class Terminate(Kill):
-    """Stop nodes gracefully with SIGTERM, and restart them afterwards."""
+    """Stop nodes gracefully with SIGTERM, and restart them afterwards.
 
+    A node that has not exited after `grace_ms` is killed, as a service manager would do.
+    """
+
+    grace_ms: Period = 30_000
     kills_only: ClassVar[bool] = False
 
     async def end(self, cluster: Cluster, node: int) -> ExitReport:
-        return await cluster.terminate(node)
+        try:
+            return await cluster.terminate(node, self.grace_ms / 1000)
+        except DeadlineExceeded:  # Otherwise the node could exit after the fault has ended, and would stay down.
+            report = await cluster.kill(node)
+            return replace(report, forced=report.processes)
 
     def proves(self, report: ExitReport) -> bool:
         return True
