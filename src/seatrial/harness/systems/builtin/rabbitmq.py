@@ -109,6 +109,7 @@ class RabbitMq(Driver):
     start_timeout = 120
     rolls_back = True  # A queue's process can restart within its node, and then applies its log again.
     restart_after_disk_errors = True  # After a failed log write, the queue's replica stays down.
+    restart_needs_all_nodes = True  # After all nodes have crashed, Mnesia waits for each of them.
     explore_options = {"raft.wal_max_size_bytes": 10_000, "raft.segment_max_entries": 16}
     tunables = {"raft.wal_max_size_bytes": (None, 200_000), "raft.segment_max_entries": (None, 256)}
 
