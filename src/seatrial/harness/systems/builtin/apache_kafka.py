@@ -16,7 +16,7 @@ from kafka.structs import TopicPartition
 
 from seatrial.api import Driver, Effect, Fault, Node, Rng, Status, Target
 
-JAVA = "java -Xmx384m -XX:+UseSerialGC -XX:TieredStopAtLevel=1"
+JAVA = "java -Xmx384m -XX:+UseSerialGC -XX:TieredStopAtLevel=1 -Dorg.slf4j.simpleLogger.defaultLogLevel=warn"
 API_VERSIONS = struct.pack(">ihhih", 10, 18, 0, 1, 0)  # size, API key, version, correlation id, empty client id
 
 
@@ -41,7 +41,7 @@ class Kafka(Driver):
         return None if shutil.which("java") else "java is not on the PATH: apt-get install default-jre-headless"
 
     def packages(self) -> dict[str, Any]:
-        return {"maven": [f"org.apache.kafka:kafka_2.13:{self.version or '4.3.0'}", "org.slf4j:slf4j-nop:1.7.36"]}
+        return {"maven": [f"org.apache.kafka:kafka_2.13:{self.version or '4.3.0'}", "org.slf4j:slf4j-simple:1.7.36"]}
 
     def configure(self, node: Node) -> None:
         voters = ",".join(f"{id}@{address}" for id, address in node.peers.items())
