@@ -29,8 +29,11 @@ exec erlexec "$@"
 """
 TELL_LEADER = """spawn(fun() ->
     {ok, Here} = gen_tcp:listen(PORT, [{ip, {IP}}, {reuseaddr, true}]),
+    Accept = fun Accept() ->
+        case gen_tcp:accept(Here) of {ok, Socket} -> Socket; {error, _} -> timer:sleep(100), Accept() end
+    end,
     Tell = fun Tell() ->
-        {ok, Asking} = gen_tcp:accept(Here),
+        Asking = Accept(),
         Queue = {'%2F_main', node()},
         Status = case whereis('%2F_main') =/= undefined andalso (catch ra:local_query(Queue, fun(_) -> 0 end, 400)) of
             {ok, {{Applied, _}, 0}, Leader} -> io_lib:format("~p ~p", [Applied, Leader]);
