@@ -61,6 +61,7 @@ class Nats(Driver):
     clients = {"kv": Registers}
     failover_time = 8
     rolls_back = True  # A server may reset a stream and fetch it again.
+    restart_after_disk_errors = True  # After a failed write, a server disables JetStream and keeps running.
     tunables = {"max_bytes": (None, 16 << 20)}  # With a size limit, NATS uses smaller message blocks.
     log_events = {"snapshot-transfer": "Catchup for stream", "snapshot-installed": "Catchup for stream .* complete"}
     maintenance = ("update-stream",)
