@@ -98,8 +98,8 @@ class Nats(Driver):
             response = await http.get(f"http://{node.address('monitor')}/jsz", params={"streams": "true"})
         accounts = response.raise_for_status().json().get("account_details", ())
         streams = [stream for account in accounts for stream in account.get("stream_detail", ())]
-        if not streams:
-            return Status()
+        if not streams:  # A server that has deleted its replica is as far behind as it can be.
+            return Status(applied=0)
         stream = min(streams, key=lambda stream: (stream["name"] == "KV_registers", stream["name"]))
         name, state = stream.get("cluster", {}).get("leader"), stream["state"]
         leader = next((id for id in node.peers if name == f"n{id}"), None)
