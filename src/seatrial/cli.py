@@ -109,7 +109,7 @@ def run(
         ),
     ] = None,
     client: Annotated[
-        str | None, Option(help="FILE.py:NAME of your client, for the workloads kv, set, txn, queue and stream.")
+        str | None, Option(help="FILE.py:NAME of your client, for kv, set, txn, bank, queue and stream.")
     ] = None,
     clients: Annotated[int | None, Option(help="Concurrent clients of each workload. Default: 6 to 24.")] = None,
     rate: Annotated[

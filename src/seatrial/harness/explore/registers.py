@@ -107,7 +107,7 @@ class Registers:
         digits = text[1:7] if self._abilities.long_values else text[:7]
         if digits.isascii() and digits.isdigit() and str(self.pad(int(digits))) == text:
             return int(digits)
-        return f"{text[:24]!r} ({len(text)} characters)"
+        return repr(text) if len(text) <= 24 else f"{text[:24]!r}... ({len(text)} characters)"
 
 
 def _recorded(request: Request, result: Any) -> Any:

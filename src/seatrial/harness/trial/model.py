@@ -102,8 +102,9 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
     `faults` and `workloads` are names from `seatrial list`. `options` go to the driver (for the system "own": `unsafe`,
     `durability` and other settings of `seatrial serve`). `read_from` applies to the workload `log`. `client`
-    (user-defined, as `file.py:Name`) applies to `kv` and to user-defined workloads. `checkers` run in addition to those
-    of the workloads. `plan` schedules faults at fixed times, in addition to those generated for `faults`.
+    (user-defined, as `file.py:Name`) applies to `kv`, `set`, `txn`, `bank`, `queue`, `stream` and user-defined
+    workloads. `checkers` run in addition to those of the workloads. `plan` schedules faults at fixed times, in addition
+    to those generated for `faults`.
     """
 
     system: str = "own"
