@@ -29,7 +29,7 @@ from seatrial.checkers.txn import levels as isolation
 from seatrial.checkers.txn.levels import ALIASES as LEVEL_ALIASES
 from seatrial.cli import command_line
 from seatrial.harness import rundir
-from seatrial.harness.cluster.machine_faults import NEEDS, simulation_lacks
+from seatrial.harness.cluster.machine_faults import NEEDS
 from seatrial.harness.faults import registry as faults
 from seatrial.harness.faults.targets import Target
 from seatrial.harness.local.machine_faults import TAKES
@@ -37,6 +37,7 @@ from seatrial.harness.proxy.process import parser as proxy_parser
 from seatrial.harness.systems import registry as systems
 from seatrial.harness.systems import toml_driver
 from seatrial.harness.trial.model import ENVIRONMENTS, Trial
+from seatrial.harness.trial.run import lacks
 from seatrial.harness.workloads import http_outcomes
 from seatrial.harness.workloads import registry as workloads
 from seatrial.harness.workloads.kafka import outcomes
@@ -240,8 +241,7 @@ def on_processes(need: str) -> str:
 
 def simulated(need: str) -> str:
     """Return whether the simulator supports a fault with this need."""
-    unsupported = simulation_lacks(need) is not None if need in NEEDS else need in ("clients", "packets")
-    return "no" if unsupported else "yes"
+    return "no" if lacks(Trial(environment="sim"), need) else "yes"
 
 
 def faults_page() -> Iterator[str]:

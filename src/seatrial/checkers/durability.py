@@ -95,11 +95,9 @@ def describe_losses(
     first, last = (pick(acknowledgements, key=lambda op: op.index) for pick in (min, max))
     count = len(acknowledgements)
     span = f"at {_moment(first)}" if _moment(first) == _moment(last) else f"at {_moment(first)} to {_moment(last)}"
-    subject = (
-        plural(count, f"acknowledged {noun}")
-        if total is None
-        else f"{count:,} of {plural(total, f'acknowledged {noun}')}"
-    )
+    subject = plural(count if total is None else total, f"acknowledged {noun}")
+    if total is not None:
+        subject = f"the only acknowledged {noun}" if total == 1 else f"{count:,} of {subject}"
     detail = {"lost": count, "first_ns": first.time_ns, "last_ns": last.time_ns}
     text = f"{subject} {'is' if count == 1 else 'are'} {fate} (acknowledged {span})"
     return text, detail if total is None else detail | {"acknowledged": total}
