@@ -51,17 +51,17 @@ def run_arguments(arguments: list[str]) -> int:
     except click.exceptions.Exit as end:  # raised by --help and --version
         return end.exit_code
     except click.ClickException as error:  # commands return their status; only bad usage is raised
-        return _complain(f"{error.format_message()}  (see `seatrial --help`)", USAGE_ERROR)
+        return _print_failure(f"{error.format_message()}  (see `seatrial --help`)", USAGE_ERROR)
     except BadTrial as error:
-        return _complain(str(error), USAGE_ERROR)
-    except Exception as error:  # not evidence about any cluster, so never INVALID
+        return _print_failure(str(error), USAGE_ERROR)
+    except Exception as error:  # An internal error is not evidence about any cluster, so the status is never INVALID.
         if "--json" in arguments:
             print(dumps({"validity": "UNKNOWN", "reason": explain(error)}))
         return print_error(explain(error))
     return result if isinstance(result, int) else 0
 
 
-def _complain(message: str, status: int) -> int:
+def _print_failure(message: str, status: int) -> int:
     print_error(message)
     return status
 
@@ -109,7 +109,7 @@ def run(
         ),
     ] = None,
     client: Annotated[
-        str | None, Option(help="FILE.py:NAME of your client, for the workloads kv, set, txn, queue and stream.")
+        str | None, Option(help="FILE.py:NAME of your client, for kv, set, txn, bank, queue and stream.")
     ] = None,
     clients: Annotated[int | None, Option(help="Concurrent clients of each workload. Default: 6 to 24.")] = None,
     rate: Annotated[

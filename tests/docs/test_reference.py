@@ -29,7 +29,7 @@ from seatrial.checkers.txn import levels as isolation
 from seatrial.checkers.txn.levels import ALIASES as LEVEL_ALIASES
 from seatrial.cli import command_line
 from seatrial.harness import rundir
-from seatrial.harness.cluster.machine_faults import NEEDS, simulation_lacks
+from seatrial.harness.cluster.machine_faults import NEEDS
 from seatrial.harness.faults import registry as faults
 from seatrial.harness.faults.targets import Target
 from seatrial.harness.local.machine_faults import TAKES
@@ -37,6 +37,7 @@ from seatrial.harness.proxy.process import parser as proxy_parser
 from seatrial.harness.systems import registry as systems
 from seatrial.harness.systems import toml_driver
 from seatrial.harness.trial.model import ENVIRONMENTS, Trial
+from seatrial.harness.trial.run import lacks
 from seatrial.harness.workloads import http_outcomes
 from seatrial.harness.workloads import registry as workloads
 from seatrial.harness.workloads.kafka import outcomes
@@ -84,9 +85,9 @@ VERDICT_KEYS = {
 INTERNAL = {
     name: members.split()
     for name, members in {
-        "cluster": "close connected_majority draw_from excuse_exit excuse_exits exits_of filtered hear lacks "
-        "allow_late_exit "
-        "last_state links look member_came member_left overdue_nodes poll sent_messages still_serving",
+        "cluster": "allow_late_exit close connected_majority draw_from excuse_exit excuse_exits exits_of filtered "
+        "last_state links member_came member_left overdue_nodes poll record_messages sent_messages still_serving "
+        "unsupported_reason",
         "cluster.kv": "close",
         "cluster.log()": "close",
         "cluster.members": "close",
@@ -240,8 +241,7 @@ def on_processes(need: str) -> str:
 
 def simulated(need: str) -> str:
     """Return whether the simulator supports a fault with this need."""
-    unsupported = simulation_lacks(need) is not None if need in NEEDS else need in ("clients", "packets")
-    return "no" if unsupported else "yes"
+    return "no" if lacks(Trial(environment="sim"), need) else "yes"
 
 
 def faults_page() -> Iterator[str]:

@@ -97,7 +97,9 @@ class RunDirectory:
         """Raise PermissionError if a record is a link that leaves the directory, which may come from another user."""
         for path in (self.trial, self.verdict, self.history, self.faults, self.status, self.messages, self.standstills):
             if path.is_symlink() and not self.holds(path):
-                raise PermissionError(errno.EACCES, f"{path.name} is a link out of the run directory", str(path))
+                raise PermissionError(
+                    errno.EACCES, f"{path.name} is a link to a file outside the run directory", str(path)
+                )
 
     def load_history(self) -> History:
         return History.load(self.history)
@@ -151,7 +153,8 @@ def write_whole(path: Path, text: str) -> None:
     """Write a file atomically, so that it is either complete or absent if the process is killed."""
     new = path.with_name(f"{path.name}.tmp")
     try:
-        new.unlink(missing_ok=True)  # it may be a symbolic link to a file elsewhere
+        # Remove a leftover file first, because it could be a symbolic link to a file elsewhere.
+        new.unlink(missing_ok=True)
         with new.open("x", encoding="utf-8", errors="backslashreplace") as file:
             file.write(text)
         new.replace(path)

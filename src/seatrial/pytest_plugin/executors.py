@@ -1,8 +1,8 @@
-"""Stages, which run a test's cluster and coroutines either in the simulator or with real processes.
+"""Executors, which run a test's cluster and coroutines either in the simulator or with real processes.
 
-    stage = open_stage(wanted, seed=7, directory=run_directory)
-    stage.run(lambda: test(cluster=stage.cluster), timeout_s=60)
-    stage.close()
+    executor = open_executor(wanted, seed=7, directory=run_directory)
+    executor.run(lambda: test(cluster=executor.cluster), timeout_s=60)
+    executor.close()
 
 The test's coroutine and those of its async fixtures run sequentially on the same loop. With real processes, the loop
 keeps running while synchronous functions are called (`Executor.beside`), and they use the cluster's methods without
@@ -67,7 +67,7 @@ class Executor(Protocol):
         """Stop the cluster and release all resources."""
 
 
-def open_stage(wanted: ClusterRequest, *, seed: int, directory: Path) -> Executor:
+def open_executor(wanted: ClusterRequest, *, seed: int, directory: Path) -> Executor:
     """Create the cluster. A real one is started now, and a simulated one with the first coroutine.
 
     Raises ValueError or ClusterError.
@@ -96,7 +96,7 @@ class SimulatedExecutor:
             return self._simulation.run(body, virtual_s=timeout_s)
         except DeadlineExceeded as error:
             if not begun or inspect.getcoroutinestate(begun[0]) != inspect.CORO_SUSPENDED:
-                raise  # the test's own timeout, or the nodes did not start
+                raise  # The error came from a wait inside the test, or from the start of the nodes.
             self._overdue = True
             raise TestDeadlineExceeded(_overdue(begun[0], timeout_s)) from error
 

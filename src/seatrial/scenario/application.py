@@ -1,7 +1,7 @@
 """Observes a Kafka application until it has finished, and returns the verdict of `checkers.kafka.application`.
 
-Invariant: each observation reads the committed offsets before the outputs, so an output that is missing behind a
-committed offset is not merely late.
+Invariant: each observation reads the committed offsets before the outputs. So if a committed input has no output, the
+output was really missing when the input was committed.
 """
 
 from __future__ import annotations
@@ -14,9 +14,17 @@ from pathlib import Path
 from typing import Any
 
 from seatrial.checkers.base import Validity, Verdict
-from seatrial.checkers.kafka.application import Commit, Observation, Passed, Place, judge_application, stood_still
+from seatrial.checkers.kafka.application import (
+    Commit,
+    Observation,
+    Place,
+    TrackedRecord,
+    judge_application,
+    stood_still,
+)
 from seatrial.history import Json
 from seatrial.inputs.suggestions import unknown_name_message
+from seatrial.inputs.wording import plural
 from seatrial.scenario.application_shape import Shape, as_id, as_value, extract, extractor
 from seatrial.scenario.commit_watcher import CommitWatch
 from seatrial.scenario.journal import Journal
@@ -25,7 +33,7 @@ from seatrial.scenario.topic_reader import Topic, committed_offsets, group_names
 from seatrial.scenario.waiting import WaitTimeout
 
 PAUSE_S = 0.25
-EXTRA_OUTPUTS_MAX = 100  # per input, after which further outputs no longer extend the wait
+EXTRA_OUTPUTS_MAX = 100  # Outputs beyond this many per input no longer count as progress, so the wait ends.
 
 
 class Applications:
@@ -79,9 +87,10 @@ class Applications:
         return replace(verdict, stats={**verdict.stats, "stood_still_ms": stalls})
 
     def _faults_since(self, first_input_ms: int) -> list[tuple[int, str]]:
-        """Return the start and the description of each fault, without the time in which there was no input yet.
+        """Return the start time and description of each fault that was active after the first input.
 
-        On a shared cluster, this omits the faults of earlier tests. Times are on the journal's clock.
+        A fault that began earlier is given the time of that input. On a shared cluster, this omits the faults of
+        earlier tests. Times are on the journal's clock.
         """
         since_ms = self._records.recorder.since_begin_ns(0) // 1_000_000
         timed = [(event.time_ns // 1_000_000 - since_ms, event) for event in self._records.faults]
@@ -105,7 +114,7 @@ def _is_settled(shape: Shape, seen: Observation, verdict: Verdict) -> bool:
 
 
 def _checks_of_the_end(shape: Shape) -> list[str]:
-    """Return the requested checks that a further output could still make fail."""
+    """Return the requested checks that one more output could still cause to fail."""
     requested = {"duplicated": shape.exactly_once, "wrong-value": shape.final is not None}
     return [name for name, is_on in (requested | {"unexpected": shape.expect is not None}).items() if is_on]
 
@@ -152,8 +161,8 @@ class _Observer:
         self._servers, self._shape, self._journal, self._watch = servers, shape, journal, watch
         self._sources = [Topic(servers, name) for name in shape.inputs]
         self._sinks = [Topic(servers, name) for name in shape.outputs]
-        self._inputs: list[Passed] = []
-        self._compacted: dict[str, bool] = {}  # of the topics that have gaps
+        self._inputs: list[TrackedRecord] = []
+        self._compacted: dict[str, bool] = {}  # For each topic with gaps in its offsets, whether it is compacted.
         self._output_count = 0
 
     async def read_inputs(self) -> None:
@@ -176,8 +185,8 @@ class _Observer:
         topics = [Topic(self._servers, name, seen.committed) for name in sorted(names)]
         return [topic.name for topic in topics if await topic.read_on() or topic.has_open_transaction]
 
-    async def _without_later_inputs(self, outputs: list[Passed]) -> list[Passed]:
-        """Omit the outputs of records that reached the input after the check began. They are not invented."""
+    async def _without_later_inputs(self, outputs: list[TrackedRecord]) -> list[TrackedRecord]:
+        """Omit the outputs of inputs that arrived after the check began, so that they are not reported as invented."""
         known = {record.id for record in self._inputs}
         if all(output.id in known for output in outputs):
             return outputs
@@ -188,7 +197,7 @@ class _Observer:
         return [output for output in outputs if output.id not in later]
 
     def progress(self, seen: Observation) -> object:
-        """Return a value that changes while the application is working, but not forever."""
+        """Return a value that changes while the application makes progress. Endless duplicates stop counting."""
         committed = seen.committed or {}
         offsets = {record.place: committed.get(record.place) for record in self._inputs}
         return offsets, min(self._output_count, EXTRA_OUTPUTS_MAX * len(self._inputs))
@@ -218,7 +227,7 @@ class _Observer:
         commits = self._watch.commits(self._shape.group) if self._journal is None else self._journal.commits
         return [commit for commit in commits if commit.place[0] in self._shape.inputs]
 
-    def _from_topics(self) -> tuple[list[Passed] | None, dict[str, Json]]:
+    def _from_topics(self) -> tuple[list[TrackedRecord] | None, dict[str, Json]]:
         shape = self._shape
         records = [record for topic in self._sinks for record in topic.records]
         self._output_count = len(records)
@@ -242,12 +251,12 @@ class _Observer:
             raise ValueError(f"key {key!r} is in several output partitions, so its last value is undefined")
         return position > other_position
 
-    async def _from_test(self) -> tuple[list[Passed] | None, dict[str, Json]]:
+    async def _from_test(self) -> tuple[list[TrackedRecord] | None, dict[str, Json]]:
         results: Any = self._shape.results
         found = results() if callable(results) else results
         found = await found if inspect.isawaitable(found) else found
         if self._shape.final is None:
-            return [Passed(id=as_id(id)) for id in found], {}
+            return [TrackedRecord(id=as_id(id)) for id in found], {}
         try:
             pairs = found if isinstance(found, Mapping) else dict(found)
         except (TypeError, ValueError) as error:
@@ -275,7 +284,10 @@ class _Observer:
         return times_ms(self._sources), times_ms(self._sinks)
 
     def _without_superseded(self, seen: Observation) -> Observation:
-        """Excuse the inputs whose output compaction may have removed: those before the last of their key."""
+        """Stop requiring the outputs that compaction may have removed.
+
+        These are the outputs of inputs for which a later input with the same key has an output.
+        """
         if seen.outputs is None or not any(self._compacted.get(name) for name in self._shape.outputs):
             return seen
         made = {record.id for record in seen.outputs}
@@ -283,16 +295,17 @@ class _Observer:
         gone = {r.id for r in seen.inputs if r.id not in made and r.offset < last.get((r.place, r.key), -1)}
         if not gone:
             return seen
-        why = f"compaction may have removed the outputs of {len(gone)} records"
+        why = f"compaction may have removed the outputs of {plural(len(gone), 'record')}"
         return replace(
             seen,
             inputs=[replace(record, routes=()) if record.id in gone else record for record in seen.inputs],
             approximate={"lost": why},
-            not_checked={"early": why, "reordered": why},  # the copy that remains may be a replay
+            # The output that survived compaction may be a replay, so its position proves nothing.
+            not_checked={"early": why, "reordered": why},
         )
 
     def _with_limits(self, seen: Observation) -> Observation:
-        """Add what this evidence cannot show."""
+        """Return the observation with notes on the checks that are impossible or only approximate."""
         shape = self._shape
         skipped, approximate, incomplete = dict(seen.not_checked), dict(seen.approximate), ""
         if shape.group is None:
@@ -325,6 +338,8 @@ class _Observer:
         return replace(seen, not_checked=skipped, approximate=approximate, incomplete=incomplete)
 
 
-def _passed(record: Any, id: str, written: int | None = None) -> Passed:
+def _passed(record: Any, id: str, written: int | None = None) -> TrackedRecord:
     key = None if record.key is None else as_id(record.key)
-    return Passed(id=id, topic=record.topic, partition=record.partition, offset=record.offset, key=key, written=written)
+    return TrackedRecord(
+        id=id, topic=record.topic, partition=record.partition, offset=record.offset, key=key, written=written
+    )

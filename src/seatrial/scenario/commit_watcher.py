@@ -17,6 +17,7 @@ from aiokafka.client import AIOKafkaClient
 
 from seatrial.checkers.kafka.application import Commit, Place
 from seatrial.inputs.cancellation import cancel_and_wait
+from seatrial.inputs.wording import plural
 from seatrial.scenario.topic_reader import TRANSIENT, administered, connected, leaders_of, list_offsets
 
 PAUSE_S = 0.25
@@ -33,7 +34,10 @@ class Sample:
 
 
 class CommitWatch:
-    """A record of the latest samples in which a group's committed offsets changed. Sample N has the position 2N."""
+    """Keeps the latest samples in which a group's committed offsets changed.
+
+    Commits and outputs are ordered by position. Sample N has the position 2N, and outputs get the odd positions.
+    """
 
     def __init__(self) -> None:
         self._samples: deque[Sample] = deque(maxlen=SAMPLES_KEPT)
@@ -54,8 +58,12 @@ class CommitWatch:
 
     def describe(self) -> str:
         """Return how much was sampled."""
-        failed = f"; {self._failures} attempts failed, the last with {self._last_failure}" if self._failures else ""
-        return f"this broker keeps no journal, so commits were sampled {len(self._samples)} times{failed}"
+        failed = (
+            f"; {plural(self._failures, 'attempt')} failed, the last with {self._last_failure}"
+            if self._failures
+            else ""
+        )
+        return f"this broker keeps no journal, so commits were sampled {plural(len(self._samples), 'time')}{failed}"
 
     def commits(self, group: str) -> list[Commit]:
         return [
@@ -65,7 +73,7 @@ class CommitWatch:
         ]
 
     def position_of(self, place: Place, offset: int) -> int:
-        """Return the position that follows the last sample in which the partition did not have this record."""
+        """Return the position of an output: just after the last sample that was taken before the record existed."""
         return 2 * bisect_right(self._samples, offset, key=lambda sample: sample.ends.get(place, 0)) - 1
 
     async def _watch(self, servers: str) -> None:

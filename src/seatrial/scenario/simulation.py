@@ -47,7 +47,7 @@ class Simulation:
         inner = SimulatedCluster(self.hosts, driver, Rng(seed).child("simulated"))
         self.cluster = ScenarioCluster(inner, SimulatedOps(self.hosts, inner), seed=seed)
         self._boot = boot
-        self._overdue: asyncio.Task[Any] | None = None  # the task that timed out, left as it was
+        self._overdue: asyncio.Task[Any] | None = None  # The task that timed out, which stays suspended for inspection.
 
     def run(self, body: Body[T], *, virtual_s: float = VIRTUAL_S) -> T:
         """Run `body` with the cluster and return its result. The first call also boots the nodes, if `boot` is set.
@@ -69,7 +69,7 @@ class Simulation:
             EventStorm: The run exceeded its event limit.
         """
         hosts = self.hosts
-        task = hosts.harness.spawn(self._whole(body), name="scenario")
+        task = hosts.harness.spawn(self._run_body(body), name="scenario")
         over = run_world(hosts.world, hosts.world.now_us + int(virtual_s * 1_000_000), until=task)
         failure = task.exception() if over else None
         if not over:
@@ -83,7 +83,7 @@ class Simulation:
         result: T = task.result()
         return result
 
-    async def _whole(self, body: Body[T]) -> T:
+    async def _run_body(self, body: Body[T]) -> T:
         if self._boot:
             self._boot = False
             await self.cluster.start_all()

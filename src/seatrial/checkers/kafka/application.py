@@ -21,6 +21,7 @@ from typing import NamedTuple, TypeAlias
 
 from seatrial.checkers.base import Anomaly, Validity, Verdict
 from seatrial.history import Json
+from seatrial.inputs.wording import plural
 
 SHOWN_MAX = 10  # anomalies of one kind
 
@@ -28,7 +29,7 @@ Place: TypeAlias = tuple[str, int]  # topic and partition
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Passed:
+class TrackedRecord:
     """An input or output record.
 
     Attributes:
@@ -57,7 +58,7 @@ class Passed:
 
 
 class Commit(NamedTuple):
-    """An offset that the application's group committed. `position` is comparable with `Passed.written`."""
+    """An offset that the application's group committed. `position` is comparable with `TrackedRecord.written`."""
 
     place: Place
     offset: int
@@ -79,8 +80,8 @@ class Observation:
         approximate: The checks that may have missed an anomaly, with the reason.
     """
 
-    inputs: Sequence[Passed]
-    outputs: Sequence[Passed] | None
+    inputs: Sequence[TrackedRecord]
+    outputs: Sequence[TrackedRecord] | None
     values: Mapping[str, Json] = field(default_factory=dict)
     committed: Mapping[Place, int] | None = None
     commits: Sequence[Commit] = ()
@@ -88,13 +89,13 @@ class Observation:
     not_checked: Mapping[str, str] = field(default_factory=dict)
     approximate: Mapping[str, str] = field(default_factory=dict)
 
-    def uncommitted(self) -> list[Passed]:
+    def uncommitted(self) -> list[TrackedRecord]:
         """Return the inputs that the group has not committed past."""
         committed = self.committed or {}
         return [record for record in self.inputs if record.offset >= committed.get(record.place, 0)]
 
 
-Finding: TypeAlias = tuple[Passed, str]
+Finding: TypeAlias = tuple[TrackedRecord, str]
 
 
 @dataclass(slots=True)
@@ -158,34 +159,38 @@ def _check_finished(seen: Observation, result: _Findings, *, required: bool) -> 
         result.undecided.append("the group has committed no offset of the input; check its name, or raise settle_s")
     elif required:
         result.undecided.append(
-            f"the group has not committed {len(left)} records of the input and may still process them; "
+            f"the group has not committed {plural(len(left), 'record')} of the input and may still be working; "
             f"the first: {left[0]}"
         )
 
 
-def _check_records(seen: Observation, outputs: Sequence[Passed], result: _Findings, *, exactly_once: bool) -> None:
+def _check_records(
+    seen: Observation, outputs: Sequence[TrackedRecord], result: _Findings, *, exactly_once: bool
+) -> None:
     origins = {record.id: record for record in seen.inputs}
     if (ambiguous := len(seen.inputs) - len(origins)) > 0:
-        result.undecided.append(f"{ambiguous} records of the input repeat the id of another; give each a unique id")
+        result.undecided.append(f"the input has {plural(ambiguous, 'record')} with a repeated id; ids must be unique")
         return
-    made: dict[str, list[Passed]] = defaultdict(list)
+    made: dict[str, list[TrackedRecord]] = defaultdict(list)
     for record in outputs:
         made[record.id].append(record)
     done_to = _furthest(seen.inputs, made) if seen.committed is None else seen.committed
     lost: list[Finding] = []
-    waiting: list[Passed] = []
+    waiting: list[TrackedRecord] = []
     repeated: list[Finding] = []
     for record in seen.inputs:
         for where, copies in _by_route(record, made.get(record.id, [])):
             if len(copies) > 1:
                 repeated.append((record, f"has {len(copies)} outputs{where}"))
             elif not copies and record.offset < done_to.get(record.place, 0) and not seen.incomplete:
-                lost.append((record, f"has no output{where}, and the application has gone on"))
+                lost.append((record, f"has no output{where}, although the application has moved past it"))
             elif not copies:
                 waiting.append(record)
     if waiting:
         because = f" ({seen.incomplete})" if seen.incomplete else ""
-        result.undecided.append(f"{len(waiting)} records have no output yet{because}; the first: {waiting[0]}")
+        result.undecided.append(
+            f"{plural(len(waiting), 'record has', 'records have')} no output yet{because}; the first: {waiting[0]}"
+        )
     if not outputs and not waiting:
         result.undecided.append("nothing to check: no input is expected to have an output")
     result.counts |= {"repeated": len(repeated), "waiting": len(waiting)}
@@ -204,25 +209,25 @@ def _check_records(seen: Observation, outputs: Sequence[Passed], result: _Findin
         result.not_checked.setdefault("reordered", "no key repeats; feed the input with keys=N")
 
 
-def _by_route(record: Passed, outputs: Sequence[Passed]) -> list[tuple[str, Sequence[Passed]]]:
-    """Return, for each output that the input must have, a phrase for messages and the copies that exist."""
+def _by_route(record: TrackedRecord, outputs: Sequence[TrackedRecord]) -> list[tuple[str, Sequence[TrackedRecord]]]:
+    """Return a (phrase for messages, existing outputs) pair for each topic in which the input must have an output."""
     if record.routes is None:
         return [("", outputs)]
     return [(f" in {topic}", [out for out in outputs if out.topic == topic]) for topic in record.routes]
 
 
-def _is_stray(output: Passed, origins: Mapping[str, Passed]) -> bool:
+def _is_stray(output: TrackedRecord, origins: Mapping[str, TrackedRecord]) -> bool:
     origin = origins.get(output.id)
     return origin is not None and origin.routes is not None and output.topic not in origin.routes
 
 
-def _furthest(inputs: Sequence[Passed], made: Collection[str]) -> dict[Place, int]:
+def _furthest(inputs: Sequence[TrackedRecord], made: Collection[str]) -> dict[Place, int]:
     return {record.place: record.offset for record in inputs if record.id in made}
 
 
-def _reordered(origins: Mapping[str, Passed], outputs: Sequence[Passed]) -> list[Finding]:
-    """Compare first outputs only, because a replay after a crash repeats earlier records."""
-    latest: dict[tuple[Place, str, Place], Passed] = {}  # by input partition, input key and output partition
+def _reordered(origins: Mapping[str, TrackedRecord], outputs: Sequence[TrackedRecord]) -> list[Finding]:
+    """Find reordered outputs. Only each input's first output counts, because a replay repeats earlier records."""
+    latest: dict[tuple[Place, str, Place], TrackedRecord] = {}  # by input partition, input key and output partition
     met: set[tuple[str, Place]] = set()
     places = defaultdict(set)
     for record in outputs:
@@ -238,14 +243,14 @@ def _reordered(origins: Mapping[str, Passed], outputs: Sequence[Passed]) -> list
         where = (origin.place, origin.key, record.place)
         before = latest.setdefault(where, origin)
         if before.offset > origin.offset:
-            found.append((origin, f"came out after {before}, but went in before it"))
+            found.append((origin, f"precedes {before} in the input, but follows it in the output"))
         else:
             latest[where] = origin
     return found
 
 
-def _early(seen: Observation, made: Mapping[str, Sequence[Passed]], result: _Findings) -> list[Finding]:
-    pending: dict[Place, deque[Passed]] = defaultdict(deque)
+def _early(seen: Observation, made: Mapping[str, Sequence[TrackedRecord]], result: _Findings) -> list[Finding]:
+    pending: dict[Place, deque[TrackedRecord]] = defaultdict(deque)
     for record in seen.inputs:
         pending[record.place].append(record)
     found = []
@@ -266,12 +271,17 @@ def _early(seen: Observation, made: Mapping[str, Sequence[Passed]], result: _Fin
     if not compared:
         result.not_checked.setdefault("early", "no commit of the group was observed")
     elif missed := sum(record.id not in compared for record in due):
-        result.approximate.setdefault("early", f"the order of commit and output is unknown for {missed} records")
+        result.approximate.setdefault(
+            "early", f"the order of commit and output is unknown for {plural(missed, 'record')}"
+        )
     return found
 
 
-def _went_back(inputs: Sequence[Passed], commits: Sequence[Commit]) -> list[Finding]:
-    """Report a lower offset only if the group advanced from it, because a single one may be a late retry."""
+def _went_back(inputs: Sequence[TrackedRecord], commits: Sequence[Commit]) -> list[Finding]:
+    """Find committed offsets that went backward.
+
+    A lower offset is reported only if the group then advanced from it, because a single one may be a late retry.
+    """
     at = {(record.place, record.offset): record for record in inputs}
     highest: dict[Place, int] = {}
     lower: dict[Place, int] = {}
@@ -291,7 +301,10 @@ def _went_back(inputs: Sequence[Passed], commits: Sequence[Commit]) -> list[Find
 
 def _check_final(seen: Observation, final: Mapping[str, Json], result: _Findings) -> None:
     wrong = [
-        (Passed(id=key, key=key), f"ends as {_format_value(seen.values.get(key))}, not {_format_value(final.get(key))}")
+        (
+            TrackedRecord(id=key, key=key),
+            f"ends as {_format_value(seen.values.get(key))}, not {_format_value(final.get(key))}",
+        )
         for key in {**final, **seen.values}
         if not _is_same(seen.values.get(key), final.get(key))
     ]
@@ -303,7 +316,7 @@ def _check_final(seen: Observation, final: Mapping[str, Json], result: _Findings
     elif wrong:
         why = seen.incomplete or ("no group was named" if seen.committed is None else "it has not committed its input")
         result.undecided.append(
-            f"{len(wrong)} keys differ, but the application may not have finished ({why}); "
+            f"{plural(len(wrong), 'key differs', 'keys differ')}, but the application may not have finished ({why}); "
             f"the first: {wrong[0][0]} {wrong[0][1]}"
         )
 
@@ -322,7 +335,7 @@ def _format_value(value: Json) -> str:
     return "absent" if value is None else repr(value)
 
 
-def _anomaly(name: str, record: Passed, what: str) -> Anomaly:
+def _anomaly(name: str, record: TrackedRecord, what: str) -> Anomaly:
     detail: dict[str, Json] = {"id": record.id}
     if record.offset >= 0:
         detail |= {"topic": record.topic, "partition": record.partition, "offset": record.offset}

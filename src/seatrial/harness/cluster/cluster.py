@@ -16,6 +16,7 @@ from itertools import permutations
 from pathlib import Path
 from typing import Any, Literal, Protocol, TypeAlias, TypeVar
 
+from seatrial.former_names import sync_renamed_methods
 from seatrial.harness.cluster.connectivity import Cuts, Link, connected_majority, links_between_groups, links_of
 from seatrial.harness.cluster.driver import DRIVER_NEEDS, Driver, NoAnswer, driver_lacks
 from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded, NodeExited, Unavailable
@@ -50,17 +51,17 @@ class LinkControl(Protocol):
     def applied(
         self, kind: str, attributes: Mapping[str, int | float], links: Sequence[Link]
     ) -> AbstractAsyncContextManager[LinkFault]:
-        """Apply one of the proxy's toxics to these links. On exit, remove it and collect its evidence."""
+        """Apply a toxic (a Toxiproxy fault) to these links during the block, and collect its evidence afterwards."""
 
     async def clean(self) -> None:
         """Remove all faults from all links."""
 
 
 class Cluster(NodeGroup):
-    """The nodes, the links between them and their status. `local.spawn.spawn_cluster` creates one of processes.
+    """A running cluster: its nodes, the links between them, and their status.
 
-    `answers_at_once` means that status queries return without waiting, as in the simulator. They then need no timeout,
-    and consecutive queries see the same instant.
+    `local.spawn.spawn_cluster` creates a cluster of real processes. `answers_at_once` means that status queries return
+    without waiting, as in the simulator. They then need no timeout, and consecutive queries see the same instant.
     """
 
     driver: Driver
@@ -68,13 +69,18 @@ class Cluster(NodeGroup):
     has_packets = False  # whether the network supports faults of individual packets
     machines: Machines
 
+    def __init_subclass__(cls, **settings: Any) -> None:
+        super().__init_subclass__(**settings)
+        sync_renamed_methods(cls, {"lacks": "unsupported_reason"})
+
     def __init__(self) -> None:
         self._links: LinkControl | None = None
         self.companions: dict[str, Cluster] = {}  # The companion services by name. Each has a member on every node.
-        self._excused: set[tuple[str, int]] = set()  # (who, number of the exit)
-        self.may_exit: Counter[int] = Counter()  # For each node, the active faults that would excuse its exit.
+        # The exits that a fault explains, as (process name, number of its exit).
+        self._excused: set[tuple[str, int]] = set()
+        self.may_exit: Counter[int] = Counter()  # For each node, the number of active faults that allow it to exit.
 
-    def lacks(self, need: str) -> str | None:
+    def unsupported_reason(self, need: str) -> str | None:
         """Return why this cluster lacks a capability, or None if it has it.
 
         `need` is "links", "packets", "clients", "messages", "logs", "leaders", "companions", or a key of
@@ -95,9 +101,11 @@ class Cluster(NodeGroup):
             return None if self.has_links and self.links.has_clients else told
         if need == "messages":
             name = self.driver.name
-            how = "that requires the built-in server (--system own) with the option test_hooks=true"
+            how = "they require the built-in server (--system own) with the option test_hooks=true"
             return None if self.driver.test_hooks else f"{name} does not support message faults: {how}"
-        return self.machines.lacks(need)
+        return self.machines.unsupported_reason(need)
+
+    lacks = unsupported_reason  # its name in older releases
 
     # -- unexpected exits
 
@@ -106,7 +114,7 @@ class Cluster(NodeGroup):
         return sum(exited.who == f"node {node}" for exited in self.unexpected_exits)
 
     def excuse_exits(self, node: int, since: int) -> None:
-        """Attribute the node's exits from number `since` on to a fault that allows exits."""
+        """Mark the node's exits after the first `since` as caused by a fault, so that they are not crashes."""
         self._excused |= {(f"node {node}", number) for number in range(since, self.exits_of(node))}
 
     def excuse_exit(self, exited: NodeExited) -> None:
@@ -115,7 +123,10 @@ class Cluster(NodeGroup):
         self._excused.add((exited.who, same.index(exited)))
 
     def allow_late_exit(self, node: int, fault: str) -> None:
-        """Attribute an exit in the next seconds to this fault, and restart the node. Simulated nodes exit at once."""
+        """If the node exits in the next few seconds, attribute the exit to this fault and restart the node.
+
+        This does nothing in the simulator, where a node's exit is never delayed.
+        """
 
     def crashes(self) -> list[NodeExited]:
         """Return the unexpected exits that no fault excuses."""
@@ -128,7 +139,7 @@ class Cluster(NodeGroup):
         return found
 
     def still_serving(self, node: int) -> bool:
-        """Return whether a process that is not part of the node, and that no fault reaches, listens at its address."""
+        """Return whether a foreign process, which faults cannot reach, is listening at the node's address."""
         return False
 
     def log_files(self, node: int, pattern: str = "") -> Sequence[Path]:
@@ -172,7 +183,7 @@ class Cluster(NodeGroup):
     def links(self) -> LinkControl:
         """The link control. Raises ClusterError if the cluster has no links."""
         if self._links is None:
-            raise ClusterError("this cluster has no links to break: start it with ClusterSpec(links=True)")
+            raise ClusterError("this cluster does not support network faults: start it with ClusterSpec(links=True)")
         return self._links
 
     @property
@@ -286,7 +297,7 @@ class Cluster(NodeGroup):
         return self.links.applied("duplicate", {"percent": percent}, links)
 
     def _check_packets(self) -> None:
-        if reason := self.lacks("packets"):
+        if reason := self.unsupported_reason("packets"):
             raise Unavailable(reason)
 
     def timeout(self, links: Sequence[Link]) -> LinkContext:
@@ -407,7 +418,7 @@ class Cluster(NodeGroup):
             DeadlineExceeded: There was no such leader in time.
         """
         if not self.driver.tells_leader:
-            raise ClusterError(f"the leader is unknown: the driver of {self.driver.name} has no status")
+            raise ClusterError(f"the leader is unknown: the driver of {self.driver.name} does not report it")
         excluded = {other_than} if isinstance(other_than, int) else set(other_than or ())
         allowed = set(self.nodes if among is None else among) - excluded
         name = group or self.driver.group

@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 from typing import Final, Literal, TypeAlias
 
 from seatrial.env import Rng
+from seatrial.former_names import sync_renamed_methods
 from seatrial.harness.cluster.errors import Unavailable
 from seatrial.harness.cluster.file_corruption import Damage
 
@@ -29,10 +30,11 @@ NEEDS: Final = {
 
 CallKind: TypeAlias = Literal["write", "sync", "fsync", "fdatasync", "ftruncate", "fallocate"]
 FileCall: TypeAlias = Literal["write", "sync", "create", "rename", "unlink", "truncate", "mkdir", "link", "any"]
-# It returns a description of the call that is being held, or None if there is none yet.
+# A function that describes the syscall that is being held, or returns None if there is none yet.
 HeldCall: TypeAlias = Callable[[], Awaitable[str | None]]
 
-# A kernel writes back unsynced data within 30 s, and may do so much earlier.
+# The default age at which an unsynced write counts as durable. A kernel writes data back within 30 s, and may do so
+# much earlier.
 WRITTEN_BACK_S: Final = 1.0
 
 
@@ -48,8 +50,9 @@ class PowerCut:
     """The observed effect of a power failure."""
 
     counted: Counter[str]
-    observed: bool = True  # Whether the nodes' writes were visible, so that unsynced ones could be lost.
-    notes: list[str] = field(default_factory=list)  # The limits of the observation, for the user.
+    # Whether the harness could track the nodes' writes. If not, it could not discard the unsynced ones.
+    observed: bool = True
+    notes: list[str] = field(default_factory=list)  # Notes for the user on writes that could not be tracked.
 
 
 class Machines(ABC):
@@ -58,13 +61,19 @@ class Machines(ABC):
     Each context adds its evidence to `counted`, which is complete after the context is left.
     """
 
+    def __init_subclass__(cls, **settings: object) -> None:
+        super().__init_subclass__(**settings)
+        sync_renamed_methods(cls, {"lacks": "unsupported_reason"})
+
     @abstractmethod
-    def lacks(self, need: str) -> str | None:
+    def unsupported_reason(self, need: str) -> str | None:
         """Return why a capability (a key of `NEEDS`) is missing, or None if it is available."""
+
+    lacks = unsupported_reason  # its name in older releases
 
     def check(self, need: str) -> None:
         """Raise Unavailable if the capability is missing."""
-        if reason := self.lacks(need):
+        if reason := self.unsupported_reason(need):
             raise Unavailable(reason)
 
     @abstractmethod

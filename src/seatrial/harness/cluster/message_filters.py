@@ -106,7 +106,10 @@ class NodeFilters:
 
 @asynccontextmanager
 async def filtered(filters: NodeFilters, under_way: list[NodeFilters]) -> AsyncIterator[FilterFault]:
-    """Attach the filters and list them in `under_way`, so that they learn of node restarts. Raises ClusterError."""
+    """Attach the filters during the block. Raises ClusterError.
+
+    They are listed in `under_way` meanwhile, so that the cluster attaches them again to a restarted node.
+    """
     under_way.append(filters)
     try:
         await filters.attach()
@@ -126,6 +129,6 @@ async def _attach(http: httpx.AsyncClient, node: int, url: str, request: Mapping
     if response.status_code == 404:
         raise ClusterError(f"node {node} has no message filters: it was started without --test-hooks")
     if response.status_code != 201:
-        raise ClusterError(f"node {node} refused the message filter {dict(request)}: {response.text}")
+        raise ClusterError(f"node {node} rejected the message filter {dict(request)}: {response.text}")
     number: int = response.json()["id"]
     return number

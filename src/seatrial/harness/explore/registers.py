@@ -88,7 +88,10 @@ class Registers:
         return (Durability(),)
 
     def pad(self, number: int) -> int:
-        """Return the value that the store receives for a number. Number 0, which the probe writes, is the longest."""
+        """Return the padded value that is stored for a number.
+
+        Number 0, which tests the size limit, gets the longest.
+        """
         if not self._abilities.long_values:
             return number
         rng = self._rng.child(str(number))
@@ -104,7 +107,7 @@ class Registers:
         digits = text[1:7] if self._abilities.long_values else text[:7]
         if digits.isascii() and digits.isdigit() and str(self.pad(int(digits))) == text:
             return int(digits)
-        return f"{text[:24]!r} ({len(text)} characters)"
+        return repr(text) if len(text) <= 24 else f"{text[:24]!r}... ({len(text)} characters)"
 
 
 def _recorded(request: Request, result: Any) -> Any:
@@ -144,7 +147,7 @@ class _PaddingClient:
 
 
 class Durability:
-    """A checker for a sequential history: a read returns the last acknowledged write, or an unacknowledged one.
+    """Checks that each read of a sequential history returns the last acknowledged write or an unacknowledged one.
 
     A rejected write counts as unacknowledged, because a store may report a disk error after the data was written.
     """

@@ -22,11 +22,12 @@ from collections.abc import AsyncGenerator, AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from types import EllipsisType
-from typing import Annotated, Any, ClassVar
+from typing import TYPE_CHECKING, Annotated, Any, ClassVar
 
 import msgspec
 
 from seatrial.env import Rng
+from seatrial.former_names import link_renamed_attributes
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded
 from seatrial.harness.faults.roles import node_with
@@ -37,20 +38,25 @@ from seatrial.inputs.cancellation import run_shielded
 LEADER_TIMEOUT_S = 2.0
 BEGIN_TIMEOUT_S = 300.0  # a fault may start several nodes in turn
 UNDO_TIMEOUT_S = 60.0  # longer than any wait within an undo
-GIVE_UP_S = 0.25  # how long after a fault that a node may exit for, an exit still counts as caused by it
+GIVE_UP_S = 0.25  # A node that exits this soon after a `may_exit` fault has ended is still excused.
 
 # Bounds of settings, which plans and the control API enforce.
 CENTURY_MS = 100 * 365 * 86_400_000  # clocks count nanoseconds in 64 bits
 Delay = Annotated[float, msgspec.Meta(ge=0, le=CENTURY_MS)]
 Period = Annotated[float, msgspec.Meta(gt=0, le=CENTURY_MS)]
 
+RENAMED_ATTRIBUTES = {"crash": "kills_only", "by_name": "explicit_only", "on_us": "duration_range_us"}
 
-class NothingToHit(ClusterError):
+
+class NoTarget(ClusterError):
     """No node currently matches the target. Nothing was done."""
 
 
+NothingToHit = NoTarget  # its name in older releases
+
+
 class FaultFailed(ClusterError):
-    """The fault's own code failed, which says nothing about the cluster."""
+    """The fault's own code raised an error. This is not evidence of a bug in the cluster."""
 
 
 @dataclass(slots=True)
@@ -80,9 +86,9 @@ class Injection:
     bit: bool | None = None
 
     def complete(self, effect: Effect | None) -> None:
-        """Record the effect of the undone fault.
+        """Record the evidence after the fault has been undone.
 
-        Without an effect, it counts as effective because nothing was raised.
+        A fault that yielded no `Effect` counts as effective, because it raised no error.
         """
         self.bit = True
         if effect is not None:
@@ -96,19 +102,30 @@ class Fault(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     The class attributes below control where and when the fault can be injected.
     """
 
-    name: ClassVar[str] = ""  # in options, plans and reports; defaults to the hyphenated class name
-    targets: ClassVar[tuple[Target, ...]] = (Target.LEADER, Target.ONE)  # a plan chooses among these uniformly
+    name: ClassVar[str] = ""  # The name in options, plans and reports. The default is the hyphenated class name.
+    # The targets from which a generated plan picks one at random.
+    targets: ClassVar[tuple[Target, ...]] = (Target.LEADER, Target.ONE)
     nodes_min: ClassVar[int] = 1  # the minimum cluster size
-    needs: ClassVar[str] = ""  # a required capability, as named in `Cluster.lacks`
+    needs: ClassVar[str] = ""  # a required capability, as named in `Cluster.unsupported_reason`
     takes_out: ClassVar[bool] = True  # whether its targets count as unavailable while it is active
-    over_budget: ClassVar[bool] = False  # it inherently takes out more than a minority
-    crash: ClassVar[bool] = False  # it only ends processes, so many fit into a run
-    by_name: ClassVar[bool] = False  # it breaks a reasonable assumption, so `all` excludes it
-    may_exit: ClassVar[bool] = False  # a target's exit during the fault is not a crash, and it is restarted
-    on_us: ClassVar[tuple[int, int] | None] = None  # its (minimum, maximum) duration, overriding the plan's pace
+    over_budget: ClassVar[bool] = False  # True if the fault always makes more than a minority of the nodes unavailable.
+    # True if the fault only kills processes, so that many injections fit into a run.
+    kills_only: ClassVar[bool] = False
+    # True if `--faults all` excludes the fault, for example because it breaks a reasonable assumption.
+    explicit_only: ClassVar[bool] = False
+    # True if a target may exit during the fault. It is then restarted, and the exit is not a crash.
+    may_exit: ClassVar[bool] = False
+    # The minimum and maximum duration of the fault. None lets the plan choose.
+    duration_range_us: ClassVar[tuple[int, int] | None] = None
+
+    if TYPE_CHECKING:  # The names in older releases, which `link_renamed_attributes` defines.
+        crash: ClassVar[bool]
+        by_name: ClassVar[bool]
+        on_us: ClassVar[tuple[int, int] | None]
 
     def __init_subclass__(cls, **settings: Any) -> None:
         super().__init_subclass__(**settings)
+        link_renamed_attributes(cls, RENAMED_ATTRIBUTES)
         if "name" not in vars(cls):
             cls.name = plugins.kebab(cls.__name__)
 
@@ -135,7 +152,7 @@ class Fault(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         """
         if len(cluster.nodes) < self.nodes_min:
             return f"{self.name} needs at least {self.nodes_min} nodes; the cluster has {len(cluster.nodes)}"
-        return cluster.lacks(self.needs) if self.needs else None
+        return cluster.unsupported_reason(self.needs) if self.needs else None
 
     def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect | None, None]:
         """Apply the fault, `yield` once, and undo it. A subclass must implement this as an async generator.
@@ -152,6 +169,9 @@ class Fault(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
             ClusterError: The fault cannot be applied or undone.
         """
         raise TypeError(f"{type(self).__name__} has no method inject")
+
+
+link_renamed_attributes(Fault, RENAMED_ATTRIBUTES)
 
 
 @asynccontextmanager
@@ -183,7 +203,8 @@ async def injected(fault: Fault, cluster: Cluster, nodes: Sequence[int], rng: Rn
             async for _ in steps:
                 raise TypeError(f"{type(fault).__name__}.inject must yield exactly once")
         except Exception as error:
-            if effect is not None and any(effect.counted.values()):  # This may explain why a node did not restart.
+            # Keep the evidence, because it may explain why a node did not restart.
+            if effect is not None and any(effect.counted.values()):
                 injection.complete(effect)
             raise _as_told(fault, error) from error
         if fault.may_exit:
@@ -214,7 +235,7 @@ async def injected(fault: Fault, cluster: Cluster, nodes: Sequence[int], rng: Rn
     finally:
         over.set()
         if begun.done():
-            begun.exception()  # retrieve it even after a cancellation
+            begun.exception()  # Retrieve the exception even after a cancellation, so that asyncio does not log it.
         try:
             if not given_up:
                 await run_shielded(reached(life, "undone", UNDO_TIMEOUT_S + starting_s))
@@ -231,7 +252,10 @@ def _as_told(fault: Fault, error: Exception) -> Exception:
 
 
 async def _start_who_gave_up(cluster: Cluster, exits: dict[int, int]) -> None:
-    """Excuse and restart the nodes that have exited since they had the given numbers of exits."""
+    """Restart the nodes that exited during the fault, and mark those exits as expected.
+
+    `exits` holds each node's number of exits before the fault.
+    """
     await asyncio.sleep(GIVE_UP_S)
     for node, before in exits.items():
         if cluster.exits_of(node) > before:
@@ -251,10 +275,10 @@ async def _restart_after_errors(cluster: Cluster, injection: Injection) -> None:
 async def choose_nodes(
     target: Target | Role | tuple[int, ...], cluster: Cluster, rng: Rng, *, room: int | None = None
 ) -> tuple[int, ...]:
-    """Return the named nodes, or those that the target currently selects. Raises NothingToHit."""
+    """Return the named nodes, or those that the target currently selects. Raises NoTarget."""
     if isinstance(target, tuple):
         if unknown := sorted(set(target) - set(cluster.nodes)):
-            raise NothingToHit(f"there is no node {unknown[0]}; the cluster has {list(cluster.nodes)}")
+            raise NoTarget(f"there is no node {unknown[0]}; the cluster has {list(cluster.nodes)}")
         return target
     if isinstance(target, Role):
         return (await node_with(target, cluster),)
@@ -263,11 +287,11 @@ async def choose_nodes(
         try:
             leader = await cluster.wait_for_leader(LEADER_TIMEOUT_S, among=cluster.running())
         except DeadlineExceeded as error:
-            raise NothingToHit(f"there was no leader for {LEADER_TIMEOUT_S:g} s") from error
+            raise NoTarget(f"there was no leader for {LEADER_TIMEOUT_S:g} s") from error
     view = View(nodes=cluster.nodes, running=cluster.running(), leader=leader, room=room)
     targets = choose(target, view, rng)
     if not targets:
-        raise NothingToHit(f"no node matches the target {target}; the running nodes are {list(cluster.running())}")
+        raise NoTarget(f"no node matches the target {target}; the running nodes are {list(cluster.running())}")
     return targets
 
 

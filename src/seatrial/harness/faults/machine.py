@@ -21,6 +21,7 @@ from seatrial.harness.cluster.machine_faults import WRITTEN_BACK_S, CallKind
 from seatrial.harness.faults.base import CENTURY_MS, GIVE_UP_S, Delay, Effect, Fault, Period, node_names
 from seatrial.harness.faults.process import start_again
 from seatrial.harness.faults.targets import Target
+from seatrial.inputs.durations import format_ms
 
 
 class DiskFull(Fault):
@@ -177,7 +178,7 @@ class ClockSkew(Fault):
         return {"offset_ms": rng.integer(-3_600_000, 3_600_000), "drift_ppm": rng.integer(-200, 200)}
 
     async def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
-        off = f"off by {self.offset_ms:g} ms, and {self.drift_ppm} ppm fast"
+        off = f"off by {format_ms(self.offset_ms)} and drifts by {self.drift_ppm} ppm"
         effect = Effect(description=f"the clock of {node_names(nodes)} is {off}")
         async with AsyncExitStack() as stack:
             for node in nodes:
@@ -203,8 +204,8 @@ class ClockJump(Fault):
         return {"offset_ms": rng.choice((100, 5_000, 3_600_000)), "every_ms": rng.integer(20, 500)}
 
     async def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
-        text = f"the clock of {node_names(nodes)} jumps by up to {self.offset_ms:g} ms every {self.every_ms:g} ms"
-        effect = Effect(description=text)
+        jumps = f"jumps by up to {format_ms(self.offset_ms)} every {format_ms(self.every_ms)}"
+        effect = Effect(description=f"the clock of {node_names(nodes)} {jumps}")
         over = asyncio.Event()
 
         async def jump() -> None:
@@ -244,8 +245,9 @@ class PowerFailure(Fault):
     """Cut the targets' power, so that unsynced writes are lost or torn, and restart them afterwards."""
 
     needs: ClassVar[str] = "power"
-    crash: ClassVar[bool] = True
-    written_back_s: Annotated[float, msgspec.Meta(ge=0)] = WRITTEN_BACK_S  # applies to real processes
+    kills_only: ClassVar[bool] = True
+    # Writes older than this count as written back to the disk. This applies only to real processes.
+    written_back_s: Annotated[float, msgspec.Meta(ge=0)] = WRITTEN_BACK_S
 
     async def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
         before = {node: cluster.node_state(node).incarnation for node in nodes}
@@ -263,8 +265,9 @@ class Ext4PowerFailure(Fault):
 
     name: ClassVar[str] = "ext4-power-failure"
     needs: ClassVar[str] = "images"
-    crash: ClassVar[bool] = True
-    by_name: ClassVar[bool] = True  # so that `all` means the same for root as for other users
+    kills_only: ClassVar[bool] = True
+    # Excluded from `all`, so that `all` means the same faults for root as for other users.
+    explicit_only: ClassVar[bool] = True
 
     async def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
         effect = Effect()
@@ -279,7 +282,7 @@ class BitFlip(Fault):
 
     targets: ClassVar[tuple[Target, ...]] = (Target.ONE,)
     needs: ClassVar[str] = "files"
-    by_name: ClassVar[bool] = True
+    explicit_only: ClassVar[bool] = True
     may_exit: ClassVar[bool] = True
     cut: ClassVar[bool] = False
     files: str = "*"
@@ -305,7 +308,7 @@ class BitFlip(Fault):
         except ClusterError:
             if damage is None:
                 raise
-            if cluster.node_state(node).state != "down":  # It hangs, or only one of its processes has exited.
+            if cluster.node_state(node).state != "down":  # The node hangs, or only one of its processes has exited.
                 await cluster.kill(node)
         if cluster.node_state(node).state == "down" and damage is not None:
             effect.counted["damages_refused"] += damage.repair()

@@ -39,17 +39,20 @@ NICENESS: Final = 10
 
 @contextlib.asynccontextmanager
 async def looked_for(run: RunDirectory) -> AsyncIterator[asyncio.Future[str]]:
-    """Yield a future for the run's first violation. Its result is empty if the checking process fails."""
+    """Start the checking process, and yield a future for the first violation.
+
+    The result is "" if that process fails.
+    """
     with run.client_log.open("ab") as log:
         process = await asyncio.create_subprocess_exec(
             *(sys.executable, "-m", __name__, str(run.root.absolute()), str(os.getpid())),
             stdin=asyncio.subprocess.DEVNULL,
             stdout=asyncio.subprocess.PIPE,
             stderr=log,
-            start_new_session=True,  # this process handles Ctrl-C
+            start_new_session=True,  # Ctrl-C must reach only the harness, which then stops the child.
         )
     assert process.stdout is not None
-    told = asyncio.ensure_future(_told(process.stdout))
+    told = asyncio.ensure_future(_read_violation(process.stdout))
     try:
         yield told
     finally:
@@ -59,7 +62,7 @@ async def looked_for(run: RunDirectory) -> AsyncIterator[asyncio.Future[str]]:
         await process.wait()
 
 
-async def _told(output: asyncio.StreamReader) -> str:
+async def _read_violation(output: asyncio.StreamReader) -> str:
     return (await output.read()).decode().strip()
 
 
@@ -80,7 +83,9 @@ class Watch:
         self._said: list[StatusSample] = []
         self._faults: list[FaultEvent] = []  # A fault may wipe a node, whose term then starts again.
 
-    def look(self, ops: Sequence[Op], statuses: Sequence[StatusSample], faults: Sequence[FaultEvent] = ()) -> str:
+    def add_records(
+        self, ops: Sequence[Op], statuses: Sequence[StatusSample], faults: Sequence[FaultEvent] = ()
+    ) -> str:
         """Add these records, and return the first violation that they reveal, or "" if there is none."""
         for checker, recent in self.watched:
             for op in ops:
@@ -104,7 +109,7 @@ def first_violation(run: RunDirectory, sleep: Callable[[float], None] = time.sle
     faults = RecordReader(run.faults, FaultEvent)
     while True:
         began = time.process_time()
-        if found := watch.look(ops.more(), statuses.more(), faults.more()):
+        if found := watch.add_records(ops.more(), statuses.more(), faults.more()):
             return found
         sleep(max(PAUSE_S, min(PAUSE_PER_CHECK * (time.process_time() - began), PAUSE_S_MAX)))
 

@@ -179,7 +179,7 @@ class _Scripts:
         self._rng = rng
         self._scripts: dict[int, Generator[Request | None, Completion, None]] = {}
         self._asked: dict[int, int] = {}  # id of a request in flight -> client
-        self._ended: dict[int, Completion] = {}  # by client, until it is sent to the generator
+        self._ended: dict[int, Completion] = {}  # client -> its last completion, until that is sent to its generator
 
     def next(self, client: int) -> Request | None:
         try:
@@ -277,10 +277,12 @@ def require_methods(workload: str, kind: type[Client], names: Sequence[str]) -> 
     """Raise BadExtension if the client class lacks one of these methods."""
     missing = [name for name in names if not callable(getattr(kind, name, None))]
     if missing and kind is Client:
-        needed = f"a client of your system with {', '.join(missing)}"
-        raise plugins.BadExtension(f"the workload {workload} needs {needed}: --client FILE.py:NAME")
+        needed = f"a client for your system that implements {', '.join(missing)}"
+        raise plugins.BadExtension(f"the workload {workload} needs {needed}; pass --client FILE.py:NAME")
     if missing:
-        raise plugins.BadExtension(f"the workload {workload} needs {kind.__name__} to have {' and '.join(missing)}")
+        raise plugins.BadExtension(
+            f"the workload {workload} needs {kind.__name__} to implement {' and '.join(missing)}"
+        )
 
 
 class _WithoutCas:
@@ -311,7 +313,7 @@ async def prepared(session: Session, first: Callable[[], Awaitable[None]], workl
             except Exception as error:
                 last = plugins.where(error) if str(error) or not isinstance(error, TimeoutError) else "no answer"
             if loop.time() + SETUP_PAUSE_S >= deadline:
-                raise SetupFailed(f"workload {workload} could not be prepared within {timeout:g} s; last: {last}")
+                raise SetupFailed(f"workload {workload} could not be prepared within {timeout:g} s; last error: {last}")
             await session.reconnect()
             await asyncio.sleep(SETUP_PAUSE_S)
     finally:
@@ -323,7 +325,7 @@ def scoped(request: Request, prefix: str) -> Request:
 
 
 def _everywhere(request: Request, endpoints: Sequence[Endpoint], *, any_node: bool) -> list[Request]:
-    """Copy the request for every node, unless it is pinned or the client routes requests itself."""
+    """Copy the request for every node, unless it already names a node or the client routes requests itself."""
     if any_node or request.node is not None:
         return [request]
     return [replace(request, node=endpoint.node) for endpoint in endpoints]

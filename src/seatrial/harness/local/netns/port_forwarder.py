@@ -29,7 +29,7 @@ Ready = Callable[[int], None]  # receives the epoll events
 
 
 class _Room:
-    """A node's namespace and its outside sockets by port."""
+    """A node's network namespace, and the sockets outside it on which clients connect, by port."""
 
     def __init__(self, namespace: int, listeners: Listeners, entrances: dict[int, socket.socket]) -> None:
         self.namespace = namespace
@@ -73,10 +73,10 @@ class PortForwarder:
         now = monotonic()
         for room in self._rooms:
             if room.look_at <= now:
-                self._look(room)
+                self._sync_ports(room)
                 room.look_at = now + room.pause
 
-    def _look(self, room: _Room) -> None:
+    def _sync_ports(self, room: _Room) -> None:
         """Listen on exactly those outside ports on which the node listens."""
         wanted = room.listeners.ports() & room.entrances.keys()
         room.pause = LOOK_S if wanted != room.open else min(room.pause * LOOK_GROWTH, LOOK_S_MAX)
@@ -87,7 +87,7 @@ class PortForwarder:
             self.follow(entrance, select.EPOLLIN, lambda events, port=port: self._accept(room, port))  # type: ignore[misc]
         for port in room.open - wanted:
             self.follow(room.entrances[port], 0, lambda events: None)
-            room.entrances[port].shutdown(socket.SHUT_RDWR)  # it stays bound and refuses connections
+            room.entrances[port].shutdown(socket.SHUT_RDWR)  # The socket stays bound, but refuses connections.
         room.open = wanted
 
     def _accept(self, room: _Room, port: int) -> None:

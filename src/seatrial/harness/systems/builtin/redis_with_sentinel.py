@@ -27,7 +27,7 @@ def connected(address: Address) -> Any:
 
 
 class Registers(Client):
-    """Each key is a register. The client asks the sentinels for the primary."""
+    """The client for `kv`. Each key is a register, and the client asks the sentinels for the primary."""
 
     any_node = True
 
@@ -131,7 +131,10 @@ class Redis(Driver):
         return ["sh", "-c", f"redis-server {of}/redis.conf & exec redis-server {of}/sentinel.conf --sentinel"]
 
     async def form(self, nodes: Sequence[Node]) -> None:
-        """Start monitoring only after all replicas have connected, because sentinels discover them every 10 s."""
+        """Make the sentinels monitor the primary once all replicas have connected to it.
+
+        A sentinel discovers a replica that connects later only at its next poll, up to 10 s afterwards.
+        """
         first, *others = nodes
         async with connected(first.address("peer")) as redis:
             while (await redis.info("replication"))["connected_slaves"] < len(others):
@@ -155,7 +158,7 @@ class Redis(Driver):
         return Status(leader=next(id for id, at in node.peers.items() if (at.host, at.port) == (host, int(port))))
 
     async def digest(self, node: Node) -> str:
-        """Read every key from this node's server."""
+        """Return a digest of all keys on this node's own server."""
         async with connected(node.address("peer")) as redis:
             keys, pipeline = sorted(await redis.keys()), redis.pipeline(transaction=False)
             for key in keys:

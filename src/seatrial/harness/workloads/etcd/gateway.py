@@ -15,14 +15,14 @@ from typing import Any
 import httpx
 
 from seatrial.harness.workloads.base import Completion
-from seatrial.harness.workloads.http_outcomes import ended
+from seatrial.harness.workloads.http_outcomes import error_completion
 from seatrial.history import Json
 
 EXCHANGE_S = 2.0
 COMPARISONS = 8
 INVALID_ARGUMENT, RESOURCE_EXHAUSTED, UNAUTHENTICATED = 3, 8, 16  # gRPC codes
-# The only RESOURCE_EXHAUSTED error that always precedes Raft. A member over its quota returns "database space exceeded"
-# even for a put that it has just applied (`quotaApplierV3.Put`).
+# This is the only RESOURCE_EXHAUSTED error that is always returned before the request enters Raft. A member over its
+# quota returns "database space exceeded" even for a put that it has just applied (`quotaApplierV3.Put`).
 TOO_MANY_REQUESTS = "etcdserver: too many requests"
 
 
@@ -38,7 +38,7 @@ class EtcdError(Exception):
         self.passing = passing
 
     def completion(self, f: str, *, node: int) -> Completion:
-        return ended(f, definite=self.definite, error=f"node {node}: {self}")
+        return error_completion(f, definite=self.definite, error=f"node {node}: {self}")
 
 
 def encode(text: str) -> str:
@@ -98,7 +98,7 @@ async def transact(
 async def put_if_all_exist(http: httpx.AsyncClient, base: str, key: str, value: Json, first: str, end: str) -> bool:
     """Put one key in a transaction if every key in [first, end) has a VERSION above 0.
 
-    The comparison is repeated, because its purpose is to make the transaction slow to apply.
+    The transaction repeats the comparison several times, to make it slow to apply.
     """
     compare = {
         "key": encode(first),

@@ -1,4 +1,4 @@
-"""Reads a whole partition from a chosen node with librdkafka, proving that it served the read.
+"""Reads a whole partition from a chosen node with librdkafka, and verifies that this node served the read.
 
 Kafka clients fetch from the leader, but with KIP-392 the leader redirects a consumer to a replica in the consumer's
 rack. Each node of a test cluster has its own rack, so a rack selects a node.
@@ -104,7 +104,7 @@ class FinalReadClient:
     ) -> list[Json]:
         """Read records until an end-of-partition event whose (server, offset) satisfies `is_end`."""
         records: list[Json] = []
-        last = "no end of the partition was reached"
+        last = "the end of the partition was not reached"
         while (left := deadline - time.monotonic()) > 0 and not self._is_closing.is_set():
             for message in consumer.consume(1000, min(left, 0.2)):
                 error = message.error()
