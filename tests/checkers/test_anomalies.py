@@ -99,7 +99,7 @@ CASES = {
     "lost-write-on-a-node": Case(
         PartitionLog(),
         "lost-write",
-        "1 of 1 acknowledged record is lost (acknowledged at 0.002 s): value 1 was acknowledged at offset 0 of "
+        "the only acknowledged record is lost (acknowledged at 0.002 s): value 1 was acknowledged at offset 0 of "
         "topic/0, but is missing from the final read of node 2",
     ),
     "inconsistent-offsets": Case(

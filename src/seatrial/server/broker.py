@@ -293,7 +293,7 @@ class Broker:
             result: MetadataResult = await asyncio.wait_for(future, max(left, 0.001))
         except TimeoutError:
             reached("a metadata command had no outcome in time")
-            raise OutcomeUnknown(f"the metadata command had no outcome within {timeout_s:g} s") from None
+            raise OutcomeUnknown(f"the metadata command timed out after {timeout_s:g} s") from None
         return result
 
     def _new_groups(self) -> tuple[Any, Callable[[Replica], Any]]:

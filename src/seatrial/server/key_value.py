@@ -133,11 +133,11 @@ class KeyValueService:
                 )
             return result
         seen = f" (last: {last})" if last else ""
-        raise DeadlinePassed(f"the write had no outcome within {timeout_s:g} s{seen}", definite=not sent)
+        raise DeadlinePassed(f"the write timed out after {timeout_s:g} s{seen}", definite=not sent)
 
     def _refuse_if_closed(self) -> None:
         if self._replica.closed:
-            raise NoLeader("this node takes part in the key-value store no more; ask another one")
+            raise NoLeader("this node no longer serves the key-value store; send the request to another node")
 
     async def _wait_for_change(self, at_most_s: float) -> None:
         """Wait up to `at_most_s` for an entry to be applied or the leader to change."""

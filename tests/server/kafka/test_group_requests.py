@@ -198,7 +198,7 @@ def test_without_enough_nodes_there_is_no_coordinator_for_now() -> None:
         response = await client.ask(ApiKey.FIND_COORDINATOR, 6, coordinator_keys=["a"])
         (found,) = response.coordinators
         assert found.error_code == E.COORDINATOR_NOT_AVAILABLE
-        assert "topic __consumer_offsets could not be made" in found.error_message
+        assert "topic __consumer_offsets could not be created" in found.error_message
 
     run(scenario)
 

@@ -103,7 +103,11 @@ def test_if_match_compares_and_sets(run: Callable[..., None]) -> None:
         assert first.status_code == 200
         again = await nodes.leader.put("/api/v1/kv/k", content=b"2", headers={"If-None-Match": "*"})
         assert again.status_code == 412
-        assert again.json() == {"error": "the version differs", "definite": True, "version": first.json()["version"]}
+        assert again.json() == {
+            "error": "the key does not have the expected version",
+            "definite": True,
+            "version": first.json()["version"],
+        }
         etag = first.headers["etag"]
         second = await nodes.follower.put("/api/v1/kv/k", content=b"2", headers={"If-Match": etag})
         assert second.status_code == 200

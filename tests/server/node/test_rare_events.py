@@ -49,7 +49,7 @@ def test_a_snapshot_over_an_open_proposal_hides_its_fate_and_leaves_later_ones_o
         proposals.appended(Term(1), Index(6), open_still)
         with reaching("a snapshot was installed over an open proposal"):
             proposals.skipped_to(Index(5))
-        with pytest.raises(OutcomeUnknown, match="hides the entry's fate"):
+        with pytest.raises(OutcomeUnknown, match="replaced the entry"):
             await hidden
         assert not open_still.done()
 
@@ -90,7 +90,7 @@ def test_a_read_index_that_nobody_answers_is_given_up_when_the_next_is_asked_for
     async def scenario() -> None:
         with reaching("a read index was never answered, and was given up"):
             _, first, second = reads_of_which_the_first_was_given_up()
-        with pytest.raises(NoLeader, match="no answer from the leader"):
+        with pytest.raises(NoLeader, match="the leader did not respond"):
             await first
         assert not second.done()
 

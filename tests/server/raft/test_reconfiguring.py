@@ -120,7 +120,7 @@ def test_explicit_leave_waits_to_be_told_and_any_leader_can_be_told() -> None:
 
 def test_leaving_joint_consensus_requires_a_joint_configuration_and_a_leader() -> None:
     network = cluster()
-    with pytest.raises(ConfigurationRefused, match="nothing to leave"):
+    with pytest.raises(ConfigurationRefused, match="is not in joint consensus"):
         network[1].node.leave_joint(network.now_us)
     with pytest.raises(NotLeader):
         network[2].node.leave_joint(network.now_us)

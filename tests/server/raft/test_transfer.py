@@ -34,7 +34,7 @@ def test_a_target_that_is_up_to_date_leads_at_once() -> None:
 def test_no_time_passes_without_a_leader_that_takes_proposals_longer_than_it_must() -> None:
     network = led()
     transfer(network, 2)
-    with pytest.raises(ProposalDropped, match="handed over to node 2"):
+    with pytest.raises(ProposalDropped, match="transferred to node 2"):
         network.propose(b"x", at=1)
     network.deliver()
     network.propose(b"x", at=2)

@@ -170,7 +170,7 @@ def test_a_leaving_node_gives_its_replicas_to_the_least_loaded_node_and_a_new_ra
 def test_with_too_few_nodes_left_partitions_shrink_and_it_is_said() -> None:
     cluster = Cluster((1, 2, 3))
     result = cluster.do(RemoveNode(1))
-    assert "one replica fewer: t/0" in result.message
+    assert "lose a replica: t/0" in result.message
     assert cluster.partition().replicas == (2, 3)
 
 

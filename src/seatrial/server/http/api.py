@@ -253,7 +253,7 @@ class AdminApi:
         else:
             result = await service.delete(key, expected, session, timeout_s)
         if not result.applied:
-            body = {"error": "the version differs", "definite": True, "version": result.version}
+            body = {"error": "the key does not have the expected version", "definite": True, "version": result.version}
             return json_response(412, body, {"ETag": f'"{result.version}"'})
         body = {"version": result.version, "existed": result.existed}
         return json_response(200, body, {"ETag": f'"{result.version}"'})

@@ -177,7 +177,7 @@ class MembersApi:
                 if answer.get("code") != NOT_LEADER:
                     return json_response(status, answer)
             if PASSED_ON in request.query_params or loop.time() >= deadline:
-                raise RefusedRequest(503, NOT_LEADER, "the leader of the metadata, who decides this, is not known now")
+                raise RefusedRequest(503, NOT_LEADER, "the metadata group has no known leader; try again later")
             reached("a promotion waited for the metadata's leader to be known")
             await asyncio.wait([replica.changed()], timeout=LOOK_AGAIN_S)
         self._refuse_unless_caught_up(node_id)
@@ -192,7 +192,7 @@ class MembersApi:
         progress = replica.status().peers.get(node_id)
         if progress is None or not progress.caught_up:
             behind = replica.node.commit_index - (progress.match_index if progress else 0)
-            text = f"node {node_id} is still {behind} entries behind; ask again when it has caught up"
+            text = f"node {node_id} has not caught up (entries behind: {behind}); try again later"
             raise RefusedRequest(409, "NOT_CAUGHT_UP", text)
 
     async def remove(self, request: Request) -> Response:
@@ -206,7 +206,7 @@ class MembersApi:
         removal = await self._removal(node_id, by=new.node_id)
         known = node_id in self._broker.metadata.nodes or node_id in self._broker.metadata.removed
         if not known and removal.founder is None:
-            raise RefusedRequest(404, "UNKNOWN_NODE", f"node {node_id} is no member of this cluster")
+            raise RefusedRequest(404, "UNKNOWN_NODE", f"node {node_id} is not a member of this cluster")
         if NodeId(new.node_id) not in self._broker.metadata.nodes or new.raft_addr:
             await self._add(new)
         result = await self._decide(removal)
@@ -287,7 +287,7 @@ class MembersApi:
 
     def _refuse_if_closed(self) -> None:
         if self._broker.hosting.is_closed:
-            raise NoLeader("this node is no member any more; ask another one")
+            raise NoLeader("this node is no longer a member; send the request to another node")
 
     async def _decide(self, command: Command) -> MetadataResult:
         """Propose an idempotent command with retries. Raise RefusedRequest if the metadata group rejects it."""

@@ -71,7 +71,7 @@ class PredecessorAwaited(ProposalDropped):
     """
 
     def __init__(self, producer_id: int, sequence: int) -> None:
-        super().__init__(f"producer {producer_id} is new here and begins at sequence {sequence}: what is before it?")
+        super().__init__(f"producer {producer_id} starts at sequence {sequence}; earlier batches may be in flight")
 
 
 class DiskNearlyFull(BackendError):

@@ -44,7 +44,7 @@ class Refusal:
     def __init__(self, error: ErrorCode, message: str | None, request: int) -> None:
         # The following batches were definitely not appended, and nothing is wrong with them.
         self.error = ErrorCode.NOT_ENOUGH_REPLICAS if error in _OF_ONE_BATCH else error
-        self.message = f"refused because a batch before it was: {message or error.name}"
+        self.message = f"rejected because an earlier batch was rejected: {message or error.name}"
         self.request = request  # the last rejected request
         self.first_left_s: float | None = None  # when the first of these error responses was sent
         self.left_s: float | None = None  # when the response to `request` was sent, or None
@@ -104,7 +104,7 @@ class SendOrder:
         if before is not None and before.epoch != epoch and before.request > self.answered:
             # A batch that was appended in an older term and has no response yet may have been lost with that term.
             reached("a batch was refused because one before it was appended in another term and has no answer")
-            message = "the leader changed while batches before this one were on their way"
+            message = "the leader changed while earlier batches were in flight"
             return self.refused(key, ErrorCode.NOT_LEADER_OR_FOLLOWER, message, self.begun)
         return None
 

@@ -58,12 +58,12 @@ class Standing:
     def why_outside(self) -> str | None:
         """Return the reason why this node serves no requests, or None if it is a member."""
         if self.removed is not None:
-            return f"this node is no member any more: {self.removed}"
+            return f"this node is no longer a member: {self.removed}"
         if self.is_member():
             return None
         known = self._broker.metadata.nodes.get(self._config.node_id)
         if known is not None and known.state == NodeState.LEAVING:
-            return "this node has left, and waits to be forgotten"
+            return "this node has left the cluster, and its removal is being completed"
         return "this node has not joined yet"
 
     def add_peer(self, peer: NodeId, address: str, directory: int = 0) -> None:

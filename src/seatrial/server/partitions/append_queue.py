@@ -49,7 +49,7 @@ class AppendQueue:
                 if not may_wait:
                     raise backend.ProposalDropped(error.reason) from None
         elif not may_wait:
-            raise backend.ProposalDropped(f"{len(self._waiting)} appends wait already")
+            raise backend.ProposalDropped(f"too much data is waiting (queued appends: {len(self._waiting)})")
         reached("an append waited until its leader's log had room")
         loop = self._replica.host.loop
         self._waiting.append(_Waiting(command, loop.create_future(), loop.create_future()))

@@ -44,7 +44,7 @@ def _leadership(core: Core) -> Leadership:
     if leadership is None:
         raise NotLeader(core.leader)
     if leadership.transfer_to is not None:
-        raise ProposalDropped(f"leadership is being handed over to node {leadership.transfer_to}")
+        raise ProposalDropped(f"leadership is being transferred to node {leadership.transfer_to}")
     return leadership
 
 
@@ -53,13 +53,14 @@ def _refuse_if_pending(core: Core, leadership: Leadership) -> None:
     if index > commit_index:
         reached("a change of members was refused because another was pending")
         raise ConfigurationRefused(
-            "pending", f"the change at entry {index} is not yet committed (to {commit_index}): try again when it is"
+            "pending",
+            f"the change at entry {index} is not committed yet (commit index {commit_index}); try again later",
         )
     if commit_index < leadership.first_index:
         reached("a new leader refused a change of members before its first commit")
         raise ConfigurationRefused(
             "no-own-commit",
-            f"nothing of term {core.term} is committed yet, so a change by an earlier leader may still come to light: "
+            f"no entry of term {core.term} is committed yet, so an earlier leader's change may still be pending; "
             f"try again when entry {leadership.first_index} is committed",
         )
 
@@ -67,7 +68,7 @@ def _refuse_if_pending(core: Core, leadership: Leadership) -> None:
 def _refuse_unless_caught_up(core: Core, leadership: Leadership, node_id: NodeId) -> None:
     if node_id not in core.configuration.learners:
         raise ConfigurationRefused(
-            "not-a-learner", f"node {node_id} is no learner: add it as a learner, and promote it once it has caught up"
+            "not-a-learner", f"node {node_id} is not a learner; add it as one, and promote it once it has caught up"
         )
     if node_id == core.node_id:
         return  # a demoted leader that is promoted again already has the whole log
@@ -78,8 +79,8 @@ def _refuse_unless_caught_up(core: Core, leadership: Leadership, node_id: NodeId
         reached("a learner was refused its promotion because it had not caught up")
         raise ConfigurationRefused(
             "not-caught-up",
-            f"learner {node_id} has entries up to {progress.match_index} of {core.log.commit_index} committed, and was "
-            f"heard of {silent_us / 1000:.0f} ms ago: try again when it has caught up",
+            f"learner {node_id} is at index {progress.match_index} (commit index {core.log.commit_index}) and last "
+            f"responded {silent_us / 1000:.0f} ms ago; try again when it has caught up",
         )
 
 

@@ -50,7 +50,7 @@ def enter(configuration: Configuration, change: ConfigurationChange) -> Configur
     """Return the configuration that starts the change. Raises ConfigurationRefused if the change is invalid."""
     if configuration.voters_outgoing:
         raise ConfigurationRefused(
-            "pending", f"{configuration} is joint: wait until it is left, or leave it, before the next change"
+            "pending", f"{configuration} is in joint consensus, which must end before the next change"
         )
     old = set(configuration.voters)
     voters, learners = _applied(configuration, change)
@@ -77,11 +77,11 @@ def _applied(configuration: Configuration, change: ConfigurationChange) -> tuple
             raise ConfigurationRefused("repeated", f"node {node_id} is invalid or is named twice; name each node once")
         seen.add(node_id)
         if operation == ADD_VOTER:
-            _refuse_if(node_id in voters, "already", f"node {node_id} is a voter already")
+            _refuse_if(node_id in voters, "already", f"node {node_id} is already a voter")
             voters.add(node_id)
             learners.discard(node_id)
         elif operation == ADD_LEARNER:
-            _refuse_if(node_id in learners, "already", f"node {node_id} is a learner already")
+            _refuse_if(node_id in learners, "already", f"node {node_id} is already a learner")
             learners.add(node_id)
             voters.discard(node_id)
         elif operation == REMOVE:
@@ -103,7 +103,7 @@ def _refuse_if(condition: bool, code: str, message: str) -> None:
 def leave(configuration: Configuration) -> Configuration:
     """Return the configuration after joint consensus. Raises ConfigurationRefused if it is not joint."""
     if not configuration.voters_outgoing:
-        raise ConfigurationRefused("not-joint", f"{configuration} is not joint: there is nothing to leave")
+        raise ConfigurationRefused("not-joint", f"{configuration} is not in joint consensus")
     return Configuration(configuration.voters, (), (*configuration.learners, *configuration.learners_next))
 
 

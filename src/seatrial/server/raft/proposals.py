@@ -26,11 +26,11 @@ def _append(core: Core, data: bytes) -> Entry:
         raise NotLeader(core.leader)
     if leadership.transfer_to is not None:
         reached("a proposal was dropped during a transfer")
-        raise ProposalDropped(f"leadership is being handed over to node {leadership.transfer_to}")
+        raise ProposalDropped(f"leadership is being transferred to node {leadership.transfer_to}")
     waiting, limit = leadership.uncommitted_bytes, core.config.max_uncommitted_bytes
     if waiting and waiting + len(data) > limit:
         reached("a proposal was dropped because too much is uncommitted")
-        raise ProposalDropped(f"{waiting} bytes are not yet committed and applied, of {limit} allowed")
+        raise ProposalDropped(f"{waiting} bytes are not yet committed and applied; the limit is {limit}")
     leadership.uncommitted_bytes = waiting + len(data)
     leadership.dirty = True
     log = core.log

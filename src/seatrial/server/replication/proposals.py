@@ -116,7 +116,7 @@ class OpenProposals:
         for waiter in self.waiters:
             if waiter.term < entry.term:
                 reached("a proposal was surely lost: another leader's entry took its place")
-                fail(waiter.future, ProposalLost(f"another leader took the place of {self._name}/{waiter.index}"))
+                fail(waiter.future, ProposalLost(f"another leader overwrote entry {waiter.index} of {self._name}"))
             else:
                 kept.append(waiter)
         self.waiters.clear()
@@ -126,7 +126,7 @@ class OpenProposals:
         """Fail the proposals up to `index` with OutcomeUnknown, because a snapshot has replaced their entries."""
         while self.waiters and self.waiters[0].index <= index:
             reached("a snapshot was installed over an open proposal")
-            hidden = OutcomeUnknown(f"{self._name} caught up by a snapshot that hides the entry's fate")
+            hidden = OutcomeUnknown(f"a snapshot of {self._name} replaced the entry; outcome unknown")
             fail(self.waiters.popleft().future, hidden)
 
     def give_up(self, term: Term) -> None:
@@ -134,7 +134,7 @@ class OpenProposals:
         while self.waiters and self.waiters[0].term <= term:
             waiter = self.waiters.popleft()
             reached("a proposal's fate stayed unknown after the lead was lost")
-            fail(waiter.future, OutcomeUnknown(f"lost the lead of {self._name} with entry {waiter.index} open"))
+            fail(waiter.future, OutcomeUnknown(f"lost leadership of {self._name} with entry {waiter.index} pending"))
 
     def close(self) -> None:
         """Fail all proposals with OutcomeUnknown, because nothing more will be applied."""

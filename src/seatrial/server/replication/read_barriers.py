@@ -49,7 +49,7 @@ async def until_current(replica: Readable, timeout_s: float) -> None:
         except TimeoutError:
             last = None
     seen = f" (last: {last})" if last else ""
-    raise DeadlinePassed(f"no leader vouched for the read within {timeout_s:g} s{seen}", definite=True)
+    raise DeadlinePassed(f"no leader confirmed the read within {timeout_s:g} s{seen}", definite=True)
 
 
 class ReadBatch:
@@ -96,7 +96,7 @@ class ReadBarriers:
             if now_us - self._asked[context].asked_us < READ_PATIENCE_US:
                 break
             reached("a read index was never answered, and was given up")
-            self._refuse(self._asked.pop(context), "no answer from the leader")
+            self._refuse(self._asked.pop(context), "the leader did not respond")
         self.batches += 1
         context = self.batches
         self._asked[context] = batch
@@ -112,7 +112,7 @@ class ReadBarriers:
                 reached("a read index was answered after it had been given up")
                 continue
             if read.index == 0:
-                self._refuse(batch, "the leader could not vouch for it")
+                self._refuse(batch, "the leader could not confirm the read")
             else:
                 batch.index = read.index
                 self._ripening.append(batch)
@@ -132,7 +132,7 @@ class ReadBarriers:
     def close(self) -> None:
         batches = [*self._asked.values(), *self._ripening, *([self._joining] if self._joining else [])]
         for batch in batches:
-            self._refuse(batch, "it was closed on this node")
+            self._refuse(batch, "the group was closed on this node")
         self._asked.clear()
         self._ripening.clear()
         self._joining = None

@@ -143,8 +143,8 @@ def refuse_identity(members: Members, node_id: NodeId, directory: int) -> Outcom
     if known is not None and 0 not in (known.directory, directory) and known.directory != directory:
         reached("a node came back with another data directory and was refused")
         text = (
-            f"node {node_id} was known by another data directory: what it had acknowledged there is lost, and its "
-            f"votes cannot be trusted; replace it: start a node with a new --node-id and --join, "
+            f"node {node_id} had another data directory before, so its votes and acknowledged writes are lost; "
+            f"to replace it, start a node with a new --node-id and --join, "
             f"then `seatrial members replace {node_id} NEW-ID`"
         )
         return Outcome(MetadataError.DIRECTORY_DIFFERS, text)
@@ -155,7 +155,7 @@ def refuse_identity(members: Members, node_id: NodeId, directory: int) -> Outcom
 
 
 def _unknown(node_id: int) -> Outcome:
-    return Outcome(MetadataError.UNKNOWN_NODE, f"node {node_id} is no member of this cluster")
+    return Outcome(MetadataError.UNKNOWN_NODE, f"node {node_id} is not a member of this cluster")
 
 
 def _add(members: Members, command: AddNode, index: int) -> Outcome:
@@ -217,7 +217,7 @@ def _remove(members: Members, command: RemoveNode, index: int) -> Outcome:
         if by is None or command.replacement == node_id:
             return _unknown(command.replacement)
         if by.state == NodeState.LEAVING:
-            return Outcome(MetadataError.CHANGE_PENDING, f"node {by.node_id} is being removed itself")
+            return Outcome(MetadataError.CHANGE_PENDING, f"node {by.node_id} is also being removed")
     elif not any(n.state == NodeState.VOTER for n in members.nodes.values() if n.node_id != node_id):
         return Outcome(MetadataError.NO_VOTER_LEFT, f"node {node_id} is the last voter: add another node first")
     leaving = replace(node, state=NodeState.LEAVING)
@@ -240,7 +240,7 @@ def _remove(members: Members, command: RemoveNode, index: int) -> Outcome:
             partitions[partition.index] = moved
         if partitions != list(topic.partitions):
             topics.append(replace(topic, partitions=tuple(partitions)))
-    message = f"too few nodes are left, so these have one replica fewer: {', '.join(shrunk)}" if shrunk else ""
+    message = f"too few nodes are left, so these partitions lose a replica: {', '.join(shrunk)}" if shrunk else ""
     return Outcome(MetadataError.NONE, message, (leaving,), tuple(topics))
 
 
@@ -327,7 +327,7 @@ def _found(members: Members, topic_id: bytes, number: int) -> tuple[Topic, Parti
 def _assign(members: Members, command: AssignReplicas, index: int) -> Outcome:
     found = _found(members, command.topic_id, command.partition)
     if found is None:
-        return Outcome(MetadataError.UNKNOWN_TOPIC, f"no partition {command.partition} of such a topic")
+        return Outcome(MetadataError.UNKNOWN_TOPIC, f"the topic does not exist or has no partition {command.partition}")
     topic, partition = found
     named = f"{topic.name}/{partition.index}"
     replicas, learners = tuple(map(NodeId, command.replicas)), tuple(map(NodeId, command.learners))
@@ -335,14 +335,14 @@ def _assign(members: Members, command: AssignReplicas, index: int) -> Outcome:
     if not replicas:
         return Outcome(MetadataError.NO_VOTER_LEFT, f"{named} would have no voter left; keep or add one")
     if len(set(target)) != len(target):
-        return Outcome(MetadataError.INVALID_ASSIGNMENT, f"{named} needs different nodes, not {target}")
+        return Outcome(MetadataError.INVALID_ASSIGNMENT, f"{named} needs distinct nodes, not {target}")
     unknown = sorted(n for n in target if n not in members.nodes)
     if unknown:
-        return Outcome(MetadataError.UNKNOWN_NODE, f"these are no members of this cluster: {unknown}")
+        return Outcome(MetadataError.UNKNOWN_NODE, f"these nodes are not members of this cluster: {unknown}")
     if replicas == partition.replicas and tuple(sorted(learners)) == partition.learners:
         return Outcome()  # a repeated request; the reassignment in progress continues
     if not partition.settled and not command.override:
-        text = f"{named} is still moving to {list(partition.replicas)}; wait until that is done, or send override"
+        text = f"{named} is still moving to {list(partition.replicas)}; wait until that is done, or set override"
         return Outcome(MetadataError.CHANGE_PENDING, text)
     added = [n for n in target if n not in partition.hosts]
     leaving = sorted(n for n in added if members.nodes[n].state == NodeState.LEAVING)
@@ -351,7 +351,7 @@ def _assign(members: Members, command: AssignReplicas, index: int) -> Outcome:
     barred = sorted(n for n in added if n in partition.former)
     if barred:
         reached("a replica was refused on a node that had held it, while old replicas lingered")
-        text = f"{barred} held {named} before; they may again once {list(partition.lingering)} have deleted theirs"
+        text = f"nodes {barred} cannot host {named} again until nodes {list(partition.lingering)} delete their replicas"
         return Outcome(MetadataError.FORMER_REPLICA, text)
     return _with_partition(topic, retarget(partition, replicas, learners, index))
 
@@ -359,11 +359,11 @@ def _assign(members: Members, command: AssignReplicas, index: int) -> Outcome:
 def _settle(members: Members, command: SettleReplicas) -> Outcome:
     found = _found(members, command.topic_id, command.partition)
     if found is None:
-        return Outcome(MetadataError.UNKNOWN_TOPIC, "the topic is gone")
+        return Outcome(MetadataError.UNKNOWN_TOPIC, "the topic was deleted")
     topic, partition = found
     if command.target_index != partition.target_index:
         reached("a partition's leader reported a target that had been changed meanwhile")
-        return Outcome(MetadataError.CHANGE_PENDING, "the target was changed meanwhile")
+        return Outcome(MetadataError.CHANGE_PENDING, "the partition was reassigned in the meantime")
     founders = {*partition.founding} & {*partition.leaving}
     settled = replace(
         partition,
@@ -380,9 +380,9 @@ def _settle(members: Members, command: SettleReplicas) -> Outcome:
 def _gone(members: Members, command: ReplicaGone) -> Outcome:
     found = _found(members, command.topic_id, command.partition)
     if found is None:
-        return Outcome(MetadataError.UNKNOWN_TOPIC, "the topic is gone")
+        return Outcome(MetadataError.UNKNOWN_TOPIC, "the topic was deleted")
     topic, partition = found
     if command.target_index != partition.target_index:
         reached("a replica was reported gone for a target that had been changed meanwhile")
-        return Outcome(MetadataError.CHANGE_PENDING, "the target was changed meanwhile")
+        return Outcome(MetadataError.CHANGE_PENDING, "the partition was reassigned in the meantime")
     return _with_partition(topic, _cleaned(partition, NodeId(command.node_id)))

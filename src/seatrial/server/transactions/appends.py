@@ -90,7 +90,7 @@ class TransactionalAppends:
         """Return the number of the producer's open transaction if the coordinator has confirmed it, otherwise 0."""
         known, producer_id = self._hosted.machine.transactions, batch.producer_id
         if batch.producer_epoch < known.fenced_epoch(producer_id):
-            raise TransactionRefused(ErrorCode.INVALID_PRODUCER_EPOCH, "a later epoch of this producer has begun")
+            raise TransactionRefused(ErrorCode.INVALID_PRODUCER_EPOCH, "this producer has a newer epoch")
         if self._term != self._hosted.replica.node.term:
             self._term = self._hosted.replica.node.term
             self._entered.clear()
@@ -125,7 +125,7 @@ class TransactionalAppends:
                 continue  # the append was cancelled
             # The coordinator's response does not apply to this epoch.
             if one.batch.producer_epoch != batch.producer_epoch:
-                error = backend.ProposalDropped("a batch of another epoch came before this one")
+                error = backend.ProposalDropped("this batch was queued behind one with a different epoch")
             if error is None:
                 try:
                     placed = self._place(one.batch, joined.number, may_wait=True)
@@ -186,7 +186,7 @@ class TransactionalAppends:
 def _refusal(error: ErrorCode, batch: TransactionalBatch) -> backend.BackendError:
     """Convert a coordinator error into the error for a Produce response."""
     if error in TRY_AGAIN:
-        return backend.ProposalDropped(f"the transaction's coordinator says {error.name}")
+        return backend.ProposalDropped(f"the transaction's coordinator returned {error.name}")
     if error == ErrorCode.PRODUCER_FENCED:
         error = ErrorCode.INVALID_PRODUCER_EPOCH  # as Kafka reports it in a Produce response
     elif error == ErrorCode.INVALID_TXN_STATE and batch.knows_abortable:

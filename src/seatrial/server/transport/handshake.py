@@ -106,7 +106,7 @@ def check_hello(
     if sender not in known:
         raise Rejected(f"node {sender} is not known to node {node_id}", Refusal.STRANGER, NodeId(sender))
     if differs(directory, (directories or {}).get(sender, 0)):
-        raise Rejected(f"node {sender} is known by another data directory", Refusal.DIRECTORY)
+        raise Rejected(f"node {sender} had another data directory before", Refusal.DIRECTORY)
     return Hello(sender=NodeId(sender), to=NodeId(to), cluster_id=theirs, purpose=purpose, directory=directory)
 
 

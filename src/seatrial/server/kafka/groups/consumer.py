@@ -208,15 +208,15 @@ class ConsumerGroup:
         holder = None if instance_id is None else self.members.get(self._static.get(instance_id, ""))
         if holder is not None and holder.member_id != member_id:
             if not is_joining:
-                text = f"instance {instance_id!r} is another member by now"
+                text = f"instance {instance_id!r} now belongs to another member"
                 return BeatResult(error=ErrorCode.FENCED_INSTANCE_ID, text=text)
             if holder.epoch != AWAY and not holder.is_classic:
-                text = f"instance {instance_id!r} is a member of the group, and has not left it"
+                text = f"instance {instance_id!r} is still in use by a member of the group"
                 return BeatResult(error=ErrorCode.UNRELEASED_INSTANCE_ID, text=text)
             return holder
         if known is None or (instance_id is not None and holder is None and not is_joining):
             if not is_joining:
-                return BeatResult(error=ErrorCode.UNKNOWN_MEMBER_ID, text=f"{member_id!r} is no member of the group")
+                return BeatResult(error=ErrorCode.UNKNOWN_MEMBER_ID, text=f"{member_id!r} is not a member of the group")
             if len(self.members) >= self._limits.max_members:
                 text = f"the group is full: it has {self._limits.max_members} members"
                 return BeatResult(error=ErrorCode.GROUP_MAX_SIZE_REACHED, text=text)
@@ -235,7 +235,7 @@ class ConsumerGroup:
         return beat.epoch == member.epoch_before and beat.owned is not None and beat.owned <= assigned
 
     def _fenced(self, member: ConsumerRecord, epoch: int) -> BeatResult:
-        text = f"member {member.member_id!r} comes with epoch {epoch}, and has {member.epoch}: it has to join again"
+        text = f"member {member.member_id!r} sent epoch {epoch}, but its epoch is {member.epoch}; it must rejoin"
         return BeatResult(error=ErrorCode.FENCED_MEMBER_EPOCH, text=text)
 
     def _taken_in(self, known: ConsumerRecord | None, member: ConsumerRecord) -> ConsumerRecord:
@@ -404,12 +404,12 @@ class ConsumerGroup:
         if instance_id is not None:
             holder = self._static.get(instance_id)
             if holder is not None and holder != member_id:
-                text = f"instance {instance_id!r} is another member by now"
+                text = f"instance {instance_id!r} now belongs to another member"
                 self._answer(ticket, BeatResult(error=ErrorCode.FENCED_INSTANCE_ID, text=text))
                 return
             member = None if holder is None else member
         if member is None or self.is_dead:
-            text = f"{member_id!r} is no member of the group"
+            text = f"{member_id!r} is not a member of the group"
             self._answer(ticket, BeatResult(error=ErrorCode.UNKNOWN_MEMBER_ID, text=text))
             return
         if epoch == AWAY:

@@ -34,7 +34,7 @@ def metadata(call: Call) -> Any:
     broker list, aiokafka would keep using this broker and never try another.
     """
     if call.backend.is_joining:
-        raise CloseConnection("this node has not joined its cluster yet, and knows of no broker")
+        raise CloseConnection("this node has not joined its cluster yet and knows no brokers")
     return _metadata(call) if call.backend.metadata.nodes else _metadata_of_a_cluster_that_starts(call)
 
 
@@ -42,7 +42,7 @@ async def _metadata_of_a_cluster_that_starts(call: Call) -> Any:
     deadline = call.backend.now_us() + NO_BROKER_WAIT_S * 1e6
     while not call.backend.metadata.nodes:
         if call.backend.now_us() > deadline:
-            raise CloseConnection("no broker has told this cluster of its address yet; ask again")
+            raise CloseConnection("no broker has registered its address yet; try again")
         await asyncio.sleep(USELESS_WAIT_S)
     answer = _metadata(call)
     return await answer if isinstance(answer, Coroutine) else answer

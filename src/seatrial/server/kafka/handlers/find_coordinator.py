@@ -59,7 +59,7 @@ async def _wait_then_answer(call: Call, coordinators: GroupBackend | Transaction
         try:
             await create_internal_topic(call.backend, call.settings, topic, call.settings.metadata_timeout_ms / 1000)
         except (Refused, BackendError) as error:
-            return _found(call, f"the topic {name} could not be made: {error}")
+            return _found(call, f"the topic {name} could not be created: {error}")
         deadline = loop.time() + FIRST_WAIT_S
     while loop.time() < deadline and any(coordinators.leader_of(key) < 0 for key in keys):
         await asyncio.sleep(LOOK_S)

@@ -118,9 +118,9 @@ async def _trimmed(call: Call, topic: str, index: int, offset: int) -> int:
     if "delete" not in known.configs.get("cleanup.policy", "delete"):
         raise Refused(ErrorCode.POLICY_VIOLATION, f"topic {topic!r} is compacted, so its records cannot be deleted")
     if not found.is_leader:
-        raise Refused(ErrorCode.NOT_LEADER_OR_FOLLOWER, "ask the leader")
+        raise Refused(ErrorCode.NOT_LEADER_OR_FOLLOWER, "this broker does not lead the partition")
     if not found.is_established:
-        raise Refused(ErrorCode.LEADER_NOT_AVAILABLE, "the leader does not know yet how far its log goes")
+        raise Refused(ErrorCode.LEADER_NOT_AVAILABLE, "the new leader's high watermark is not current yet")
     before = found.high_watermark if offset == HIGH_WATERMARK else offset
     if not 0 <= before <= found.high_watermark:
         text = f"cannot delete up to offset {offset}: the high watermark of {topic}/{index} is {found.high_watermark}"
@@ -131,7 +131,7 @@ async def _trimmed(call: Call, topic: str, index: int, offset: int) -> int:
         seconds = timeout_s(call.request.timeout_ms)
         return (await asyncio.wait_for(asyncio.shield(found.trim(before)), seconds)).log_start_offset
     except TimeoutError:
-        raise Refused(ErrorCode.REQUEST_TIMED_OUT, "not committed in time") from None
+        raise Refused(ErrorCode.REQUEST_TIMED_OUT, "the deletion was not committed in time") from None
     except BackendError as error:
         raise Refused(_trim_error(error), str(error)) from error
 
@@ -185,13 +185,15 @@ def _refuse_election(call: Call, name: str, index: int) -> Refused | None:
     leadership = call.backend.leadership(name, index)
     if call.version >= 1 and call.request.election_type != PREFERRED:
         if leadership.leader_id >= 0:
-            return Refused(ErrorCode.ELECTION_NOT_NEEDED, f"node {leadership.leader_id} leads")
+            return Refused(ErrorCode.ELECTION_NOT_NEEDED, f"node {leadership.leader_id} is the leader")
         text = "unclean elections are not supported; a majority of the replicas elects a leader as soon as it can"
         return Refused(ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE, text)
     if leadership.leader_epoch >= 0 and leadership.leader_id == preferred:
-        return Refused(ErrorCode.ELECTION_NOT_NEEDED, f"node {preferred} leads already")
+        return Refused(ErrorCode.ELECTION_NOT_NEEDED, f"node {preferred} is already the leader")
     if preferred not in call.backend.alive_nodes() or preferred not in leadership.in_sync:
-        return Refused(ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE, f"node {preferred} is down, or behind")
+        return Refused(
+            ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE, f"the preferred leader, node {preferred}, is down or lagging"
+        )
     return None
 
 
@@ -220,10 +222,12 @@ def _is_awaited(call: Call, name: str, index: int) -> bool:
 def _refuse_outcome(call: Call, name: str, index: int) -> Refused | None:
     preferred = _preferred(call, name, index)
     if preferred is None:
-        return Refused(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"partition {name}/{index} was deleted meanwhile")
+        return Refused(
+            ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"partition {name}/{index} was deleted during the election"
+        )
     if not _is_awaited(call, name, index):
         return None
-    return Refused(ErrorCode.REQUEST_TIMED_OUT, f"node {preferred} did not take the lead in time")
+    return Refused(ErrorCode.REQUEST_TIMED_OUT, f"node {preferred} did not become the leader in time")
 
 
 def _preferred(call: Call, name: str, index: int) -> int | None:

@@ -143,7 +143,7 @@ def place(backend: Backend, partitions: int, factor: int) -> tuple[tuple[int, ..
     # Use nodes that are down if too few are up, because a majority of the replicas is enough.
     usable = alive if len(alive) >= factor else sorted(nodes)
     if not 1 <= factor <= len(usable):
-        text = f"replication factor {factor} cannot be reached: {len(usable)} nodes are registered"
+        text = f"replication factor {factor} exceeds the number of registered nodes ({len(usable)})"
         raise Refused(ErrorCode.INVALID_REPLICATION_FACTOR, text)
     racks = {int(node): nodes[node].rack for node in nodes if node in usable}
     return assign_replicas(racks, partitions=partitions, replication_factor=factor, first=backend.metadata.next_group)
