@@ -94,9 +94,9 @@ def decode(text: str, position: int = 0) -> tuple[Json, int]:
 
 
 def _as_json(inside: str) -> Json:
-    """Parse a plain map by converting its punctuation to JSON, which is several times faster.
+    """Parse a simple EDN map by rewriting it as JSON, which is several times faster than the EDN parser.
 
-    Return None on failure.
+    `inside` is the text between the braces. Return None if the rewritten text is not valid.
     """
     listed = inside.replace(", ", " ").replace(" nil", " null").replace(" ", ",")
     try:
@@ -123,9 +123,10 @@ def _collection(opened: str, values: list[Any]) -> Json:
 
 
 def _without_namespaces(value: Json) -> Json:
-    """Strip the namespaces from keys, so that `:op/type` is read as `:type`.
+    """Strip the namespaces from a map's keys, so that `:op/type` is read as `:type`.
 
-    If the map has a plain `:type`, namespaced keys such as `:raw/value` are separate fields.
+    A map that already has a plain `:type` is left unchanged, so that `:raw/value`, for example, does not replace
+    `:value`.
     """
     if not isinstance(value, dict) or "type" in value:
         return value

@@ -38,7 +38,10 @@ class NotPlain(Exception):
 
 
 class PlainOp(msgspec.Struct, gc=False):
-    """A `history.Op` with narrower types. Its `index` is replaced by its position in time order."""
+    """An event as the fast reader decodes it: a `history.Op` that allows only simple values.
+
+    The reader overwrites `index` with the event's position in time order.
+    """
 
     type: OpType
     f: str
@@ -52,7 +55,7 @@ class PlainOp(msgspec.Struct, gc=False):
 
 
 class _Block(NamedTuple):
-    """Whole lines of the file. Events with equal times are in the same block."""
+    """The location of a run of whole lines in the file. Events with equal times never span two blocks."""
 
     first: int  # the number of records before it
     position: int  # in bytes
@@ -60,7 +63,10 @@ class _Block(NamedTuple):
 
 
 class PlainOps(Sequence[StoredOp]):
-    """The events of a plain file in time order. Each is read from the file again on access."""
+    """The events of a JSON Lines history in time order, as a sequence that does not keep them in memory.
+
+    Each access reads the event from the file again.
+    """
 
     def __init__(self, path: Path) -> None:
         self.first_of: dict[tuple[str, str | None], int] = {}  # the first invocation of each (operation, key)
@@ -71,7 +77,10 @@ class PlainOps(Sequence[StoredOp]):
         self._read_again: tuple[int, list[StoredOp]] = (-1, [])
 
     def operations(self) -> Iterator[tuple[PlainOp, PlainOp | None]]:
-        """Yield each invocation with its completion as it is read. Call only once. Raises OSError or NotPlain."""
+        """Read the file and yield (invocation, completion) pairs. The completion is None if there is none.
+
+        Call this only once. Raises OSError, or NotPlain if the file needs the general reader.
+        """
         invoke, requests, first_of = OpType.INVOKE, self.requests, self.first_of
         in_flight: dict[int, PlainOp] = {}
         for ops in self._read():
@@ -173,14 +182,17 @@ class PlainOps(Sequence[StoredOp]):
 
 
 def _is_answer(op: PlainOp, asked: PlainOp) -> bool:
-    """Return whether a completion whose value differs from its invocation's can still belong to that invocation."""
+    """Return whether the completion `op` can belong to the invocation `asked` although their values differ."""
     if op.f == "append":
         return type(op.value) is list and len(op.value) == 2 and op.value[1] == asked.value
     return op.f not in _REPEATED
 
 
 def _before_the_last_time(lines: bytes, ops: list[PlainOp]) -> int:
-    """Remove the events with the last timestamp, which may continue in the next block. Return the remaining length."""
+    """Remove from `ops` the events with the last timestamp, because the next block may have more of them.
+
+    `lines` is the text that `ops` was decoded from. Return its length in bytes without the removed events.
+    """
     last, length = ops[-1].time_ns, len(lines)
     while ops and ops[-1].time_ns == last:
         ops.pop()
@@ -189,7 +201,10 @@ def _before_the_last_time(lines: bytes, ops: list[PlainOp]) -> int:
 
 
 def _in_order(ops: list[PlainOp]) -> list[PlainOp]:
-    """Order the events as `separate_equal_times` does. Raises NotPlain if they are not sorted by time."""
+    """Return the events, reordered so that operations with equal times count as concurrent.
+
+    Raises NotPlain if the events are not already sorted by time.
+    """
     times = [op.time_ns for op in ops]
     if all(map(lt, times, times[1:])):
         return ops

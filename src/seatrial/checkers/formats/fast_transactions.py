@@ -34,7 +34,10 @@ class _Longest:
 
 
 class PartDecoder:
-    """Converts micro-operations whose values are still JSON text. Equal reads of a key become one list."""
+    """A decoder for the micro-operations of transactions, such as `["r", key, list]`.
+
+    Their values arrive as unparsed JSON text. Equal reads of a key share one list object.
+    """
 
     def __init__(self) -> None:
         self._longest: dict[int | str, _Longest] = {}

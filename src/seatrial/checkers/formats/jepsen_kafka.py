@@ -42,7 +42,11 @@ def _has_parts(op: StoredOp) -> bool:
 
 
 def expand(ops: Sequence[StoredOp], requests: Sequence[int]) -> tuple[list[StoredOp], list[int]]:
-    """Return the converted events, and the request of each as in `Pairs`. Raises UnreadableHistory."""
+    """Split Jepsen's Kafka operations into the events of the `log` model.
+
+    `requests[i]` is the position of the invocation that event i completes, or -1. Return the new events and the same
+    kind of list for them. Raises UnreadableHistory.
+    """
     responses = {requests[op.index]: op for op in ops if op.type is not OpType.INVOKE}
     events: list[StoredOp] = []
     paired: list[int] = []
@@ -84,7 +88,10 @@ def expand(ops: Sequence[StoredOp], requests: Sequence[int]) -> tuple[list[Store
 
 
 class _Consumers:
-    """Tracks when a consumer's position may change without a poll."""
+    """The subscription of each consumer, and the keys on which it has a position.
+
+    They show when a consumer's position may change between two polls.
+    """
 
     def __init__(
         self,
@@ -93,9 +100,9 @@ class _Consumers:
         self._positioned: dict[Json, set[str | None]] = defaultdict(set)
 
     def reposition(self, request: StoredOp, response: StoredOp | None) -> list[_Part]:
-        """Return an `assign` for each key whose position the operation resets.
+        """Convert a Jepsen `assign` or `subscribe` to `assign` events, which reset the consumer's position.
 
-        A key that stays assigned keeps its position.
+        A key that stays assigned keeps its position and gets no event. An event without a key resets all positions.
         """
         (self.subscribed.add if request.f == "subscribe" else self.subscribed.discard)(request.client)
         keys = self._positioned[request.client]
@@ -111,7 +118,11 @@ class _Consumers:
 
 
 def _with_commit_evidence(parts: list[_Part], response: StoredOp, polled: Collection[tuple[str, str]]) -> list[_Part]:
-    """Mark the sends of an indeterminate operation as committed if they have offsets and one of them was polled."""
+    """Return the parts of a transaction with an unknown outcome, marking its sends as committed if possible.
+
+    The transaction must have committed if a consumer polled one of its records. `polled` holds the (key, value) of all
+    polled records. Only the sends for which the response has an offset are marked.
+    """
     if not _has_parts(response) or not any((part.key, repr(part.requested)) in polled for part in parts):
         return parts
     sends = (part for part in response.value if part[0] == "send" and len(part) == 3)

@@ -116,7 +116,11 @@ HISTORY_NAMES: Final = ("history.jsonl", "history.edn", "history.txt", "jepsen.l
 
 @dataclass(frozen=True, slots=True)
 class StoredHistory:
-    """A loaded history, with the ambiguities of its file. See `Pairs` for `undecided` and `unusable`."""
+    """A history that was loaded from a file, and the problems that were found in it.
+
+    `undecided` maps each key with ambiguous events to the reason why it cannot be VALID. For the keys in `unusable`,
+    not even a violation would be reliable.
+    """
 
     history: History
     ops: Sequence[StoredOp]  # the same events: `ops[i].index` is i
@@ -139,7 +143,11 @@ def history_in(path: Path) -> Path:
 
 
 def load(path: Path, operations: Collection[str] = (), *, needs_invocations: bool = True) -> StoredHistory:
-    """Read a stored history for a model with these operations. Raises OSError, UnreadableHistory."""
+    """Read a history from a file. Raises OSError or UnreadableHistory.
+
+    `operations` names the operations of the model that will check the history. If `needs_invocations` is false, the
+    file may contain only completions.
+    """
     with paused_gc():
         if path.is_file():  # a pipe can be read only once
             with contextlib.suppress(NotPlain):
@@ -175,7 +183,10 @@ def _load_any(path: Path, operations: Collection[str], *, needs_invocations: boo
 
 
 def _assign_clients(ops: Sequence[StoredOp], *, has_invocations: bool) -> None:
-    """Give each operation its own client. A completion is paired only if exactly one pending invocation fits it."""
+    """Invent a client for each operation, in a file that names no clients.
+
+    A completion gets the client of an invocation only if exactly one pending invocation matches it.
+    """
     pending: list[int] = []
     for place, op in enumerate(ops):
         if op.type is OpType.INVOKE:
@@ -191,7 +202,10 @@ def _assign_clients(ops: Sequence[StoredOp], *, has_invocations: bool) -> None:
 
 
 def _with_invocations(completions: Sequence[StoredOp]) -> list[StoredOp]:
-    """Add an invocation for each completion, placed right after its client's previous operation."""
+    """Return the completions together with an invented invocation for each.
+
+    Each invocation is placed as early as possible, right after the previous completion of the same client.
+    """
     first: list[StoredOp] = []
     following: dict[int, StoredOp] = {}
     previous: dict[Json, int] = {}
@@ -207,7 +221,10 @@ def _with_invocations(completions: Sequence[StoredOp]) -> list[StoredOp]:
 
 
 def _load_plain(path: Path, operations: Collection[str]) -> StoredHistory:
-    """Load a plain file into columns. Raises OSError or NotPlain."""
+    """Load a history with the fast JSON Lines reader, which stores operations as integer columns.
+
+    Raises OSError, or NotPlain if the file or the model needs the general reader.
+    """
     ops = PlainOps(path)
     pairs = cast(Iterator[tuple[Op, Op | None]], ops.operations())
     history: History
@@ -236,7 +253,11 @@ def _columns(pairs: Iterator[tuple[Op, Op | None]]) -> dict[str | None, Columns]
 
 
 def _ranked(ops: list[StoredOp], pairs: Pairs) -> tuple[list[StoredOp], Sequence[int]]:
-    """Set each event's `index` to its position in time order. Operations with equal times become concurrent."""
+    """Put the events in their final order, and set each event's `index` to its position.
+
+    The order is by time, and operations with equal times count as concurrent. Return the events and, for each, the
+    position of the invocation that it completes, or -1.
+    """
     for place, op in enumerate(ops):
         op.index = place
     # Pairing may have moved some invocations to an earlier time.

@@ -23,7 +23,10 @@ _NUMBER: Final = re.compile(r"-?(0|[1-9]\d*)")
 
 
 def translate(ops: Sequence[StoredOp], *, transactions: bool = False) -> None:
-    """Convert keys and values to Seatrial's own shapes. With `transactions`, recognize one by its value alone."""
+    """Convert the keys and values of the events to Seatrial's conventions, in place.
+
+    With `transactions`, any operation whose value looks like a transaction is treated as one, whatever its `f`.
+    """
     _take_transactions(ops, any_name=transactions)
     others = [op for op in ops if op.f != TRANSACTION]
     _take_keys_from_values(others)
@@ -34,7 +37,11 @@ def translate(ops: Sequence[StoredOp], *, transactions: bool = False) -> None:
 
 
 def _take_transactions(ops: Sequence[StoredOp], *, any_name: bool) -> None:
-    """Normalize the names in transactions. Elle ignores `:f`, and Knossos uses `:read` and `:write` inside one."""
+    """Rename transactions to `txn`, and give their micro-operations the standard names.
+
+    This is needed because Elle's histories may use any `:f`, and Knossos writes `:read` and `:write` for `:r` and `:w`.
+    With `any_name`, a transaction is recognized by its value alone.
+    """
     names = {""}
     if any_name:
         names |= {op.f for op in ops if op.f != TRANSACTION and op.value and is_transaction(op.value)}
@@ -64,7 +71,10 @@ def _take_elements_from_text(ops: Sequence[StoredOp]) -> None:
 
 
 def _take_keys_from_values(ops: Sequence[StoredOp]) -> None:
-    """Extract the keys of Jepsen's `independent` workloads, whose values are `[key, value]` or `[key, null]`."""
+    """Split values of the form `[key, value]` into the event's key and value.
+
+    Jepsen's `independent` workloads use this form. It is recognized if every read is invoked with `[key, null]`.
+    """
     asked = [op.value for op in ops if op.f == "read" and op.type is OpType.INVOKE]
     if asked and all(_is_pair(value) and value[1] is None for value in asked):
         for op in ops:
@@ -73,7 +83,10 @@ def _take_keys_from_values(ops: Sequence[StoredOp]) -> None:
 
 
 def _take_swaps(ops: Sequence[StoredOp]) -> None:
-    """Convert lock operations, and compare-and-sets with named values, to `cas` with `[old, new]`."""
+    """Rewrite lock operations and `cas` operations to the standard form, a `cas` with the value `[old, new]`.
+
+    For example, the value `{"from": 1, "to": 2}` becomes `[1, 2]`.
+    """
     for op in ops:
         if op.f in _LOCKS and op.value is None:
             op.f, op.value = "cas", _LOCKS[op.f]
@@ -103,7 +116,10 @@ def _take_values_from_text(ops: Sequence[StoredOp]) -> None:
 
 
 def _take_lists_from_text(ops: Sequence[StoredOp]) -> None:
-    """Convert the text that transactions read to numbers, if only numbers were written and only text was read."""
+    """Convert strings such as "3" to numbers in the reads of transactions.
+
+    This is done only if every written value is an integer and every value read is a numeric string.
+    """
 
     def parts(kind: OpType | None) -> Iterator[Json]:
         chosen = (op for op in ops if op.f == TRANSACTION and type(op.value) is list and kind in (None, op.type))

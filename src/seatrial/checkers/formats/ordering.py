@@ -48,11 +48,13 @@ def put_in_order(ops: list[StoredOp]) -> list[StoredOp]:
 
 
 def separate_equal_times(ops: Sequence[StoredOp], several: Collection[Json]) -> list[StoredOp]:
-    """Return the events in an order in which an operation precedes another only if it definitely completed first.
+    """Reorder events with equal times, so that their operations count as concurrent.
 
-    Among events with equal times, invocations come before completions. One client is exempt and keeps its own order:
-    the first that completed an operation and invoked the next at that time. Clients in `several`, which have concurrent
-    operations, are never exempt.
+    `ops` must be sorted by time. In the result, an operation precedes another only if it definitely completed first.
+
+    Among events with equal times, invocations are placed before completions. The exception is the first client that
+    completed one operation and invoked its next at that time: its events keep their order. The exception never applies
+    to the clients in `several`, which have several operations in flight.
     """
     arranged = list(ops)
     times = [op.time_ns for op in ops]

@@ -1,11 +1,13 @@
 """Matches each completion in a stored history with its invocation.
 
-Events are matched by client. If a client has several operations in flight, `f`, key and value are used too. Values
-count only if the file's completions repeat their invocations' values, since other tools record the server's reply
-instead. Invocations that are equal in all these fields and have equal results are matched in order, which allows every
-outcome that any other matching would.
+Events are matched by client. If a client has several operations in flight, `f`, key and value are compared too. Values
+are compared only if the file's completions repeat the values of their invocations. Some tools record the server's reply
+there instead.
 
-Invariant: nothing is guessed. An event that cannot be matched makes its key undecided, with its line in the reason.
+Identical invocations with equal results are matched in order. This is safe, because it allows every outcome that any
+other matching would allow.
+
+Invariant: nothing is guessed. If an event cannot be matched, its key cannot be VALID, and the reason names its line.
 """
 
 from __future__ import annotations
@@ -26,7 +28,10 @@ _REPEATED: Final = frozenset({"write", "cas", "delete", "append"})  # the comple
 
 @dataclass(slots=True)
 class Pairs:
-    """The result of pairing. `requests[i]` is the position of the invocation that event i completes, or -1."""
+    """The result of matching completions with their invocations.
+
+    `requests[i]` is the position of the invocation that event i completes, or -1 if there is none.
+    """
 
     requests: list[int]
     repeats: bool = True  # whether completions repeat their invocations' values
@@ -47,10 +52,10 @@ class _Equals:
 
 
 def pair(ops: Sequence[StoredOp]) -> Pairs:
-    """Pair events that are sorted by time.
+    """Match each completion with its invocation. `ops` must be sorted by time.
 
-    Indistinguishable invocations are moved to the earliest time that any of them could have, so a violation that is
-    found is still real. Raises UnreadableHistory.
+    If a client's overlapping invocations cannot be told apart, they all get the time of the earliest one. This only
+    allows more orders, so any violation that is found is still real. Raises UnreadableHistory.
     """
     pairs = Pairs([-1] * len(ops))
     requests, invoke = pairs.requests, OpType.INVOKE
@@ -89,7 +94,10 @@ def pair(ops: Sequence[StoredOp]) -> Pairs:
 
 
 def _pair_several(ops: Sequence[StoredOp], pairs: Pairs, clients: Collection[Json]) -> bool:
-    """Pair the events of these clients. Return whether one definitely had several operations in flight."""
+    """Match the completions of these clients by `f`, key and value, and store the result in `pairs`.
+
+    Return whether any of the clients definitely had several operations in flight.
+    """
     events: dict[Json, list[int]] = defaultdict(list)
     for place, op in enumerate(ops):
         if op.client in clients:
@@ -101,8 +109,9 @@ def _pair_several(ops: Sequence[StoredOp], pairs: Pairs, clients: Collection[Jso
 def _repeats(ops: Sequence[StoredOp], differing: Sequence[StoredOp], repeated: int) -> bool:
     """Return whether this file's completions usually repeat the values of their invocations.
 
-    `differing` holds the completions whose value differs from their client's latest invocation, and `repeated` counts
-    those whose value is the same. Raises UnreadableHistory if written values appear only in the completions.
+    `differing` holds the completions whose value differs from that of their client's latest invocation. `repeated` is
+    the number of completions with the same value. Raises UnreadableHistory if writes have a value only in their
+    completions.
     """
     requests = [op for op in ops if op.type is OpType.INVOKE]
     writes = [op for op in requests if op.f == "write"]
@@ -121,7 +130,10 @@ def _is_alike(answer: StoredOp, request: StoredOp) -> bool:
 
 
 def _echoed(answer: StoredOp) -> Json:
-    """Return the part of a completion's value that repeats the invocation's value."""
+    """Return the part of a completion's value that should equal the value of its invocation.
+
+    For an append that returns `[offset, value]`, that is `value`. Otherwise it is the whole value.
+    """
     value = answer.value
     if answer.f == "append" and isinstance(value, list) and len(value) == 2:
         return value[1]
@@ -144,7 +156,10 @@ class _Several:
         self.in_flight: dict[str, dict[tuple[str | None, str], _Equals]] = defaultdict(dict)
 
     def pair(self, places: Sequence[int]) -> bool:
-        """Pair the events. Return whether a completion belonged to an invocation other than the latest."""
+        """Match one client's completions with its invocations. `places` holds the positions of its events.
+
+        Return whether any completion arrived out of order, that is, after the client had invoked a later operation.
+        """
         latest, is_several = -1, False
         ahead: set[int] = set()  # invocations that follow their completion in the file but have the same time
         for number, place in enumerate(places):
@@ -167,7 +182,7 @@ class _Several:
         return is_several
 
     def _requests_below(self, places: Sequence[int], number: int) -> Iterator[int]:
-        """Yield the later invocations that have the same time as this event."""
+        """Yield the positions of the invocations that follow the event at `places[number]` and have the same time."""
         time_ns = self.ops[places[number]].time_ns
         for below in range(number + 1, len(places)):
             op = self.ops[places[below]]
@@ -234,9 +249,10 @@ class _Several:
             self.pairs.unusable.add(key)
 
     def _settle(self, equals: _Equals) -> None:
-        """Handle identical overlapping invocations that got different results, and so cannot be matched.
+        """Handle a group of identical, overlapping invocations whose results differ.
 
-        They all get the earliest start time, and their key is marked as undecided.
+        It is unknown which result belongs to which invocation. They all get the earliest start time, and their key can
+        no longer be VALID.
         """
         ops = self.ops
         answers = {(ops[place].type, repr(ops[place].value)) for place in equals.answers}

@@ -59,7 +59,10 @@ class StoredOp(msgspec.Struct, gc=False):
 
 
 class _TransactionOp(StoredOp, gc=False):
-    """An event that `PartDecoder` can convert. Nothing in it can be nested deeply."""
+    """A transaction event whose values stay unparsed JSON text, for the fast `PartDecoder`.
+
+    The field types rule out deep nesting, so the event needs no depth check.
+    """
 
     f: Literal["txn", ""] = ""
     client: Scalar = None
@@ -77,7 +80,11 @@ class _TransactionOp(StoredOp, gc=False):
 
 
 class _BlockDecoder:
-    """Decodes blocks of JSON Lines. It uses `PartDecoder` until the first block that has anything else."""
+    """A decoder for successive blocks of a JSON Lines file.
+
+    It starts with a fast decoder for transactions (`PartDecoder`). It switches to the general decoder for good at the
+    first block that contains any other kind of record.
+    """
 
     def __init__(self) -> None:
         self._any = msgspec.json.Decoder(StoredOp)
@@ -133,8 +140,8 @@ class StoredRecords:
     def drop_repeats(self) -> None:
         """Remove duplicated records, which occur if exports overlap or a log is shipped twice.
 
-        This is done only if all other records have a distinct index or time. With a coarse clock, equal records may be
-        separate operations.
+        Nothing is removed unless the remaining records all differ in index or time. If they do not, the clock is
+        coarse, and equal records may be separate operations.
         """
         indexes = [op.index for op in self.ops]
         if set(map(type, indexes)) <= {int} and len(set(indexes)) == len(indexes):
@@ -223,7 +230,11 @@ def _require_shallow(values: Iterable[Json], line: int) -> None:
 
 
 def _unknown_fields(records: StoredRecords) -> str:
-    """Return a warning that lists the unknown fields if keys or times are missing, since they may be misnamed."""
+    """Return a warning that lists the file's unknown fields, or an empty string.
+
+    There is a warning only if no record has a key or no record has a time. One of the unknown fields may then be the
+    missing one under another name.
+    """
     unknown = [name for name in records.fields if name and name not in StoredOp.__struct_encode_fields__]
     if not unknown:
         return ""
@@ -243,7 +254,10 @@ def _lines_with_text(text: bytes, first: int) -> Sequence[int]:
 
 
 def _scan(text: bytes, line: int, records: StoredRecords) -> None:
-    """Append the records of a text in any supported format. The text starts on `line`."""
+    """Parse `text`, which may be in any supported format, and append its records to `records`.
+
+    `line` is the line number at which the text starts in the file.
+    """
     before, may_be_deep = 0, _may_be_deep(text)
     for count, (number, value) in enumerate(_values(text, line, records), 1):
         if isinstance(value, dict):
@@ -298,7 +312,10 @@ def _decoded(text: bytes, line: int) -> str:
 def _objects(
     text: str, line: int, records: StoredRecords, between: re.Pattern[str], decode: _Decode
 ) -> Iterator[tuple[int, Json]]:
-    """Yield (line, object) pairs. Objects may be separated by white space, commas and array brackets."""
+    """Yield (line number, object) for each object in a JSON or EDN text that starts on line `line`.
+
+    `decode` parses one object. `between` matches the separators, which are white space, commas and array brackets.
+    """
     position = counted = 0
     while (found := between.match(text, position)) and (position := found.end()) < len(text):
         line += text.count("\n", counted, position)
@@ -315,7 +332,10 @@ def _objects(
 
 
 def _is_torn(text: str, decode: _Decode) -> bool:
-    """Return whether a damaged record is only truncated and no complete record follows it."""
+    """Return whether the unparsable record at the start of `text` was merely cut off by the end of the file.
+
+    That is not the case if a complete record follows it.
+    """
     if not edn.is_truncated(text):
         return False
     _, _, later = text.partition("\n")

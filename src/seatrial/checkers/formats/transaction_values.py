@@ -24,7 +24,10 @@ def is_transaction(value: Json) -> bool:
 
 
 def is_same_transaction(request: Json, response: Json) -> bool:
-    """Return False if two values are transactions that differ in more than the results of their reads."""
+    """Return whether an invocation's value and a completion's value can belong to the same transaction.
+
+    They must be equal except for the results of reads. If either is not a transaction, the result is True.
+    """
     if not (request and response and is_transaction(request) and is_transaction(response)):
         return True
     requested, returned = (
@@ -34,14 +37,17 @@ def is_same_transaction(request: Json, response: Json) -> bool:
 
 
 class TransactionValues:
-    """The versions of each list that have been read so far."""
+    """Normalizes transactions as they are loaded, and lets equal reads of a list share one object."""
 
     def __init__(self) -> None:
         self._versions: dict[Json, dict[int, list[Json]]] = {}  # by key and length
         self._longest: dict[Json, list[Json]] = {}
 
     def normalize(self, transaction: list[Json]) -> None:
-        """Change a transaction in place. Parts with another shape are left for the checker to report."""
+        """Give a transaction's micro-operations their standard names and deduplicate the lists read, in place.
+
+        A malformed micro-operation is left for the checker to report.
+        """
         for part in transaction:
             if type(part) is list and part and type(part[0]) is str:
                 part[0] = _NAMES.get(part[0], part[0])
