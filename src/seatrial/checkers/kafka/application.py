@@ -35,7 +35,7 @@ class TrackedRecord:
     Attributes:
         id: The text that an input and its output have in common.
         offset: The record's offset, or -1 for an output that the test supplied.
-        written: An output's position in the order that it shares with `Commit.position`, if known.
+        written: The logical time at which an output was written, if known. `Commit.position` uses the same clock.
         routes: The topics in which an input must have an output. None means any topic, and empty means no output.
     """
 
@@ -58,7 +58,11 @@ class TrackedRecord:
 
 
 class Commit(NamedTuple):
-    """An offset that the application's group committed. `position` is comparable with `TrackedRecord.written`."""
+    """An offset that the application's consumer group committed for one partition.
+
+    `position` is the logical time of the commit. Comparing it with `TrackedRecord.written` shows whether an output was
+    written before the commit.
+    """
 
     place: Place
     offset: int
@@ -90,7 +94,7 @@ class Observation:
     approximate: Mapping[str, str] = field(default_factory=dict)
 
     def uncommitted(self) -> list[TrackedRecord]:
-        """Return the inputs that the group has not committed past."""
+        """Return the input records at or after the consumer group's committed offset."""
         committed = self.committed or {}
         return [record for record in self.inputs if record.offset >= committed.get(record.place, 0)]
 
@@ -110,7 +114,11 @@ class _Findings:
 def judge_application(
     seen: Observation, *, exactly_once: bool = False, final: Mapping[str, Json] | None = None
 ) -> Verdict:
-    """Return the verdict. `final` is the expected last value of each key, where None stands for a deleted key."""
+    """Check the observed inputs, outputs and commits of a Kafka application, and return the verdict.
+
+    With `exactly_once`, a duplicated output is a violation. `final` maps each output key to its expected last value, or
+    to None if the key should have been deleted.
+    """
     result = _Findings({}, dict(seen.not_checked), dict(seen.approximate))
     if not seen.inputs:
         result.undecided.append("nothing to check: the input has no records")
@@ -147,9 +155,10 @@ def _format_limits(result: _Findings) -> str:
 
 
 def _check_finished(seen: Observation, result: _Findings, *, required: bool) -> None:
-    """Mark the check undecided if the application has not committed its whole input.
+    """Record in `result` that no verdict is possible if the application has not committed its whole input.
 
-    It may still process that input again and produce further outputs.
+    The application may still process that input again and produce more outputs. `required` says whether the checks
+    depend on it having finished. A group that has committed nothing is reported in either case.
     """
     if required and seen.incomplete:
         result.undecided.append(seen.incomplete)
@@ -210,7 +219,11 @@ def _check_records(
 
 
 def _by_route(record: TrackedRecord, outputs: Sequence[TrackedRecord]) -> list[tuple[str, Sequence[TrackedRecord]]]:
-    """Return a (phrase for messages, existing outputs) pair for each topic in which the input must have an output."""
+    """Group an input record's outputs by the topics in which it must have one.
+
+    Return a (label, outputs) pair for each topic. The label, such as " in shipped", is for messages. If any topic will
+    do, there is one pair with an empty label.
+    """
     if record.routes is None:
         return [("", outputs)]
     return [(f" in {topic}", [out for out in outputs if out.topic == topic]) for topic in record.routes]
@@ -278,9 +291,10 @@ def _early(seen: Observation, made: Mapping[str, Sequence[TrackedRecord]], resul
 
 
 def _went_back(inputs: Sequence[TrackedRecord], commits: Sequence[Commit]) -> list[Finding]:
-    """Find committed offsets that went backward.
+    """Find the places where a committed offset went backward, so that records were processed again.
 
-    A lower offset is reported only if the group then advanced from it, because a single one may be a late retry.
+    A single commit of a lower offset may be a delayed retry. It is therefore reported only if the consumer group then
+    continued from that offset.
     """
     at = {(record.place, record.offset): record for record in inputs}
     highest: dict[Place, int] = {}
@@ -343,9 +357,10 @@ def _anomaly(name: str, record: TrackedRecord, what: str) -> Anomaly:
 
 
 def stood_still(output_times_ms: Collection[int], faults: Sequence[tuple[int, str]]) -> dict[str, int]:
-    """Return the longest time (ms) without a new output between each fault and the next.
+    """Return, for each fault, the longest pause in the application's output, in milliseconds.
 
-    `faults` holds the time (ms) and the description of each. A fault after the last output is omitted.
+    `faults` holds (time in ms, description) pairs, and the result is keyed by description. A fault's period lasts until
+    the next fault. Faults after the last output are omitted.
     """
     times = sorted(output_times_ms)
     ordered = sorted(faults)

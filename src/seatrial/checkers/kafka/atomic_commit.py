@@ -1,10 +1,12 @@
 """Checks that a transaction's records and offset commit atomically, once, and as reported to its producer.
 
 Operations under a producer's key:
-    transact      {"number", "writes": [partition, …], "offsets", "end": "commit", "abort" or "none"}. Its records are
-                  "number.0", "number.1", and so on. With "offsets", it commits its increasing number as the offset of
-                  the producer's group. A fatal error completes with {"refused", "may_be_fenced"}.
-    read-offset   ok: the group's stable offset, or -1; `fence` likewise
+    transact      Runs one transaction. The value is {"number", "writes": [partition, …], "offsets", "end"}, where "end"
+                  is "commit", "abort" or "none". Each transaction has a higher number than the last. Transaction 7
+                  writes the records "7.0", "7.1", and so on. If "offsets" is true, it also commits 7 as the offset of
+                  the producer's consumer group. After a fatal error, the result is {"refused", "may_be_fenced"}.
+    read-offset   ok: the stable committed offset of the consumer group, or -1
+    fence         Fences the producer, which ends its open transaction. The result is that of `read-offset`.
 Operations under a partition's key:
     read          ok: {"from", "to", "records": [[offset, text], …], "stable", "high_watermark"} of one fetch
     final-read    ok: all committed records
@@ -105,7 +107,10 @@ def _effects(transactions: Mapping[int, _Transaction], there: Counter[str]) -> I
 
 
 def _reads(reads: Sequence[Op], finals: Mapping[int, Op]) -> Iterator[Anomaly]:
-    """Check that each fetch matches the final log and that its stable offset is within the high watermark."""
+    """Check each fetch against the final read of its partition, which `finals` holds.
+
+    The fetched records must match. The last stable offset that the fetch reports must not exceed the high watermark.
+    """
     for read in reads:
         first, end, stable = read.value["from"], read.value["to"], read.value["stable"]
         if stable > read.value["high_watermark"]:
@@ -129,9 +134,10 @@ def _reads(reads: Sequence[Op], finals: Mapping[int, Op]) -> Iterator[Anomaly]:
 def _offset(
     transactions: Mapping[int, _Transaction], there: Counter[str] | None, asked: Op, read: Op
 ) -> Iterator[Anomaly]:
-    """Check that a stable offset is that of the last committed transaction.
+    """Check that the consumer offset returned by `read` is the one that the last committed transaction set.
 
-    A transaction with an unknown outcome counts as committed if its records are in the final log.
+    `asked` is the invocation of the read. `there` counts the records in the final log, or is None if the log was not
+    read completely. A transaction with an unknown outcome counts as committed if its records are in that log.
     """
     may_be = {-1}
     for number, (begun, commits, acknowledged) in transactions.items():
@@ -154,9 +160,9 @@ def _offset(
 
 
 def _refusals(failed: Sequence[Op]) -> Iterator[Anomaly]:
-    """Check that a producer gets a fatal error only if it was replaced or timed out.
+    """Check that a producer gets a fatal error only if a new instance replaced it or its transaction timed out.
 
-    A zombie's request or the producer's own retry must not fence it.
+    In particular, neither a request from an old instance (a zombie) nor the producer's own retry may fence it.
     """
     for over in failed:
         if over.value and over.value["refused"] and not over.value["may_be_fenced"]:

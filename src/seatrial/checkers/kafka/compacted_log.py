@@ -137,7 +137,7 @@ def _final(partition: _Partition) -> Iterator[_Scan]:
 
 
 def _compacted(partition: _Partition) -> int:
-    """Return the number of acknowledged records that the last final scan does not contain."""
+    """Return how many acknowledged records compaction removed, according to the last scan at the end of the run."""
     finals = list(_final(partition))
     if not finals:
         return 0
@@ -164,7 +164,10 @@ def _last_of_key(
     puts: Iterable[_Put],
     shown: tuple[int, Json] | None,
 ) -> Iterator[Anomaly]:
-    """Check that a scan contains the key's last acknowledged record or a later one."""
+    """Check that a scan of the partition contains the last acknowledged record of `key`, or a later one.
+
+    `puts` holds the writes of the key. `shown` is the (offset, value) that the scan returned for it, or None.
+    """
     reached = scan.records[-1][0] if scan.records else -1
     acknowledged = [
         put for put in puts if put.offset >= 0 and put.over < scan.begun and (scan.is_final or put.offset <= reached)

@@ -95,7 +95,10 @@ def _first_of_each(anomalies: Iterable[Anomaly]) -> Iterator[Anomaly]:
 
 
 def _misfit_transform(history: History) -> str:
-    """Describe the first malformed `transform`, whatever its outcome, or return an empty string."""
+    """Return a message about the first `transform` operation with a malformed value, or an empty string.
+
+    Operations that failed or have an unknown outcome are validated too.
+    """
     for begun, over in history.pairs():
         if begun.f == "transform":
             told = begun if over is None or over.value is None else over
@@ -117,7 +120,10 @@ def _transactions(history: History) -> Mapping[str, _Transaction]:
 
 
 def _outputs(history: History) -> tuple[list[_Seen], list[_Seen] | None]:
-    """Return the polled records and the whole output. The latter is None if it was never read."""
+    """Return the output records that consumers polled during the run, and those of the final read.
+
+    The second item is None if no final read succeeded.
+    """
     polled: list[_Seen] = []
     finished: list[_Seen] | None = None
     for begun, over in history.pairs():
@@ -167,7 +173,10 @@ def _gone(polled: Iterable[_Seen], finished: Iterable[_Seen]) -> Iterator[Anomal
 
 
 def _effects(history: History, finished: Iterable[_Seen]) -> Iterator[Anomaly]:
-    """Check that each acknowledged input appears exactly once in each of its output partitions."""
+    """Check that each acknowledged input record appears exactly once in each of its output partitions.
+
+    `finished` holds the records of the output topic at the end of the run.
+    """
     there: dict[str, list[_Seen]] = {}
     for one in finished:
         there.setdefault(one.value, []).append(one)

@@ -126,7 +126,7 @@ def _never_given(history: History, given: Mapping[tuple[str, int], Sequence[tupl
 
 
 def _offsets(history: History) -> tuple[dict[str, list[_Seen]], dict[str, list[_Seen]]]:
-    """Return the acknowledged commits and the observed committed offsets, each by partition."""
+    """Return two maps by partition: the offsets that clients committed, and the offsets that they read back."""
     commits: dict[str, list[_Seen]] = {}
     views: dict[str, list[_Seen]] = {}
     for begun, over in _done(history):
@@ -139,7 +139,11 @@ def _offsets(history: History) -> tuple[dict[str, list[_Seen]], dict[str, list[_
 
 
 def _gone_back(commits: Mapping[str, list[_Seen]], views: Mapping[str, list[_Seen]]) -> Iterator[Anomaly]:
-    """Check that an observed offset is at least as high as every one acknowledged or observed before it."""
+    """Check that a partition's committed offset never goes backward.
+
+    `commits` holds the acknowledged commits, and `views` holds the reads of the committed offset. A read must return at
+    least the offset of every commit and every read that completed before it began.
+    """
     for partition in sorted(views):
         known = sorted([*commits.get(partition, ()), *views[partition]], key=lambda seen: seen.ended_ns)
         highest: _Seen | None = None

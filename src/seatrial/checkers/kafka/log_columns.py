@@ -1,6 +1,7 @@
-"""Stores appends and reads as integer columns per partition, for checking long logs.
+"""Stores each partition's appends and reads as arrays of integers, so that long logs can be checked quickly.
 
-A partition with data that does not fit the columns is marked `odd` and is handled by `log_records` instead.
+If a partition has other data, such as values that are not integers, its `odd` flag is set. It is then checked from the
+slower representation in `log_records`.
 """
 
 from __future__ import annotations
@@ -30,7 +31,10 @@ def _integers() -> array[int]:
 
 @dataclass(slots=True)
 class LogColumns:
-    """One partition. `appends` and `reads` hold rows of APPEND_FIELDS and READ_FIELDS."""
+    """The appends and reads of one partition, as flat arrays of integers.
+
+    `appends` has one integer per name in APPEND_FIELDS for each append. `reads` does the same with READ_FIELDS.
+    """
 
     appends: array[int] = field(default_factory=_integers)
     reads: array[int] = field(default_factory=_integers)
@@ -54,7 +58,10 @@ class LogColumns:
         return self.appends[APPEND_FIELDS.index("status") :: len(APPEND_FIELDS)].count(OK)
 
     def add(self, invoked: Op, completed: Op | None) -> None:
-        """Add an operation other than an append. Raises one of `_DOES_NOT_FIT`."""
+        """Add an operation other than an append.
+
+        Raises TypeError, ValueError or OverflowError if its data cannot be stored as 64-bit integers.
+        """
         if invoked.f == "assign":
             self.positions.pop(invoked.client, None)
         elif invoked.f in ("poll", "final-read"):

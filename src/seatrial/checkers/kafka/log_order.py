@@ -46,17 +46,26 @@ class VersionOrder:
         return self.rank[after] - self.rank[before]
 
     def first_index(self, value: Value) -> int | None:
-        """Return the value's lowest index, or None if unknown."""
+        """Return the value's position among the partition's known offsets, or None if its offset is unknown.
+
+        If the value was seen at several offsets, the lowest one is used.
+        """
         offsets = self.by_value.get(value)
         return None if not offsets else self.rank[min(offsets)]
 
     def last_index(self, value: Value) -> int | None:
-        """Return the value's highest index, or None if unknown."""
+        """Return the value's position among the partition's known offsets, or None if its offset is unknown.
+
+        If the value was seen at several offsets, the highest one is used.
+        """
         offsets = self.by_value.get(value)
         return None if not offsets else self.rank[max(offsets)]
 
     def in_offset_order(self, records: PartitionRecords) -> list[Append]:
-        """Return the appends with a known offset, sorted by their lowest offset and excluding failed ones."""
+        """Return the appends whose offset is known, in offset order. Failed appends are omitted.
+
+        If a value was seen at several offsets, the lowest one is used.
+        """
         placed = [(min(offsets), value) for value, offsets in self.by_value.items() if value in records.appends]
         appends = (records.appends[value] for _, value in sorted(placed, key=lambda pair: pair[0]))
         return [append for append in appends if append.outcome is not OpType.FAIL]

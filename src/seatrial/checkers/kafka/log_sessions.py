@@ -38,7 +38,11 @@ class _HighestOffset:
 
 @dataclass(frozen=True, slots=True)
 class LogSessions:
-    """A checker of monotonic, read-your-writes and non-stale end offsets."""
+    """A checker of the log end offsets that readers observe.
+
+    An end offset must never decrease for one client, and it must lie beyond every record that was acknowledged before
+    the read began.
+    """
 
     @property
     def name(self) -> str:
@@ -64,7 +68,10 @@ class LogSessions:
 
 
 def _judged(history: History, malformed: dict[str | None, str]) -> tuple[int, list[Anomaly]]:
-    """Return the number of tails and their anomalies. Keys that cannot be checked are added to `malformed`."""
+    """Check every `tail` operation, which reads a partition's end offset. Return their number and the anomalies.
+
+    Keys that cannot be checked are added to `malformed`, with the reason.
+    """
     everybody: dict[str, _HighestOffset] = {}
     own: dict[tuple[int, str], _HighestOffset] = {}
     last: dict[tuple[int, str], tuple[int, Op]] = {}

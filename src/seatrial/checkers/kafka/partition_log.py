@@ -34,8 +34,8 @@ _BATCHES_MAX: Final = 8  # The number of batches is limited, because each one re
 class PartitionLog:
     """A checker of Kafka log anomalies over all partitions of a history.
 
-    `asked_only` means that records are deleted only on request, which is false with time or size retention. Deleted
-    records are exempt from the checks, and nothing else is.
+    Records that the broker has deleted are the only ones exempt from the checks. If `asked_only` is true, a deletion
+    that no client requested is an anomaly. Set it to false for topics with time or size retention.
     """
 
     asked_only: bool = True
@@ -96,7 +96,10 @@ class _Result:
     unread: list[Anomaly] = field(default_factory=list)
 
     def add(self, batch: History, history: History, *, asked_only: bool) -> None:
-        """Check the partitions in `batch`, which is a selection of `history`."""
+        """Check some partitions and add the results to the totals.
+
+        `batch` holds the events of these partitions, and `history` is the whole history.
+        """
         found, malformed = partitions(batch)
         self.malformed += malformed.values()
         for records in found.values():
@@ -111,7 +114,10 @@ class _Result:
 
 
 def _batches(history: History) -> Iterator[History]:
-    """Split a long history that stays in its file by partition, so that only a part is in memory at a time."""
+    """Yield the history in batches of whole partitions, so that only one batch is in memory at a time.
+
+    A history that is short or already in memory is yielded whole.
+    """
     if history.is_in_memory or len(history) <= BATCH_EVENTS:
         yield history
         return
@@ -126,7 +132,10 @@ def _of_keys(history: History, keys: set[str | None]) -> History:
 
 
 def _without_sound_logs(history: History) -> tuple[list[LogColumns], History]:
-    """Return the partitions that pass the vectorized check, and the history of the others."""
+    """Run the fast NumPy check, if the history supports it.
+
+    Return the partitions that passed, and a history of the remaining partitions, which need the full check.
+    """
     if not isinstance(history, LogHistory):
         return [], history
     from seatrial.checkers.kafka.partition_log_numpy import (
@@ -214,9 +223,9 @@ class _Partition:
         )
 
     def _furthest_read(self) -> tuple[int, Read | None]:
-        """Return the highest index that any read reached, and that read.
+        """Return the highest log position that any read reached, and the read that reached it.
 
-        A duplicated value counts at its lowest index.
+        A position is a rank among the known offsets. A value that appears at several offsets counts at the lowest one.
         """
         best, witness = -1, None
         for read in self.records.reads:

@@ -68,14 +68,21 @@ def _columns(rows: object, count: int) -> Ints:
 
 
 def _sent_in_order(told: Ints, client: Ints, start: Ints, offset: Ints) -> bool:
-    """Return whether each client's records are in the order in which it sent them."""
+    """Return whether each client's records got increasing offsets in the order in which it sent them.
+
+    `client`, `start` and `offset` have one entry per append. `told` indexes the appends whose offset is known.
+    """
     order = told[np.lexsort((start[told], client[told]))]
     same = client[order][1:] == client[order][:-1]
     return not (offset[order][1:] <= offset[order][:-1])[same].any()
 
 
 def _read_in_order(offsets: Ints, at: Ints, length: Ints, previous: Ints) -> bool:
-    """Return whether each read continues with the next known record."""
+    """Return whether every read returned consecutive records, without skipping or repeating any.
+
+    `offsets` holds all known offsets in order. `at` holds the offsets of all reads, concatenated, and `length` the
+    number of records in each read. `previous` is the last offset that the same consumer polled before each read.
+    """
     if not len(at):
         return True
     rank = np.searchsorted(offsets, at)

@@ -1,6 +1,7 @@
 """Finds the transactions in a Jepsen Kafka history that read each other's records (Adya's G1c).
 
-The loader splits a transaction into appends and polls, whose completions all keep the transaction's event number.
+The loader has already split each transaction into appends and polls. Their completions keep the event number of the
+original transaction, which is used here to group them again.
 """
 
 from __future__ import annotations
