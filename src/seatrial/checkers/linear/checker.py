@@ -131,12 +131,19 @@ class Linearizability:
         return verdict(validity=Validity.UNKNOWN if undecided else Validity.VALID, reason=reason, stats=stats)
 
     def decide(self, columns: Columns, deadline: float) -> Finding:
-        """Check one key. A violation comes with a core, the operations that prove it. `deadline` is on `clock`."""
+        """Check the operations on one key for linearizability.
+
+        The result for a violation includes a core, which is a small set of operations that proves it. The search gives
+        up when `self.clock()` passes `deadline`.
+        """
         finding = self.by_zones(columns) or self.searched(columns, self.limits(deadline))
         return finding if finding.linearizable is not False else self.proved(columns, finding)
 
     def by_zones(self, columns: Columns) -> Finding | None:
-        """Return the result of the zone check, or None if only the search can decide."""
+        """Run the fast check for registers with unique written values (see `unique_values`).
+
+        Return None if that check cannot decide, so that a full search is needed.
+        """
         try:
             violation = self._violation(columns)
         except ReusedValue:
@@ -156,13 +163,19 @@ class Linearizability:
         return Limits(configurations=self.configurations_max, deadline=deadline, clock=self.clock)
 
     def searched(self, columns: Columns, limits: Limits) -> Finding:
-        """Return the result of the search. The core of a violation is not yet minimal."""
+        """Check one key by searching for a linearization.
+
+        The result for a violation includes operations that prove it, but they are not yet reduced to a minimal set.
+        """
         decision = decide(columns.rows(), INITIAL, limits)
         core = Core(decision.core, decision.core_initial) if decision.linearizable is False else None
         return Finding(decision.linearizable, core=core, reason=decision.reason, method="search")
 
     def proved(self, columns: Columns, finding: Finding) -> Finding:
-        """Minimize a violation's core. Raises AssertionError if the zone check and the search disagree."""
+        """Return the finding of a violation, with its proof reduced to a minimal set of operations.
+
+        Raises AssertionError if the fast check reported the violation but the search finds a linearization.
+        """
         limits = self.limits(self.clock() + _PROOF_SECONDS)
         if finding.violation is not None:
             return replace(finding, core=self._core(columns, finding.violation, limits))
@@ -171,7 +184,7 @@ class Linearizability:
         return replace(finding, core=minimise(finding.core.rows, finding.core.initial, limits) or finding.core)
 
     def _core(self, columns: Columns, violation: Violation, limits: Limits) -> Core:
-        """Confirm a violation from the zone check with the search, and minimize its operations."""
+        """Confirm a violation that the fast check found, and return a minimal set of operations that proves it."""
         rows = relevant(columns.rows())
         shown = evidence_rows(rows, violation.starts, violation.ends)
         first = min((row.start for row in shown if row.status == OK), default=0)
@@ -190,7 +203,7 @@ class Linearizability:
 
 @dataclass(slots=True)
 class _Judged:
-    """The findings for each key so far, which remain valid if time or memory runs out."""
+    """The results of a linearizability check so far, by key. They remain valid if time or memory runs out."""
 
     checker: Linearizability
     history: History
@@ -214,7 +227,7 @@ class _Judged:
             self._give_up(tuple(by_key), reached)
 
     def _by_zones(self, by_key: Mapping[str | None, Columns], deadline: float) -> list[str | None]:
-        """Decide the keys that need no search, and return the others."""
+        """Run the fast check for unique written values on each key, and return the keys that need a full search."""
         waiting: list[str | None] = []
         for key, columns in by_key.items():
             if self.checker.clock() > deadline:
@@ -226,7 +239,10 @@ class _Judged:
         return waiting
 
     def _search(self, keys: Sequence[str | None], configurations: int, deadline: float) -> list[str | None]:
-        """Search each key with at most this many configurations, and return the keys that are still undecided."""
+        """Run one round of the search, and return the keys to retry with a higher limit.
+
+        `configurations` is the maximum number of search states per key.
+        """
         undecided: list[str | None] = []
         for place, key in enumerate(keys):
             now = self.checker.clock()
@@ -245,7 +261,10 @@ class _Judged:
         return undecided
 
     def _give_up(self, keys: Iterable[str | None], reason: str) -> None:
-        """Set the reason of the undecided keys, replacing that of an earlier round."""
+        """Record `reason` as the reason why these keys are undecided.
+
+        It replaces the reason from an earlier round of the search. Keys that already have a result are unchanged.
+        """
         for key in keys:
             found = self.findings.get(key, Finding(None, method="none"))
             if found.linearizable is None and (found.method == "search" or not found.reason):
@@ -257,7 +276,7 @@ class _Judged:
             self.anomalies[key] = _unexplained(self.by_key[key], finding)
 
     def _guarded(self, columns: Columns, decide: Callable[[Columns], Finding | None]) -> Finding | None:
-        """Call `decide`. A crash leaves only this key undecided."""
+        """Return `decide(columns)`, or an undecided result if it raises, so that other keys are still checked."""
         try:
             return decide(columns)
         except Exception:
@@ -286,7 +305,7 @@ def _passes_vectorized_check(columns: Columns) -> bool:
 
 
 def _unexplained(columns: Columns, finding: Finding) -> Anomaly:
-    """Return a basic anomaly, which is reported if there is no time to minimize and explain it."""
+    """Return an anomaly with a generic message, for use if time runs out before the violation is explained."""
     shown: set[int] = set()
     if finding.violation is not None:
         shown = {time for time in (*finding.violation.starts, *finding.violation.ends) if 0 <= time < NEVER}

@@ -45,7 +45,10 @@ class MalformedHistory(ValueError):
 
 
 class Row(NamedTuple):
-    """One operation on one register; `start` identifies it within its history."""
+    """One operation on one register.
+
+    `start` is the history index of its invocation, and so identifies the operation.
+    """
 
     kind: int
     old: int  # id of the value observed or expected; NO_VALUE for a write
@@ -57,9 +60,10 @@ class Row(NamedTuple):
 
 @dataclass(slots=True)
 class Columns:
-    """All operations on one register.
+    """All operations on one register, stored as one integer array for each field of `Row`.
 
-    `values[i]` is the value with id i; `values[INITIAL]` is the initial one. Columns have equal length, in any order.
+    The arrays have equal length, and the operations may be in any order. They refer to values by ID: `values[i]` is the
+    value with ID i, and `values[INITIAL]` is the register's initial value.
     """
 
     key: str | None
@@ -200,7 +204,10 @@ def columns_by_key(
 
 
 def columns_as_they_end(operations: Iterable[tuple[Op, Op | None]]) -> dict[str | None, Columns]:
-    """Build each key's columns from (invocation, completion) pairs in any order. Raises MalformedHistory."""
+    """Group register operations by key, and store each key's operations as `Columns`.
+
+    `operations` yields (invocation, completion) pairs in any order. Raises MalformedHistory.
+    """
     builders: dict[str | None, _Builder] = {}
     for invoked, completed in operations:
         f = invoked.f

@@ -19,7 +19,7 @@ _LISTED_MAX: Final = 8
 
 @dataclass(frozen=True, slots=True)
 class Account:
-    """The explanation of a core: the pattern's name, one sentence, and the offending operation."""
+    """The explanation of a linearizability violation: its kind, one sentence, and the offending operation."""
 
     kind: str
     sentence: str
@@ -27,14 +27,14 @@ class Account:
 
 
 def tell(core: Core, columns: Columns, history: History) -> Account:
-    """Explain a core of one register."""
+    """Explain a linearizability violation, given the minimal set of operations (`core`) that proves it."""
     return _Teller(core, columns, history).account()
 
 
 def describe(core: Core, columns: Columns, history: History) -> list[dict[str, Json]]:
-    """Return the core's operations for a report, in invocation order.
+    """Return the operations that prove a violation, as JSON objects for a report, in invocation order.
 
-    `certain` is false if the proof does not rely on the operation having taken effect.
+    An object's `certain` field is false if the proof does not rely on the operation having taken effect.
     """
     described: list[dict[str, Json]] = []
     originals = {row.start: row for row in columns.rows()}
@@ -140,7 +140,10 @@ class _Teller:
         return None
 
     def _stale_since(self) -> Row | None:
-        """Return an acknowledged write that follows every write that could have produced the offending value."""
+        """Return an acknowledged write that proves the offending operation saw a stale value, or None.
+
+        Such a write overwrote the value for good before the offending operation began.
+        """
         makers = [row for row in self.core.rows if row.new == self.accused.old and row.kind in (WRITE, CAS)]
         for row in reversed(self.earlier):
             if row.kind in (WRITE, CAS) and row.new != self.accused.old:
@@ -161,7 +164,11 @@ class _Teller:
         )
 
     def _came_back(self) -> tuple[str, str] | None:
-        """Match a value that was written only once but reappeared after another value was read."""
+        """Explain the violation as an old value that reappeared after a newer one had been read.
+
+        This applies only if no second write could have restored the old value. Return the anomaly's name and a
+        sentence, or None if the violation has another form.
+        """
         value = self.accused.old
         # If no write in the core produces the value, it was there at the start and cannot return once overwritten.
         makeable = any(row.new == value and row.kind in (WRITE, CAS) for row in self.core.rows)
@@ -184,7 +191,10 @@ class _Teller:
         return None
 
     def _two_at_once(self) -> tuple[str, str] | None:
-        """Match two concurrent operations that saw different values, with no concurrent write to explain it."""
+        """Explain the violation as two concurrent operations that saw different values without a write in between.
+
+        Return the anomaly's name and a sentence, or None if the violation has another form.
+        """
         if len(self.certain) != 2 or self.earlier or self.core.initial != ANY_STATE:
             return None
         return (
@@ -229,6 +239,9 @@ class _Teller:
 
 
 def shown_records(core: Core) -> tuple[int, ...]:
-    """Return the history indexes of a counterexample: every invocation, and the completions that succeeded."""
+    """Return the history indexes of the events that show a violation.
+
+    These are the invocations of all operations in `core`, and the completions of those that succeeded.
+    """
     ends = (row.end for row in core.rows if row.status == OK)
     return tuple(sorted({*(row.start for row in core.rows), *ends}))

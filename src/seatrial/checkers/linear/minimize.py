@@ -31,7 +31,10 @@ class Core:
 
 
 def minimise(rows: Iterable[Row], initial: int, limits: Limits) -> Core | None:
-    """Return a minimal core of operations known to be impossible, or None if that could not be proved again."""
+    """Reduce operations that are not linearizable to a minimal set that is still not linearizable.
+
+    `initial` is the register's initial state. Return None if the search cannot confirm the violation within `limits`.
+    """
     kept = drop_unneeded(list(rows))
     if not refuted(kept, initial, limits):
         return None
@@ -43,9 +46,11 @@ def minimise(rows: Iterable[Row], initial: int, limits: Limits) -> Core | None:
 
 
 def evidence_rows(rows: Iterable[Row], starts: Iterable[int], ends: Iterable[int]) -> list[Row]:
-    """Keep the operations with these starts or ends, and treat the outcome of all others as unknown.
+    """Return the operations with only the evidence for a violation left intact.
 
-    If a kept operation has an unknown outcome itself, the operations that prove that it took effect are kept too.
+    The evidence is the operations whose invocation index is in `starts` or whose completion index is in `ends`. All
+    other reads are dropped, and all other writes get an unknown outcome. If an operation in the evidence has an unknown
+    outcome itself, the operations that prove that it took effect are left intact too.
     """
     kept = list(rows)
     shown_starts, shown_ends = set(starts), frozenset(ends)
@@ -56,9 +61,10 @@ def evidence_rows(rows: Iterable[Row], starts: Iterable[int], ends: Iterable[int
 
 
 def _observers(rows: Sequence[Row], values: set[int]) -> set[int]:
-    """Return the starts of the acknowledged operations that observed these values.
+    """Return the invocation indexes of acknowledged operations that prove that these values were written.
 
-    An observation can also be indirect, through compare-and-sets with unknown outcomes.
+    The proof can be indirect. A compare-and-set with an unknown outcome may have replaced the value, and an
+    acknowledged operation then observed the replacement.
     """
     if not values:
         return set()
@@ -82,7 +88,10 @@ def _observers(rows: Sequence[Row], values: set[int]) -> set[int]:
 
 
 def _earliest_right(rows: list[Row], initial: int, limits: Limits) -> list[Row]:
-    """Drop the operations after the earliest completion at which the rest is still not linearizable."""
+    """Shorten a non-linearizable history by cutting off as much of its end as possible.
+
+    A binary search finds the earliest completion up to which the operations are already not linearizable.
+    """
     ends = sorted(row.end for row in rows if row.status == OK)
     low, high = 0, len(ends) - 1
     while low < high:
@@ -96,7 +105,11 @@ def _earliest_right(rows: list[Row], initial: int, limits: Limits) -> list[Row]:
 
 
 def _latest_left(rows: list[Row], initial: int, limits: Limits) -> tuple[list[Row], int]:
-    """Drop the operations before the latest start from which the rest is still not linearizable from any state."""
+    """Shorten a non-linearizable history by cutting off as much of its beginning as possible.
+
+    The remaining operations must be non-linearizable from every initial state. Return them with ANY_STATE, or return
+    `rows` and `initial` unchanged if no such cut is found.
+    """
     starts = sorted({row.start for row in rows})
     reach = 2
     while not refuted(cut_left(rows, starts[max(0, len(starts) - reach)]), ANY_STATE, limits):

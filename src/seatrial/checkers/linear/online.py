@@ -35,7 +35,7 @@ class _Register:
 
 @dataclass(slots=True)
 class RecentRegisters:
-    """All keys of a growing history, with null as their initial value."""
+    """An online linearizability checker for the registers of a growing history. Every register starts as null."""
 
     clock: Callable[[], float] = time.monotonic
     _registers: dict[str | None, _Register] = field(default_factory=dict)

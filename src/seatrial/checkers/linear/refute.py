@@ -36,7 +36,10 @@ _WINDOW_MAX: Final = 2_048
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Decision:
-    """The result of a check. For a violation, `core` holds operations that are not linearizable from `core_initial`."""
+    """The result of checking one register. `linearizable` is None if the check gave up, and `reason` says why.
+
+    For a violation, `core` holds operations that cannot be linearized from the state `core_initial`.
+    """
 
     linearizable: bool | None
     explored: int
@@ -47,7 +50,11 @@ class Decision:
 
 
 def decide(rows: Iterable[Row], initial: int, limits: Limits, *, stall: int = FIRST_STALL) -> Decision:
-    """Decide whether a register that starts as `initial` allows these operations."""
+    """Decide whether these operations are linearizable on a register with the initial state `initial`.
+
+    If the search visits `stall` states without progress, it looks for a violation among the operations near the point
+    where it is stuck. If it finds none, it starts again with a higher `stall`.
+    """
     kept = sorted(relevant(rows), key=attrgetter("start"))
     explored = 0
     while True:
@@ -72,9 +79,10 @@ def decide(rows: Iterable[Row], initial: int, limits: Limits, *, stall: int = FI
 
 
 def refuted_near(rows: list[Row], time: int, limits: Limits) -> list[Row] | None:
-    """Return a window around `time` that is not linearizable from any state, or None.
+    """Look for a violation among the operations near the history index `time`.
 
-    `rows` must be sorted by start.
+    Return a window of operations that is not linearizable from any initial state, or None if none is found. `rows` must
+    be sorted by start.
     """
     starts = [row.start for row in rows]
     ends = sorted(row.end for row in rows if row.status == OK)
@@ -97,7 +105,11 @@ def refuted_near(rows: list[Row], time: int, limits: Limits) -> list[Row] | None
 
 
 def _exhausted(rows: list[Row], initial: int, blocked: Row | None, limits: Limits) -> tuple[tuple[Row, ...], int]:
-    """Return a core, not yet minimal, for a history in which the full search found no linearization."""
+    """Return operations that prove a violation, and their initial state, after a full search has failed.
+
+    `blocked` is the operation that the search could not get past. Later operations are dropped if the proof does not
+    need them. The result is not yet minimal.
+    """
     if blocked is not None:
         prefix = cut_right(rows, blocked.end)
         if len(prefix) < len(rows) and refuted(prefix, initial, limits):

@@ -1,8 +1,11 @@
 """Encodes the position of a linearizability search compactly, in a few machine words.
 
-A linearization only chooses among operations that are open at the same time. The returns are numbered, and each open
-operation gets a slot. A position is (returns passed, bit mask of finished slots), so its size depends on the number of
-clients and not on the length of the history.
+The search walks through the operations' returns (completions) in order. At each return, it chooses only among the
+operations that are open, that is, in flight. Each open operation is therefore assigned one bit, its slot, which is
+reused after the operation returns.
+
+A position is the number of returns passed, plus a bit mask of the open operations that are already linearized. Its size
+depends on the number of clients and not on the length of the history.
 
 Invariant: an operation is open at a return exactly when it was invoked before that return and returns at or after it.
 """
@@ -14,12 +17,18 @@ from dataclasses import dataclass
 
 
 class Schedule:
-    """The slots of the operations that certainly took effect, which are numbered in the order of their returns."""
+    """Assigns each operation a bit (its slot) in the search's bit mask, so that concurrent operations never share one.
+
+    It covers the operations that definitely took effect. They are numbered in the order of their completions.
+    """
 
     __slots__ = ("bit", "entering", "full", "previous")
 
     def __init__(self, starts: Sequence[int], ends: Sequence[int]) -> None:
-        """Assign the slots. `starts` and `ends` must be sorted by end."""
+        """Assign a bit to each operation.
+
+        Operation i is invoked at `starts[i]` and completes at `ends[i]`. `ends` must be ascending.
+        """
         count = len(ends)
         self.entering: list[Sequence[int]] = [()] * count  # by return: the operations that become open
         self.bit = [0] * count  # by operation: its slot

@@ -1,20 +1,26 @@
 """Searches for a linearization of one register. It is exact, and exponential only in the concurrency.
 
-The algorithm follows Wing and Gong (1993) and Lowe (2017). A configuration is (returns passed, slots done, state,
-operations of unknown outcome used). Only configurations with a choice are stored. These reductions are sound:
+The algorithm follows Wing and Gong (1993) and Lowe (2017). It builds a linearization by placing one operation at a
+time, and backtracks when it is stuck. An operation is open while it is in flight. A configuration is one state of the
+search: the number of completions passed, the open operations already placed, the register's value, and the operations
+of unknown outcome already placed. Only configurations that offer a choice are stored.
+
+These rules prune the search without changing its result:
 
  1. A legal operation that changes nothing is taken at once. A write of the current value is not, because it would
      change the state if taken later.
  2. An operation of unknown outcome is tried only if an open operation needs the state that it produces. Equal ones are
      interchangeable, so only the first invoked is tried.
- 3. A state that is still needed and that no remaining operation can produce is not left.
- 4. A write that nothing needs is placed just before another write, unless there are mismatches, which may need it.
+ 3. A value is not overwritten if a remaining operation must observe it and no remaining operation can restore it.
+ 4. A write whose value nothing observes is placed just before another write. This rule is off if the history has a
+     compare-and-set that failed with a mismatch, because the write may explain that failure.
  5. A configuration that failed with fewer unknown operations used also fails with more.
  6. Among equal open operations, the one that returns first is tried.
 
 Every CAS row must have old != new.
 
-Invariant: True comes with a witness, False only after every order is exhausted, and None with a reason.
+Invariant: a result of True comes with a linearization. False is returned only after every order has been ruled out.
+None comes with the reason for giving up.
 """
 
 from __future__ import annotations
@@ -52,7 +58,7 @@ _Branch: TypeAlias = tuple[int, int, int]
 
 
 class _Frame(NamedTuple):
-    """A configuration to backtrack to, with its untried branches, best last."""
+    """A saved search state to backtrack to. `branches` holds its untried choices, with the most promising last."""
 
     returned: int
     mask: int
@@ -72,7 +78,7 @@ class _UnknownClass(NamedTuple):
 
 
 def search(rows: Iterable[Row], initial: int, limits: Limits) -> SearchResult:
-    """Decide whether a register that begins as `initial` allows these operations."""
+    """Search for a linearization of these operations on a register with the initial state `initial`."""
     return _Search(rows, initial, limits).run()
 
 
@@ -206,10 +212,10 @@ class _Search:
         return SearchResult(linearizable=True, explored=self.explored, witness=tuple(witness))
 
     def _settle(self) -> int:
-        """Advance until there is a choice.
+        """Extend the linearization for as long as the next step involves no choice.
 
-        This places legal operations that change nothing, and passes the returns of operations that are already placed.
-        Returns _THE_END, _CHOICE or _DEAD_END.
+        For example, a read of the current value is added at once. Return _THE_END if the linearization is complete,
+        _CHOICE if the search must branch, or _DEAD_END if it must backtrack.
         """
         kind, old, bit, entering = self.kind, self.old, self.bit, self.entering
         occupant, trail, needed, writers, new = self.occupant, self.trail, self.needed, self.writers, self.new
@@ -267,7 +273,7 @@ class _Search:
         return reached
 
     def _open(self) -> list[int]:
-        """Return the operations that are open and not placed."""
+        """Return the operations that are in flight at the search's position and not yet in the linearization."""
         occupant = self.occupant
         operations = []
         pending = self.full & ~self.mask
@@ -278,9 +284,10 @@ class _Search:
         return operations
 
     def _failed_before(self) -> bool:
-        """Return whether this position has already failed while using no more unknown operations.
+        """Return whether the search has already failed from an equivalent state, and record the state if not.
 
-        Otherwise record it.
+        An earlier failure counts if it had used up no more operations of unknown outcome, because it then had at least
+        the same choices.
         """
         position = (self.returned, self.mask, self.state)
         used_before = self.seen.get(position)
@@ -297,7 +304,7 @@ class _Search:
         return False
 
     def _branches(self) -> list[_Branch]:
-        """Return the operations that may be placed next, best last."""
+        """Return the operations that may come next in the linearization, with the most promising last."""
         kind, old, new, state = self.kind, self.old, self.new, self.state
         next_kind = kind[self.returned]
         wanted_first = old[self.returned] if next_kind in (READ, CAS) else NO_VALUE
@@ -325,13 +332,20 @@ class _Search:
         return branches
 
     def _usable(self, number: int) -> bool:
-        """Return whether this class has an unused operation that was invoked by now."""
+        """Return whether an operation of unknown outcome is available in the group `self.unknown[number]`.
+
+        A group holds equal operations. One is available if it has been invoked and is not yet in the linearization.
+        """
         rows = self.unknown[number].rows
         taken = (self.used >> (_FIELD_BITS * number)) & _FIELD
         return taken < len(rows) and rows[taken].start <= self.certain[self.returned].end
 
     def _branch_unknown(self, branches: list[_Branch], wanted: set[int], wanted_first: int) -> None:
-        """Add the operations of unknown outcome that produce a needed state, directly or through a chain of them."""
+        """Add to `branches` the operations of unknown outcome that can lead to a value in `wanted`.
+
+        An operation may write the value itself, or begin a sequence of compare-and-sets that ends with it. Operations
+        that write `wanted_first` get priority.
+        """
         work = list(wanted)
         while work:
             value = work.pop()
@@ -350,9 +364,10 @@ class _Search:
                         branches.append((priority, _UNKNOWN_LAST, ~number))
 
     def _branch_any_change(self, branches: list[_Branch]) -> None:
-        """Add the branches that change the state, because a failed compare-and-set needs a different value.
+        """Add to `branches` the operations of unknown outcome that change the register's value.
 
-        Writes whose values nothing else needs are interchangeable, so only one of them is tried.
+        Any such change may explain a pending compare-and-set that failed. Writes whose values nothing observes are
+        interchangeable, so only one of them is added.
         """
         have = {item for _, _, item in branches}
         spare = False
@@ -368,7 +383,11 @@ class _Search:
             branches.append((3, _UNKNOWN_LAST, ~number))
 
     def _take_next(self) -> bool:
-        """Backtrack to the last frame and place its next branch. Return False if there is none or it is not allowed."""
+        """Backtrack to the latest choice point and take its next untried branch.
+
+        Return False if no branch is left, or if the branch would overwrite for good a value that must still be
+        observed.
+        """
         frame = self.stack[-1]
         self._undo_to(frame)
         if not frame.branches:

@@ -1,7 +1,8 @@
-"""A linearizable store of strings with get, put and append, which is the model of Porcupine's key-value tests.
+"""Checks linearizability for a string store with get, put and append, as in Porcupine's key-value tests.
 
-Each order of concurrent appends gives a different string. All strings that are not a prefix of any result are merged
-into one state, which only a put leaves, so the search does not enumerate those orders.
+Each order of concurrent appends gives a different string, so the search could have to enumerate all of them. But if a
+string is not a prefix of any value that was read, no get can match until a put replaces it. All such strings are
+therefore treated as one state.
 """
 
 from __future__ import annotations

@@ -33,7 +33,11 @@ class ReusedValue(Exception):
 
 
 class Violation(NamedTuple):
-    """A violation's kind, and the starts and ends of the operations that show it. They may overlap."""
+    """A violation that the check for unique values found.
+
+    `starts` and `ends` hold the history indexes of the invocations and completions that show it. One operation may
+    appear in both.
+    """
 
     kind: str
     values: tuple[int, ...]
@@ -116,7 +120,11 @@ def _two_cas(value: int, start: int, other_start: int) -> Violation:
 
 
 def _settle_observed(blocks: _Blocks) -> Violation | None:
-    """Find the writer of every observed value. An uncertain compare-and-set took effect if its value was seen."""
+    """Find the writer of every observed value, and return a violation if that fails.
+
+    A compare-and-set with an unknown outcome counts as successful if its new value was observed. It is a violation if
+    an observed value has no writer, or if two compare-and-sets replaced the same value.
+    """
     write_start, source, successor = blocks.write_start, blocks.source, blocks.successor
     for value, (written, read, following) in enumerate(zip(write_start, blocks.read_start, successor, strict=True)):
         if written == UNWRITTEN and (read != BEFORE_ALL or following != NONE):
@@ -176,7 +184,11 @@ def _zones(blocks: _Blocks) -> list[Zone] | Violation:
 
 
 def _chain_zone(blocks: _Blocks, root: int, first_end: int, last_start: int) -> tuple[Zone, int] | Violation:
-    """Return the zone of the chain that starts with this block, and its number of compare-and-sets."""
+    """Follow the compare-and-sets that lead on from the value `root`, and check that they respect real time.
+
+    Return a violation if they do not. Otherwise return their zone and their number. The zone is the earliest end and
+    the latest start of all operations on these values. `first_end` and `last_start` are the zone of `root` alone.
+    """
     write_start, write_end = blocks.write_start, blocks.write_end
     read_start, read_end, successor = blocks.read_start, blocks.read_end, blocks.successor
     length = 0
@@ -202,7 +214,11 @@ def _chain_zone(blocks: _Blocks, root: int, first_end: int, last_start: int) -> 
 
 
 def _rootless(blocks: _Blocks, linked: int) -> Violation | None:
-    """Report a chain of compare-and-sets that starts at no write or initial value, which makes it a cycle."""
+    """Return a violation if some compare-and-sets form a cycle, each replacing the value of the previous one.
+
+    `linked` is the number of compare-and-sets that were reached from a write or from the initial value. Any others must
+    lie on a cycle.
+    """
     reached = [value for value, following in enumerate(blocks.successor) if following != NONE]
     if linked == len(reached):
         return None

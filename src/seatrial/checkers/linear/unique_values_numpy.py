@@ -72,7 +72,11 @@ def _filled(count: int, value: int) -> Ints:
 
 
 def _effective(swaps: Ints, old: Ints, new: Ints, status: Ints, observed: NDArray[np.bool_]) -> Ints:
-    """Return the compare-and-sets that took effect, and mark the values that they saw in `observed`."""
+    """Return the row numbers of the compare-and-sets among `swaps` that definitely took effect.
+
+    One took effect if it was acknowledged or if its new value was observed. The old value of each is then marked in
+    `observed` too.
+    """
     certain = status[swaps] == OK
     found = [swaps[certain]]
     observed[old[found[0]]] = True
@@ -88,7 +92,11 @@ def _effective(swaps: Ints, old: Ints, new: Ints, status: Ints, observed: NDArra
 
 
 def _chains(live: Ints, source: Ints) -> tuple[Ints, NDArray[np.bool_]] | None:
-    """Return the live values in chain order and a mask of the chain heads, or None if a chain is a cycle."""
+    """Sort values into chains, in which a compare-and-set replaced each value with the next.
+
+    `live` holds the IDs of the values that were definitely written, and `source[v]` is the value that v replaced.
+    Return the sorted IDs and a mask that marks the first of each chain, or None if the values form a cycle.
+    """
     count = len(source)
     linked = source != NONE
     ancestor = np.where(linked, source, np.arange(count))
@@ -108,7 +116,10 @@ def _chains(live: Ints, source: Ints) -> tuple[Ints, NDArray[np.bool_]] | None:
 
 
 def _running_maximum_before(column: Ints, heads: NDArray[np.bool_]) -> Ints:
-    """Return, per row, the maximum of the earlier rows of its chain, or BEFORE_ALL for a chain's first row."""
+    """Return, for each entry of `column`, the maximum of the earlier entries in the same segment.
+
+    `heads` is True at the first entry of each segment. The result for such an entry is BEFORE_ALL.
+    """
     finite = np.where(column == BEFORE_ALL, -1, column)  # starts are positions in a history: never negative
     span = int(finite.max(initial=0)) + 2
     shifts = (np.cumsum(heads) - 1) * span

@@ -44,10 +44,10 @@ class _Operation(NamedTuple):
 
 
 class _Configuration(NamedTuple):
-    """A search position.
+    """A state of the search: the operations that are already in the linearization, and the model's state.
 
-    All certain operations before `low` are placed. `done` is a bit mask of those placed from `low` on, and `used` is a
-    bit mask of the placed unknown ones.
+    Operations with a known outcome are numbered. All those below `low` are in the linearization, and `done` is a bit
+    mask for those from `low` on. `used` is the bit mask for the operations with an unknown outcome.
     """
 
     low: int
@@ -106,7 +106,11 @@ class _Search:
         self._unknown = [operation for operation in ordered if operation.answer is ...]
 
     def run(self, initial: Hashable) -> _Operation | str | None:
-        """Return None if an order exists, the blocked operation if none does, or the reason for giving up."""
+        """Search for a linearization, starting from the model state `initial`.
+
+        Return None if there is one. If there is none, return the operation that the search could not get past. If a
+        limit is reached, return the reason as a string.
+        """
         first = _Configuration(0, 0, 0, initial)
         seen, stack = {first}, [first]
         furthest, blocked = -1, None
@@ -128,9 +132,10 @@ class _Search:
         return blocked
 
     def _candidates(self, at: _Configuration) -> tuple[list[int], _Operation]:
-        """Return the operations that may be placed next, and the next operation to return.
+        """Return the operations that may come next in the linearization, and the pending one that completes first.
 
-        The candidates are sorted by their return. One with an unknown outcome is given as `~number`.
+        The candidates are indexes. Those with a known outcome come first, in order of completion. An index i into the
+        operations with an unknown outcome is encoded as `~i`.
         """
         place, open_places = at.low, []
         bound, first = math.inf, self._certain[at.low]

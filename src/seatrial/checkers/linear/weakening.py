@@ -7,15 +7,15 @@ Each function keeps a linearizable set linearizable:
 
  1. Drop an operation that only observes.
  2. Make the outcome of a certain operation unknown.
- 3. Drop an operation of unknown outcome whose value no remaining operation needs. This requires that no mismatch
-     remains, because any change may explain one.
+ 3. Drop an operation of unknown outcome whose value no remaining operation needs. This requires that no failed
+     compare-and-set (a mismatch) remains, because any change of the value may explain such a failure.
  4. Cut on the right: drop operations invoked after a time, and make those that return after it uncertain.
  5. Cut on the left: start in any state, drop operations that returned before a time, and make those that span it
      uncertain.
 
 Dropping a write whose value is still read is not a weakening, because it would create a phantom value.
 
-Invariant: rows that `refuted` rejects are a certificate against the history that they were weakened from.
+Invariant: if `refuted` returns True for the simplified operations, the original history is not linearizable.
 """
 
 from __future__ import annotations
@@ -37,7 +37,11 @@ def relevant(rows: Iterable[Row]) -> list[Row]:
 
 
 def drop_unneeded(rows: Sequence[Row]) -> list[Row]:
-    """Apply weakening 3 until nothing more can be dropped."""
+    """Drop the operations of unknown outcome whose value no remaining operation observes.
+
+    This repeats until nothing more can be dropped. Nothing is dropped if there is a failed compare-and-set, because any
+    write may explain its failure.
+    """
     kept = list(rows)
     while not any(row.kind == MISMATCH for row in kept):
         needed = {row.old for row in kept if row.kind in (READ, CAS)}
@@ -49,7 +53,11 @@ def drop_unneeded(rows: Sequence[Row]) -> list[Row]:
 
 
 def doubt(rows: Iterable[Row], starts: Collection[int]) -> list[Row]:
-    """Apply weakenings 1 to 3 to the operations with these starts: drop reads, and treat writes as unknown."""
+    """Discard the results of the operations whose invocation index is in `starts`.
+
+    Reads and failed compare-and-sets are dropped, and writes get an unknown outcome. Writes of unknown outcome that
+    nothing observes are then dropped too.
+    """
     kept = []
     for row in rows:
         if row.start in starts and row.status == OK:
@@ -61,12 +69,16 @@ def doubt(rows: Iterable[Row], starts: Collection[int]) -> list[Row]:
 
 
 def without_mismatches(rows: Iterable[Row]) -> list[Row]:
-    """Apply weakenings 1 and 3: drop the mismatches and the unknown operations that only they could need."""
+    """Drop the failed compare-and-sets, and then the writes of unknown outcome that nothing observes."""
     return drop_unneeded([row for row in rows if row.kind != MISMATCH])
 
 
 def cut_right(rows: Iterable[Row], right: int) -> list[Row]:
-    """Apply weakening 4, keeping what was known at time `right`."""
+    """Return the operations as they were known at the history index `right`.
+
+    Operations that were invoked later are dropped. Among those still in flight, reads are dropped and writes get an
+    unknown outcome.
+    """
     kept = []
     for row in rows:
         if row.start > right:
@@ -80,7 +92,11 @@ def cut_right(rows: Iterable[Row], right: int) -> list[Row]:
 
 
 def cut_left(rows: Iterable[Row], left: int) -> list[Row]:
-    """Apply weakening 5. The result must be refuted from ANY_STATE."""
+    """Drop the operations that completed before the history index `left`.
+
+    Among those in flight at `left`, reads are dropped and writes get an unknown outcome. The register's value at the
+    cut is unknown, so the result proves a violation only if it is checked from ANY_STATE.
+    """
     kept = []
     for row in rows:
         if row.end < left:
@@ -94,7 +110,10 @@ def cut_left(rows: Iterable[Row], left: int) -> list[Row]:
 
 
 def refuted(rows: Sequence[Row], initial: int, limits: Limits) -> bool:
-    """Return whether the search proves, within the limits, that these operations are impossible from `initial`."""
+    """Return whether the search proves, within `limits`, that these operations are not linearizable.
+
+    `initial` is the register's initial state. With ANY_STATE, the proof must hold for every initial state.
+    """
     if not any(row.status == OK for row in rows):
         return False
     if initial != ANY_STATE:
