@@ -252,7 +252,7 @@ def _sentence(edge: Mapping[str, Json]) -> str:
 
 
 def _is_lost_update(involved: Sequence[Transaction]) -> bool:
-    """Return whether every transaction of a cycle writes the one key that they have in common."""
+    """Return whether the transactions of a cycle have exactly one key in common, and all of them write it."""
     used = set.intersection(*({identity(part[1]) for part in one.operations} for one in involved))
     return len(used) == 1 and all(used & {identity(key) for key, _ in written(one)} for one in involved)
 
@@ -269,7 +269,10 @@ def _row(name: str, one: Transaction) -> dict[str, Json]:
 
 
 def _successive(possible: Sequence[Transaction]) -> Iterator[tuple[int, int]]:
-    """Yield the consecutive transactions of each client. Nothing follows one with an unknown outcome."""
+    """Yield (earlier, later) index pairs for transactions that one client ran one after the other.
+
+    A transaction with an unknown outcome is never the earlier one, because it may commit at any later time.
+    """
     latest: dict[int, int] = {}
     for number, one in enumerate(possible):
         before = latest.get(one.client)

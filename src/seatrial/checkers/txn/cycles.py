@@ -35,7 +35,11 @@ _ORDERS: Final[Sequence[frozenset[int]]] = (frozenset(), frozenset({PROCESS}), f
 
 
 def cycles(graph: Dependencies, tangled: Sequence[int]) -> Iterator[tuple[str, list[Edge]]]:
-    """Yield named cycles, the worst first: one of each kind for every strongly connected component."""
+    """Yield (anomaly name, cycle) pairs, the most severe first.
+
+    `tangled` holds the nodes that lie on some cycle. Each strongly connected component yields at most one cycle for
+    each combination of edge kinds that is searched.
+    """
     told: set[frozenset[Edge]] = set()
     for order in _ORDERS if tangled else ():
         anti = {RW, BY_SESSION, BY_TIME} if REALTIME in order else {RW, BY_SESSION} if order else {RW}
@@ -57,7 +61,11 @@ def cycles(graph: Dependencies, tangled: Sequence[int]) -> Iterator[tuple[str, l
 def _some(
     graph: Dependencies, nodes: Sequence[int], kinds: Collection[int], through: Collection[int], *, apart: bool
 ) -> Iterator[list[Edge]]:
-    """Yield a short cycle for each component that is strongly connected by edges of these kinds."""
+    """Yield a short cycle from each strongly connected component of `nodes`, using only edges of `kinds`.
+
+    Cycles that contain an edge of a kind in `through` are preferred. With `apart`, a cycle must not have two
+    anti-dependencies in a row.
+    """
     for place, knot in enumerate(graph.components(nodes, kinds, apart=apart)):
         tried = TRIED_MAX if place < SHORTENED_MAX else 1
         inside = {state // 2 for state in knot} if apart else set(knot)

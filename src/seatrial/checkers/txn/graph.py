@@ -27,7 +27,7 @@ KIND_NAMES: Final = ("ww", "wr", "rw", "rw", "process", "realtime", "rw")  # by 
 
 
 class Edge(NamedTuple):
-    """`source` comes before `target`."""
+    """A dependency between two nodes of the graph: `source` must come before `target`."""
 
     source: int
     target: int
@@ -70,9 +70,10 @@ class Dependencies:
                 self.add(source, after[place + 1], kind)
 
     def chain(self, targets: Sequence[int]) -> range:
-        """Add a chain of auxiliary nodes, one per target.
+        """Add one auxiliary node per target, and return the new nodes.
 
-        An edge to the i-th node reaches all targets from the i-th on.
+        Node i has an edge to target i and an edge to node i + 1. A single edge to node i therefore stands for edges to
+        all of `targets[i:]`.
         """
         nodes = range(len(self._out), len(self._out) + len(targets))
         self._out += ([target << _BITS | _PASS] for target in targets)
@@ -102,9 +103,10 @@ class Dependencies:
                 out[latest].append(number << _BITS | _PASS)
 
     def has_order_in_time(self, begins: Sequence[int], ends: Sequence[int | None]) -> bool:
-        """Return whether the graph would be acyclic after `add_times`. `begins` must be ascending.
+        """Return whether the graph would still be acyclic if real-time edges were added.
 
-        This topological sort needs no edges for time: a transaction waits until all that ended before it are placed.
+        Transaction i runs from `begins[i]` to `ends[i]`, and `begins` must be ascending. The edges are not built.
+        Instead, a topological sort holds back each transaction until all those that ended before it began are sorted.
         """
         out, count = self._out, self.count
         incoming = [1] * count + [0] * (len(out) - count)
@@ -132,7 +134,7 @@ class Dependencies:
         return not any(incoming)
 
     def cyclic(self) -> list[int]:
-        """Return the nodes that remain after a topological sort. The list is empty if there is no cycle."""
+        """Return the nodes that lie on a cycle or are reachable from one. The list is empty if the graph is acyclic."""
         out = self._out
         incoming = [0] * len(out)
         for edges in out:
@@ -153,9 +155,10 @@ class Dependencies:
         return [node for component in self.components(nodes, range(_PASS)) for node in component] if nodes else []
 
     def components(self, nodes: Iterable[int], kinds: Collection[int], *, apart: bool = False) -> list[list[int]]:
-        """Return the non-trivial strongly connected components over edges of these kinds.
+        """Return the strongly connected components of `nodes` that have a cycle, using only edges of `kinds`.
 
-        With `apart`, paths may not have adjacent anti-dependencies, and the results are state numbers (see `_states`).
+        With `apart`, a path must not have two anti-dependencies in a row. Node n then appears in the result as 2n + 1
+        if it is reached by an anti-dependency, and as 2n otherwise.
         """
         wanted = [kind in kinds or kind == _PASS for kind in range(_KIND + 1)]
         inside = bytearray(len(self._out))
@@ -169,7 +172,11 @@ class Dependencies:
         )
 
     def _states(self, inside: Sequence[int], wanted: Sequence[bool]) -> Callable[[int], list[int]]:
-        """Return the successor function of states. Node n is 2n + 1 if reached by an anti-dependency, else 2n."""
+        """Return the successor function for a traversal that never takes two anti-dependencies in a row.
+
+        The function works on states. Node n has the state 2n + 1 if it was reached by an anti-dependency, and 2n
+        otherwise. `inside` flags the nodes that may be used, and `wanted` flags the edge kinds.
+        """
 
         def following(state: int) -> list[int]:
             node, last = divmod(state, 2)
@@ -189,7 +196,10 @@ class Dependencies:
         return following
 
     def edges(self, component: Sequence[int], kinds: Collection[int], *, apart: bool = False) -> Iterator[Edge]:
-        """Yield the edges of these kinds within a component from `components`. Each lies on a cycle."""
+        """Yield the edges of these kinds inside a strongly connected component. Each of them lies on a cycle.
+
+        `component` must come from a call to `components` with the same value of `apart`.
+        """
         inside = set(component)
         for state in component:
             node, last = divmod(state, 2) if apart else (state, 0)
@@ -202,7 +212,11 @@ class Dependencies:
     def cycle(
         self, first: Edge, nodes: Collection[int], kinds: Collection[int], *, apart: bool = False
     ) -> list[Edge] | None:
-        """Return the shortest cycle through an edge, without auxiliary nodes."""
+        """Return the shortest cycle that starts with the edge `first`, or None if there is none.
+
+        The cycle uses only these nodes and edge kinds. With `apart`, it has no two anti-dependencies in a row.
+        Auxiliary nodes, which represent no transaction, are removed from the result.
+        """
         anti = first.kind in _ANTI
         begin, end = (first.target, int(anti and apart)), first.source
         came: dict[tuple[int, int], tuple[tuple[int, int], int]] = {}
@@ -245,7 +259,7 @@ class Dependencies:
         return self._between_transactions([first, *reversed(steps)])
 
     def _between_transactions(self, steps: Sequence[Edge]) -> list[Edge]:
-        """Remove the auxiliary nodes and detours from a closed walk."""
+        """Convert a closed walk through the graph to a simple cycle whose nodes are all transactions."""
         joined: list[Edge] = []
         begun: Edge | None = None
         for step in steps:
@@ -278,7 +292,10 @@ def anti_count(cycle: Sequence[Edge]) -> int:
 
 
 def _without_detours(cycle: list[Edge]) -> list[Edge]:
-    """Return a simple subcycle, preferring one without adjacent anti-dependencies."""
+    """Reduce a cycle that visits a node twice to one that does not.
+
+    Of the two loops at such a node, one without two anti-dependencies in a row is preferred.
+    """
     places: dict[int, int] = {}
     for place, edge in enumerate(cycle):
         if edge.source in places:

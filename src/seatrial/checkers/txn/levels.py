@@ -179,7 +179,10 @@ def implied(level: str) -> frozenset[str]:
 
 
 def proved_by(level: str) -> str:
-    """Return the weakest level in LEVELS that implies this one."""
+    """Return the weakest exactly checked isolation level that implies `level`.
+
+    The levels in LEVELS are checked exactly, so for them the result is `level` itself.
+    """
     return _BRACKETED[level][1] if level in _BRACKETED else level
 
 
@@ -198,7 +201,10 @@ def weakest_broken(anomalies: Collection[str]) -> tuple[str, ...]:
 
 
 def strongest_holding(anomalies: Collection[str]) -> tuple[str, ...]:
-    """Return the levels that allow these anomalies, without those that another such level implies."""
+    """Return the strongest isolation levels that allow all of these anomalies.
+
+    There can be several, because the levels are only partially ordered.
+    """
     holding = [level for level in LEVELS if not any(forbids(level, anomaly) for anomaly in anomalies)]
     return tuple(level for level in holding if sum(level in implied(other) for other in holding) == 1)
 
@@ -220,7 +226,10 @@ def describe(stats: Mapping[str, Any]) -> list[str]:
 
 
 def without_real_time(stats: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the stats of a verdict, without any claim that a real-time level holds."""
+    """Return a verdict's stats with the real-time isolation levels removed from those that hold.
+
+    Each is replaced by the strongest levels that it implies and that do not depend on real time.
+    """
     holding = {weaker for level in stats["holds"] for weaker in implied(level) if not uses_real_time(weaker)}
     strongest = [
         level for level in LEVELS if sum(level in implied(other) for other in holding) == 1 and level in holding

@@ -45,7 +45,10 @@ class _List(KeyWrites):
 
 
 def _own_reads(here: _List, number: int) -> Iterator[list[Json]]:
-    """Yield the reads of the transaction that is being recorded."""
+    """Yield the results of the reads of this key by transaction `number`, latest first.
+
+    That transaction must be the one that was recorded last.
+    """
     for reader, read in reversed(here.reads):
         if reader != number:
             return
@@ -61,9 +64,10 @@ class ListAppend(TransactionObjects[_List]):
         super().__init__(history, find, _List)
 
     def _enter(self, number: int, one: Transaction) -> None:
-        """Record a transaction.
+        """Record the reads and appends of transaction `one`, which has the index `number`.
 
-        This is the fast path for one that committed and uses each key once, with plain values.
+        The common case is handled here: the transaction committed, uses each key once, and has only simple keys and
+        values. All other transactions go to `_enter_any`.
         """
         if one.end is None:
             return self._enter_any(number, one)
@@ -204,7 +208,10 @@ class ListAppend(TransactionObjects[_List]):
         self._sources(here, number, read)
 
     def _sources(self, here: _List, number: int, read: Sequence[Json]) -> None:
-        """Check that each value of a read has a writer that did not abort."""
+        """Check that every element of `read` was appended by a transaction that did not abort.
+
+        `read` is the list that transaction `number` read.
+        """
         aborted: tuple[Json, Transaction] | None = None
         reader = self._all[number]
         for value in read:
@@ -226,7 +233,7 @@ class ListAppend(TransactionObjects[_List]):
                 self._find("phantom", message, here, reader)
 
     def _lost_updates(self, here: _List) -> None:
-        """Report the transactions that read a list and then appended to a later version of it."""
+        """Report lost updates: a transaction read a list, another appended to it, and then the first appended too."""
         first: dict[int, int] = {}
         updates = set(here.updates)
         for length, number in here.updates:
@@ -292,7 +299,10 @@ class ListAppend(TransactionObjects[_List]):
                     find(name, message, (one, self._all[min(torn)]), missed.key)
 
     def levels_to_search(self, *, has_cycles: bool) -> Collection[str]:
-        """Return the levels that the graph alone does not decide. Only unread appends have an unknown order."""
+        """Return the isolation levels that the dependency graph cannot decide, so that a search is needed.
+
+        The search tries the possible orders of appends. Only appends that were never read have an unknown order.
+        """
         if has_cycles and any(len(here.unread) > 1 for here in self._objects.values()):
             return [level for level in LEVELS if level.endswith(("snapshot-isolation", "cursor-stability"))]
         return ()
@@ -306,7 +316,10 @@ class ListAppend(TransactionObjects[_List]):
         return here.writers.get(identity(read[-1])) if read else NOBODY
 
     def why(self, edge: Edge, source: str, target: str) -> str:
-        """Explain an edge, using the given names for its transactions."""
+        """Return a sentence that explains why a dependency edge exists.
+
+        `source` and `target` are the names to use for its two transactions, such as "T1" and "T2".
+        """
         first, second = self._all[edge.source], self._all[edge.target]
         if edge.kind == RW:
             for part in first.operations:

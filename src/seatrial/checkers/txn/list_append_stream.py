@@ -27,7 +27,7 @@ _EMPTY: Final = (b"null", b"[]")
 
 
 class Proof(NamedTuple):
-    """The size of a history that is strictly serializable."""
+    """The result of a successful proof of strict serializability: the numbers of events and transactions checked."""
 
     events: int
     transactions: int
@@ -47,12 +47,16 @@ class _Event(msgspec.Struct, gc=False, forbid_unknown_fields=True):
 
 
 class _NoProof(Exception):
-    """The history is irregular or has an anomaly."""
+    """The single-pass check cannot prove the history valid, because of an anomaly or input that it cannot handle."""
 
 
 @dataclass(slots=True)
 class _List:
-    """The state of one key. A read is stored as the length that it saw, and an append as a 1-tuple of its value."""
+    """The reads and appends of one key so far.
+
+    A step is one read or append. A read is stored as the length of the list that it returned, and an append as the
+    tuple `(value,)`.
+    """
 
     text: bytes = b"["  # the longest read, with a comma in place of its closing bracket
     writers: dict[int, int] = field(default_factory=dict)
@@ -109,7 +113,11 @@ class _Stream:
         self._indeterminate: list[tuple[int, _Event]] = []
 
     def add(self, events: Sequence[_Event]) -> None:
-        """Record events. Events with equal times keep their line order, which can only make the check stricter."""
+        """Record the next events of the file.
+
+        Events with equal times are taken in line order. This can add real-time constraints but never removes any, so a
+        proof remains valid.
+        """
         begins, ends, in_flight, time_ns = self.begins, self.ends, self._in_flight, self._time_ns
         for position, event in enumerate(events, self.events):
             if event.time_ns < time_ns:
@@ -193,7 +201,10 @@ class _Order:
         committed.update(number for value, number in open_appends if value in places)
 
     def connect(self, graph: Dependencies, committed: set[int]) -> None:
-        """Add the key's dependencies. Raises _NoProof if a transaction's steps are not adjacent in the list."""
+        """Add the dependencies that arise from this key to the graph.
+
+        Raises _NoProof if another transaction's append falls between two operations of one transaction on the key.
+        """
         here, order, places, end = self._here, self._writers, self._places, len(self._writers)
         successive = here.successive + [
             ((first,), (second,)) for (first, one), (second, other) in pairwise(self._open_appends) if one == other

@@ -28,7 +28,10 @@ class MalformedTransaction(ValueError):
 
 
 class Transaction(msgspec.Struct, gc=False):
-    """One transaction. `end` is None if its outcome is unknown, so it may commit at any time after `begin`."""
+    """One transaction. `begin` and `end` are the history indexes of its invocation and its `ok` completion.
+
+    `end` is None if the outcome is unknown. The transaction may then commit at any time after `begin`.
+    """
 
     begin: int
     end: int | None
@@ -109,7 +112,7 @@ def shown(value: Json) -> str:
 
 
 def shown_identity(name: Identity) -> str:
-    """Format the key or value that an identity stands for."""
+    """Format a key or value for a message, given the hashable form that `identity` returned for it."""
     return name[0] if isinstance(name, tuple) else shown(name)
 
 

@@ -46,7 +46,10 @@ class _Register(KeyWrites):
 
 
 class _Seen(NamedTuple):
-    """A value with the latest start (`last`) and earliest end (`first`) of the transactions that observed it."""
+    """A register value, and the times at which transactions wrote or read it.
+
+    `last` is the latest start among these transactions, and `first` is the earliest end.
+    """
 
     last: int
     first: int
@@ -147,7 +150,11 @@ class RwRegister(TransactionObjects[_Register]):
             self._connect_by_session(here, graph)
 
     def _connect_by_session(self, here: _Register, graph: Dependencies) -> None:
-        """Order the values that one client observed in consecutive transactions."""
+        """Add the dependency edges that follow from the order in which each client saw a register's values.
+
+        If a client saw one value and then another in a later transaction, the first value is older. Its readers must
+        then precede the writer of the second.
+        """
         seen = sorted(
             (
                 (number, value)
@@ -171,10 +178,10 @@ class RwRegister(TransactionObjects[_Register]):
             graph.add_all(here.readers.get(old, ()), writers, BY_SESSION)
 
     def find_fractured_reads(self, suspects: Collection[int], find: Find) -> None:
-        """Report fractured reads of initial values.
+        """Report the transactions among `suspects` that saw only a part of another transaction's writes.
 
-        In these, a transaction sees one write of another transaction, but the initial value of a key that it also
-        wrote. The exact search finds the other fractured reads.
+        This finds the case where T1 reads one write of T2, but reads the initial value of another key that T2 wrote.
+        Other fractured reads are found by the search over version orders. Each anomaly is passed to `find`.
         """
         for number in suspects:
             reads = (self.footprint(number) or Footprint([], {})).reads
@@ -187,7 +194,10 @@ class RwRegister(TransactionObjects[_Register]):
                     find(name, message, (self._all[number], self._all[seen.writer]), self._objects[missed.key].key)
 
     def levels_to_search(self, *, has_cycles: bool) -> Collection[str]:
-        """Return the levels that the graph alone does not decide."""
+        """Return the isolation levels that the dependency graph cannot decide, so that a search is needed.
+
+        The search tries the possible orders of the writes to each key.
+        """
         return LEVELS if any(len(here.writers) > 1 for here in self._objects.values()) or has_cycles else ()
 
     def _rank(self, here: _Register, value: Json) -> int | None:
@@ -197,7 +207,10 @@ class RwRegister(TransactionObjects[_Register]):
         return NOBODY if identity(read) == self._initial else here.writers.get(identity(read))
 
     def _seen(self, here: _Register) -> list[_Seen]:
-        """Return all values except the initial one, sorted by the latest start of a transaction that observed them."""
+        """Return the committed values of a register, each with the times at which transactions wrote or read it.
+
+        The initial value is not included. The list is sorted by the latest start among each value's transactions.
+        """
         found = []
         for value, number in here.writers.items():
             if self._happened[number] and value not in here.followed:
@@ -207,7 +220,11 @@ class RwRegister(TransactionObjects[_Register]):
         return sorted(found)
 
     def _connect_by_time(self, here: _Register, graph: Dependencies) -> None:
-        """Add edges from the observers of a value to the writers of values that are newer by real time."""
+        """Add the dependency edges that follow from the real-time order of a register's values.
+
+        Value A is older than value B if a transaction that saw A ended before one that saw B began. The transactions
+        that saw A must then precede the writer of B.
+        """
         values = self._seen(here)
         if len(values) < 2:
             return
@@ -227,7 +244,10 @@ class RwRegister(TransactionObjects[_Register]):
                     graph.add(number, later[following], BY_TIME)
 
     def why(self, edge: Edge, source: str, target: str) -> str:
-        """Explain an edge, using the given names for its transactions."""
+        """Return a sentence that explains why a dependency edge exists.
+
+        `source` and `target` are the names to use for its two transactions, such as "T1" and "T2".
+        """
         first, second = self._all[edge.source], self._all[edge.target]
         if edge.kind == WR:
             for part in second.operations:
@@ -261,7 +281,11 @@ class RwRegister(TransactionObjects[_Register]):
         raise AssertionError(f"no reason for {edge}")
 
     def witnesses(self, edge: Edge) -> Collection[int]:
-        """Return the transactions whose order shows that one value is older than another."""
+        """Return the two transactions that justify an edge inferred from session order or real time.
+
+        The first saw the older value and ended before the second, which saw the newer value, began. For any other edge
+        the result is empty.
+        """
         first, second = self._all[edge.source], self._all[edge.target]
         for (key, value), part in product(written(second), first.operations):
             here, old, new = self._objects.get(identity(key)), identity(value_of(part)), identity(value)

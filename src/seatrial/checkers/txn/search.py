@@ -25,7 +25,10 @@ STEPS_MAX: Final = 100_000  # choices evaluated in one search
 
 
 class Isolation(Enum):
-    """The anti-dependencies that a level constrains."""
+    """The kinds of isolation that the search supports.
+
+    Each value describes which anti-dependencies (read-write edges) count when the search looks for cycles.
+    """
 
     VIEW = "on a transaction that the reader has already observed"
     ATOMIC = "on a transaction that the reader observes at any point"
@@ -35,7 +38,10 @@ class Isolation(Enum):
 
 
 class Rules(NamedTuple):
-    """An isolation level as the search sees it. `order` is PROCESS, REALTIME or None."""
+    """The definition of an isolation level for the search.
+
+    `order` is the order that the level must also respect: PROCESS for session order, REALTIME, or None.
+    """
 
     isolation: Isolation
     order: int | None = None
@@ -56,7 +62,10 @@ Choice: TypeAlias = tuple[Option, Option]
 
 
 class Case(NamedTuple):
-    """One branch of a refutation: the orders of writes that it assumes, and the cycle that follows."""
+    """One case in a proof that an isolation level is violated.
+
+    If the writes are ordered as in `assumed`, then the dependencies form `cycle`.
+    """
 
     assumed: tuple[Link, ...]
     cycle: list[Link]
@@ -79,7 +88,11 @@ class Polygraph:
         return self._solve(*self._constraints())
 
     def refute(self) -> list[Case]:
-        """Return cases that cover every version order, over a minimal subset. The level must not hold."""
+        """Return a proof that the isolation level is violated. Call this only if `has_order` returned False.
+
+        The proof is a list of cases that together cover every order of the writes and that each lead to a cycle. It
+        uses a minimal subset of the transactions.
+        """
         core = self
         for number in reversed([*self.members]):
             rest = {other: footprint for other, footprint in core.members.items() if other != number}
@@ -134,7 +147,10 @@ class Polygraph:
         return known, choices
 
     def _constrains(self, reader: int, place: int, writer: int) -> bool:
-        """Return whether the isolation level takes the anti-dependency from this read to this writer into account."""
+        """Return whether the isolation level counts an anti-dependency from transaction `reader` to `writer`.
+
+        `place` is the index, among the reader's reads, of the read that missed the write.
+        """
         isolation, reads = self.rules.isolation, self.members[reader].reads
         if isolation is Isolation.CURSOR:
             return reads[place].is_overwritten
@@ -152,7 +168,10 @@ class Polygraph:
                 yield Link(number, later, PROCESS if one.client == other.client else REALTIME)
 
     def _nodes(self) -> tuple[dict[int, int], dict[int, int]]:
-        """Return the start node and the commit node of each transaction."""
+        """Return two maps from transaction to graph node, one for its start and one for its commit.
+
+        The two nodes differ only under snapshot isolation.
+        """
         if self.rules.isolation is not Isolation.SNAPSHOT:
             nodes = {number: place for place, number in enumerate(self.members)}
             return nodes, nodes
@@ -225,7 +244,11 @@ def _extend(reach: list[int], arcs: _Arcs) -> bool:
 
 
 def _satisfy(reach: list[int], choices: list[tuple[_Arcs, _Arcs]]) -> bool:
-    """Return whether the choices can all be made without a cycle. This backtracks, and makes forced choices first."""
+    """Return whether one of the two edge sets of every choice can be added to the graph without forming a cycle.
+
+    `reach` is the graph's transitive closure, with one bit set per node. The search backtracks, and it first settles
+    the choices in which only one option is possible. Raises SearchTooLong.
+    """
     steps = 0
     stack: list[tuple[list[int], list[tuple[_Arcs, _Arcs]], _Arcs]] = [(reach, choices, [])]
     while stack:

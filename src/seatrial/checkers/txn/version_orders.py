@@ -1,4 +1,8 @@
-"""Apply the exact search to a history: choose the subsets and the levels to search, and explain a refutation."""
+"""Searches a history for an order of its writes (a version order) that satisfies each isolation level.
+
+This module chooses the levels and the subsets of transactions to pass to the exact search in `search`. It also explains
+the result if no such order exists.
+"""
 
 from __future__ import annotations
 
@@ -45,14 +49,20 @@ class Refutation(NamedTuple):
 
 @dataclass(slots=True)
 class VersionOrders:
-    """The search over one history. `unproven` collects the levels that it could not decide completely."""
+    """The search for an order of writes that satisfies each isolation level, over one history.
+
+    `unproven` collects the levels for which the search was incomplete.
+    """
 
     transactions: Sequence[Transaction]
     footprint: Callable[[int], Footprint | None]
     unproven: set[str] = field(default_factory=set)
 
     def refutations(self, wanted: Collection[str], anomalies: Collection[str]) -> Iterator[Refutation]:
-        """Yield at most one refutation for each wanted level that the known anomalies do not rule out already."""
+        """Yield a proof of violation for each isolation level in `wanted` that no order of the writes satisfies.
+
+        A level is skipped if one of the known `anomalies`, or an earlier proof, already violates it.
+        """
         found = [*anomalies]
 
         def undecided() -> list[str]:
@@ -82,7 +92,11 @@ class VersionOrders:
                     open_levels = undecided()
 
     def _subsets(self, open_levels: Collection[str]) -> Iterator[dict[int, Footprint]]:
-        """Yield the whole history if it is small, and otherwise its components, in windows if they are large."""
+        """Yield the sets of transactions to search.
+
+        A small history is one set. A larger one is split into groups that share no key, and a large group is split into
+        overlapping windows. Levels in `open_levels` that these sets cannot prove are added to `unproven`.
+        """
         count = len(self.transactions)
         known = {number: one for number in range(min(count, SEARCHED_MAX)) if (one := self.footprint(number))}
         if count > SEARCHED_MAX:
@@ -105,7 +119,10 @@ class VersionOrders:
                     yield members
 
     def explain(self, link: Link, names: Mapping[int, str]) -> str:
-        """Return the reason for one edge of a refutation."""
+        """Return a sentence that explains one dependency in a cycle.
+
+        `names` maps transaction numbers to their names.
+        """
         source, target = names[link.source], names[link.target]
         if link.key is None:
             return explain_order(link.kind, self.transactions[link.source], source, target)

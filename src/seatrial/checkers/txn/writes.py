@@ -28,7 +28,11 @@ class Read(NamedTuple):
 
 
 class Footprint(NamedTuple):
-    """The reads of a committed transaction in program order, and the rank of its write to each key."""
+    """The reads and writes of a committed transaction.
+
+    `reads` is in program order. `writes` maps each written key to the position of the write in that key's version
+    order, or to UNORDERED if the position is unknown.
+    """
 
     reads: list[Read]
     writes: dict[Identity, int]
@@ -48,9 +52,10 @@ T = TypeVar("T", bound=KeyWrites)
 
 
 class TransactionObjects(ABC, Generic[T]):
-    """The base class for a history's objects. Anomalies that need no cycle search are reported to `find`.
+    """The base class for analyzing the lists or registers that a history's transactions access.
 
-    `undecided` lists the reasons why the check is incomplete, and `reads` counts the reads.
+    Anomalies that can be found without a cycle search are passed to the callback `find`. `undecided` lists the reasons
+    why the check is incomplete, and `reads` counts the reads.
     """
 
     operations: ClassVar[frozenset[str]]
@@ -84,11 +89,11 @@ class TransactionObjects(ABC, Generic[T]):
         self._tell(name, message, involved, here.key)
 
     def witnesses(self, edge: Edge) -> Collection[int]:
-        """Return the transactions that the reason for an edge relies on, besides its two ends."""
+        """Return the transactions, other than its source and target, that are needed to explain an edge."""
         return ()
 
     def footprint(self, number: int) -> Footprint | None:
-        """Return what a transaction read and wrote, or None if it is not known to have committed."""
+        """Return the reads and writes of transaction `number`, or None if it is not known to have committed."""
         if not self._happened[number]:
             return None
         one = self._all[number]
@@ -112,11 +117,17 @@ class TransactionObjects(ABC, Generic[T]):
 
     @abstractmethod
     def _rank(self, here: T, value: Json) -> int | None:
-        """Return the place of a write in the version order, UNORDERED, or None if the reads contradict each other."""
+        """Return the position of the write of `value` in the key's version order.
+
+        The result is UNORDERED if the position is unknown, and None if the reads of the key contradict each other.
+        """
 
     @abstractmethod
     def _source(self, here: T, read: Json) -> int | None:
-        """Return the writer of the version that was read, NOBODY for the initial one, or None if there is none."""
+        """Return the number of the transaction that wrote the version that a read returned.
+
+        The result is NOBODY for the initial version, and None if the writer cannot be determined.
+        """
 
     @abstractmethod
     def _enter(self, number: int, one: Transaction) -> None:
@@ -124,8 +135,8 @@ class TransactionObjects(ABC, Generic[T]):
 
     @abstractmethod
     def _has_unique_values(self, here: T) -> bool:
-        """Return whether each value identifies one transaction."""
+        """Return whether every value was written to this key only once, so that it identifies its writer."""
 
     @abstractmethod
     def _check_key(self, here: T) -> None:
-        """Infer the version order of a key and report the anomalies that no order explains."""
+        """Infer the order of the writes to one key, and report the reads that are wrong under every order."""
