@@ -51,7 +51,7 @@ class Gap(NamedTuple):
 
 @dataclass(slots=True)
 class _Service:
-    """The timeline of one group's operations."""
+    """The timeline of the operations on one service, which is a Raft group as clients see it."""
 
     # One entry for each start and end of an operation. Arrays keep a long run small.
     times: array[int] = field(default_factory=partial(array, "q"))
@@ -71,9 +71,10 @@ class _Service:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Availability:
-    """A checker of the longest gap while a majority was connected, and of the recovery time after each fault.
+    """A checker that measures how long a cluster was unavailable, and how fast it recovered from each fault.
 
-    A gap longer than `gap_max_s` is an anomaly. None means no limit.
+    A gap is a period in which a majority was connected but no operation was acknowledged. A gap longer than `gap_max_s`
+    seconds is an anomaly. If `gap_max_s` is None, there is no limit.
     """
 
     gap_max_s: float | None = None
@@ -188,7 +189,10 @@ def _all_gaps(service: _Service, windows: Sequence[tuple[int, int]]) -> Iterator
 
 
 def _gaps(service: _Service, window: tuple[int, int]) -> Iterator[Gap]:
-    """Yield the gaps between acknowledgements within the window, including those at its borders."""
+    """Yield the periods without an acknowledgement within `window`, a (start, end) pair in nanoseconds.
+
+    The periods before the first acknowledgement and after the last one are included.
+    """
     start_ns, end_ns = window
     first = bisect_left(service.times, start_ns)
     trying = service.active[first - 1] if first else 0
@@ -212,9 +216,10 @@ def _gaps(service: _Service, window: tuple[int, int]) -> Iterator[Gap]:
 
 
 def _recoveries(faults: Iterable[FaultEvent], services: dict[str, _Service]) -> list[dict[str, Json]]:
-    """Return, for each fault event, how long the slowest service took to its next acknowledgement.
+    """Return the recovery time after each injection or healing of a fault.
 
-    The time is None if a service never acknowledged again.
+    It is the time until every service (Raft group) has acknowledged a new operation. It is None if some service never
+    did.
     """
     rows: list[dict[str, Json]] = []
     for fault in faults:

@@ -68,7 +68,11 @@ def _has_reached(replica: StatusSample, leader: StatusSample) -> bool:
 
 
 def _lag(replica: Sequence[StatusSample], leader: Sequence[StatusSample], evidence: Evidence) -> Anomaly | None:
-    """Return an anomaly if the replica ended behind the leader. The leader's last second of writes is ignored."""
+    """Return an anomaly if the replica was behind the leader at the end of the run, or else None.
+
+    `replica` and `leader` are the status samples of the two nodes. The replica need not have the writes that the leader
+    applied in the last second.
+    """
     last = replica[-1]
     recent = [sample for sample in leader if sample.time_ns >= min(last.time_ns, leader[-1].time_ns) - _NANOSECONDS]
     if any(_has_reached(last, sample) for sample in recent):

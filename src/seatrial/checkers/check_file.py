@@ -65,11 +65,15 @@ def judge(
     seconds_max: float | None = None,
     memory_bytes_max: int | None = None,
 ) -> Verdict:
-    """Return the verdict. Its operations are numbered as in the file, and `detail["lines"]` has their lines.
+    """Check a loaded history against the named model and return the verdict.
 
-    `consistency` is the isolation level for transactions, and `initial` is the initial value of objects. `durability`
-    makes lost writes a violation. The given limits replace the search's own. Raises UnknownModel, or ValueError for an
-    initial value that the model does not accept.
+    The verdict numbers operations as the file does, and each anomaly has their line numbers in `detail["lines"]`.
+
+    `consistency` is the isolation level for transactions. `initial` is the initial value of each register or other
+    object. With `durability`, a lost write is a violation. `seconds_max` and `memory_bytes_max` replace the default
+    limits of the linearizability search.
+
+    Raises UnknownModel, or ValueError for an initial value that the model does not accept.
     """
     known = named(model)
     undecided, unusable = dict(stored.undecided), set(stored.unusable)
@@ -118,7 +122,10 @@ def judge(
 
 
 def judge_quickly(path: Path, checker: Checker, consistency: str | None) -> tuple[int, Verdict] | None:
-    """Return the event count and the verdict if a single pass over the file proves it VALID, or else None."""
+    """Try to prove a list-append history VALID in a single pass over its file.
+
+    Return the number of events and the verdict, or None if the full check is needed.
+    """
     if not isinstance(checker, Transactional) or checker.objects is not ListAppend or not path.is_file():
         return None
     with paused_gc():
@@ -138,7 +145,10 @@ def judge_quickly(path: Path, checker: Checker, consistency: str | None) -> tupl
 
 
 def _may_hide_losses(verdict: Verdict) -> bool:
-    """Return whether the verdict leaves room for lost writes, as it does unless strict serializability is proved."""
+    """Return whether writes may have been lost without this verdict reporting it.
+
+    Only a proof of strict serializability rules that out.
+    """
     return bool(verdict.stats.get("not") or verdict.stats.get("unproven"))
 
 
@@ -154,7 +164,11 @@ def _with_durability(verdict: Verdict, checker: Durability, history: History, *,
 
 
 def _fitting(history: History, known: Model) -> str:
-    """If this model knows none of the history's operations, return a hint that names the models that know them all."""
+    """Return a hint that suggests another `--model`, or an empty string.
+
+    There is a hint if the chosen model, `known`, supports none of the history's operations and another model supports
+    all of them.
+    """
     names = {f for f, _ in history.first_of()}
     fitting = [name for name, model in _SUGGESTED.items() if names and names <= model.operations]
     if not fitting or names & known.operations:
@@ -163,10 +177,11 @@ def _fitting(history: History, known: Model) -> str:
 
 
 def _unknown_operations(history: History, name: str, known: Model) -> dict[str | None, str]:
-    """Return, for each key, a message about the first operation that the model does not know.
+    """Return, for each key, a message about the first operation that the model `known` does not support.
 
-    A history can contain several workloads. Register and log models ignore each other's operations unless they share a
-    key. A log model also ignores the log operations that are irrelevant to it.
+    A history can contain several workloads. A register model therefore ignores log operations, and a log model ignores
+    register operations, unless both kinds use the same key. A log model also ignores log operations that only other log
+    models check.
     """
     strange = {f for f, _ in history.first_of()} - known.operations - {_STALE_READ}
     if not strange or not known.operations:

@@ -66,7 +66,11 @@ class Durability:
         return Verdict(checker=self.name, validity=validity, anomalies=anomalies, stats=stats)
 
     def _overwritten(self, due: Sequence[_Access], here: _Key, final: Sequence[_Access]) -> list[_Access]:
-        """Return a register's lost writes: those that began after the write of its final value was acknowledged."""
+        """Return the lost writes of a register.
+
+        `due` holds the acknowledged writes to check, and `final` holds the final reads. A write is lost if the final
+        reads return only older values. A value is older if its write was acknowledged before this write began.
+        """
         values = {identity(read.value) for read in final}
         ends = [one.ended.index if one.ended else _NEVER for one in here.writes if identity(one.value) in values]
         if not ends and not values <= {identity(None), identity(self.initial)}:
@@ -91,7 +95,12 @@ def with_lost_writes(verdict: Verdict, durability: Verdict) -> Verdict:
 def describe_losses(
     acknowledgements: Sequence[Op], total: int | None, noun: str, fate: str = "lost"
 ) -> tuple[str, dict[str, Json]]:
-    """Return a sentence with the number and the time span of lost writes, and the same figures as anomaly details."""
+    """Summarize how many acknowledged writes were lost, and when they were acknowledged.
+
+    Return a sentence, and the same figures as a dict for `Anomaly.detail`. `acknowledgements` holds the `ok` events of
+    the lost writes. `total` is the number of all acknowledged writes, if known. `noun` and `fate` are words for the
+    sentence, such as "record" and "lost".
+    """
     first, last = (pick(acknowledgements, key=lambda op: op.index) for pick in (min, max))
     count = len(acknowledgements)
     span = f"at {_moment(first)}" if _moment(first) == _moment(last) else f"at {_moment(first)} to {_moment(last)}"
@@ -106,9 +115,12 @@ def describe_losses(
 def with_loss_summary(
     anomalies: Sequence[Anomaly], name: str, history: History, total: int | None = None, noun: str = "record"
 ) -> list[Anomaly]:
-    """Add the number and time span of all anomalies called `name` to the earliest one, and move it to the front.
+    """Return the anomalies with a summary of the lost writes at the front.
 
-    The first `ok` event of each such anomaly must be the acknowledgement of the lost write.
+    The anomalies called `name` each report one lost write. The earliest of them is moved to the front, and its message
+    gets their number and time span. See `describe_losses` for `total` and `noun`.
+
+    In each of these anomalies, the first `ok` event must be the acknowledgement of the lost write.
     """
     losses = [
         (next(history[index] for index in sorted(one.ops) if history[index].type is OpType.OK), one)
@@ -159,7 +171,11 @@ def _parts(begun: Op, ended: Op | None) -> Iterator[Sequence[Json]]:
 
 
 def _final_reads(reads: Sequence[_Access], quiet: int, duration_ns: int) -> Sequence[_Access]:
-    """Return the reads that began after the last write and the fault phase. Without a fault phase, return the last."""
+    """Return the reads that show a key's final state.
+
+    These began after the last write, which has the history index `quiet`, and after the fault phase, which lasted
+    `duration_ns`. If there was no fault phase, only the last read is returned.
+    """
     if not duration_ns:
         return reads[-1:]
     return [one for one in reads if one.begun.index > quiet and one.begun.time_ns >= duration_ns]
@@ -196,5 +212,9 @@ def _acknowledged(row: tuple[Op, Identity, _Access, _Access]) -> int:
 
 
 def _moment(op: Op) -> str:
-    """Format the time of a run's event. The unit of time in another tool's file is unknown, so name the line."""
+    """Format when an event happened, for a message.
+
+    An event of a Seatrial run is given in seconds. An event from another tool's file is given by its line, because the
+    unit of its time is unknown.
+    """
     return f"{op.time_ns / 1e9:.3f} s" if isinstance(op, Op) else op.place

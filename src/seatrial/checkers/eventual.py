@@ -116,9 +116,10 @@ class EventualCounter:
 
 
 def _subset_sums(deltas: Sequence[int]) -> int:
-    """Return the sums of all subsets of `deltas` as a bit set, in which bit 0 is the smallest sum.
+    """Return the sums of all subsets of `deltas` as a bit set.
 
-    All bits are set if the range is too large to enumerate.
+    Bit n is set if some subset adds up to the smallest possible sum plus n. If the range of sums is too large to
+    enumerate, all bits are set.
     """
     if sum(map(abs, deltas)) >= _SUMS_MAX:
         return -1
@@ -129,7 +130,11 @@ def _subset_sums(deltas: Sequence[int]) -> int:
 
 
 def _final_reads(here: _Operations, duration_ns: int) -> list[tuple[Op, Op]]:
-    """Return the reads marked `final?`, or else each client's last read if it follows all additions and faults."""
+    """Return the reads that show a key's final state, as (invocation, completion) pairs.
+
+    These are the reads that have Jepsen's `final?` flag. If no read has it, each client's last read is used, provided
+    that it began after all additions and after the fault phase, which lasted `duration_ns`.
+    """
     if marked := [pair for pair in here.reads if any(getattr(op, "final", None) for op in pair)]:
         return marked
     quiet = max((op.index for op in (*here.indeterminate, *(ended for _, ended in here.acknowledged))), default=-1)

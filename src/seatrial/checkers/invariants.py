@@ -143,9 +143,10 @@ def _is_ok(op: Op) -> bool:
 
 
 class Sequential:
-    """Checks that a read that sees a subkey also sees all earlier ones.
+    """A checker for Jepsen's `sequential` workload: a read that sees an insert also sees all earlier inserts.
 
-    One client inserts subkeys in order, and a read returns them newest first. So no null may follow a subkey.
+    One client inserts rows (subkeys) in order. A read lists them newest first, with null for each missing one. A null
+    after a subkey is therefore a violation.
     """
 
     name = "sequential"

@@ -30,14 +30,18 @@ _ANSWERS_MIN: Final = 10  # at least this many responses are kept, however long 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _Forgetting:
-    """Describes how dropping old operations affects a checker."""
+    """The rules by which an online check may drop old operations without causing false positives."""
 
     doubtful: Collection[str] = ()  # anomalies that a dropped operation may explain
     stays: Callable[[Op], bool] = lambda completion: False  # operations that must be kept
 
 
 def recent_of(checker: Checker, kept: int = KEPT) -> Recent | RecentRegisters | None:
-    """Return the online version of a checker, or None if it may depend on the final reads, as user checkers may."""
+    """Return a version of the checker that runs on a growing history, or None if there is none.
+
+    `kept` is the number of recent events to keep. There is no such version of a checker that may need the reads at the
+    end of the run. That includes all user-defined checkers.
+    """
     match checker:
         case Linearizability(initial=None):
             return RecentRegisters()
@@ -86,7 +90,10 @@ class Recent:
         self._is_judged = False
 
     def violation(self) -> str:
-        """Return the first violation in the window, or an empty string if there is none or no event is new."""
+        """Check the recent events, and return the message of the first violation or an empty string.
+
+        The check is skipped if no event was added since the last call.
+        """
         if self._is_judged:
             return ""
         self._is_judged = True
@@ -98,9 +105,10 @@ class Recent:
         return found
 
     def _stands(self, anomaly: Anomaly, history: History) -> bool:
-        """Return whether the anomaly holds even though older operations were dropped.
+        """Return whether the anomaly is reliable although older operations were dropped from the history.
 
-        It does not if a dropped operation could explain it, for example by being concurrent with one of its operations.
+        It is unreliable if a dropped operation could explain it. For example, a dropped operation may have been
+        concurrent with one that the anomaly involves.
         """
         if not self._begin:
             return True

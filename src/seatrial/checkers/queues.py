@@ -46,7 +46,7 @@ class _Element:
 
     @property
     def end(self) -> int:
-        """The index of the first acknowledged enqueue."""
+        """The history index at which an enqueue of this element was first acknowledged, or _NEVER."""
         return min(self.answers, default=_NEVER)
 
     @property

@@ -27,10 +27,10 @@ _SHOWN_MAX: Final = 5
 
 @dataclass(frozen=True, slots=True)
 class RaftInvariants:
-    """A checker of Raft's invariants over the status trace of every group.
+    """A checker of Raft's invariants, based on the statuses that the nodes reported for each group.
 
-    `atomic` says whether each status is a snapshot of its node at one instant. With `rolls_back`, the indexes of a
-    running node may decrease, and only its term may not.
+    Set `atomic` to false if the fields of a status may have been read at different instants. Set `rolls_back` if the
+    system may legitimately lower the indexes of a running node. Its term must still never decrease.
     """
 
     atomic: bool = True
@@ -203,7 +203,8 @@ def _compared(node: _Node, sample: StatusSample) -> Iterator[Anomaly]:
 def _leader_lacks_committed(samples: Sequence[StatusSample]) -> Iterator[Anomaly]:
     """Report leaders whose log lacks a committed entry.
 
-    A commit index seen in a term was committed in that term or an earlier one, so later leaders must hold it.
+    If any node reported commit index N in term T, then entry N was committed in term T or earlier. The log of every
+    leader after term T must therefore reach index N.
     """
     committed: dict[str, dict[int, StatusSample]] = {}
     for sample in samples:

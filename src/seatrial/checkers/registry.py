@@ -281,7 +281,10 @@ def canonical(name: str) -> str:
 
 
 def starting_at(checker: Checker, initial: Json) -> Checker:
-    """Return the checker for objects with this initial value. Raises ValueError if it cannot have that value."""
+    """Return a copy of the checker that assumes `initial` as the initial value of each register or counter.
+
+    Raises ValueError if the checker takes no initial value or does not accept this one.
+    """
     match checker:
         case Linearizability() | MultiRegister() | Durability():
             return replace(checker, initial=initial)
@@ -296,7 +299,10 @@ def starting_at(checker: Checker, initial: Json) -> Checker:
 
 
 def with_coverage(verdict: Verdict, history: History, checker: Checker) -> Verdict:
-    """Return the verdict with the numbers of operations that a built-in checker examined and ignored."""
+    """Return a copy of the verdict that says how many operations the checker examined and how many it ignored.
+
+    The verdict of a user-defined checker is returned unchanged.
+    """
     known = _operations_by_type().get(type(checker))
     if known is None:
         return verdict

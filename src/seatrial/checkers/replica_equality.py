@@ -54,12 +54,16 @@ class ReplicaEquality:
 
 
 def _held_twice(samples: Iterable[StatusSample]) -> bool:
-    """Return whether any group has two replicas to compare."""
+    """Return whether the samples include two different nodes for any Raft group."""
     return len({(sample.group, sample.node) for sample in samples}) > len({sample.group for sample in samples})
 
 
 def _divergences(samples: Iterable[StatusSample]) -> tuple[list[Anomaly], int]:
-    """Return one anomaly per group and node pair, at their first differing index, and the number of equal digests."""
+    """Find replicas that had different state digests at the same applied index.
+
+    Return the anomalies and the number of comparisons in which the digests were equal. Each pair of nodes gets at most
+    one anomaly per Raft group, for the lowest index at which they differ.
+    """
     digests: dict[tuple[str, int], dict[int, str]] = defaultdict(dict)
     agreed = 0
     first: dict[tuple[str, int, int], tuple[int, StatusSample]] = {}

@@ -18,7 +18,7 @@ _SHOWN_MAX: Final = 80  # characters of a value
 
 
 class Shape(NamedTuple):
-    """A msgspec type and its notation in the reference."""
+    """The expected form of an operation's value: a msgspec type to validate it, and a description for messages."""
 
     kind: Any
     written: str
@@ -40,6 +40,9 @@ APPENDED: Final = Shape(tuple[int | None, Any], "[offset, value]")
 
 
 def first_misfit(history: History, answers: Mapping[str, Shape]) -> str:
-    """Describe the first `ok` whose value has the wrong shape, or return an empty string."""
+    """Return a message about the first successful operation with a malformed result, or an empty string.
+
+    `answers` maps each operation name to the expected form of its result.
+    """
     misfits = (answers[op.f].validate(op) for op in history if op.type is OpType.OK and op.f in answers)
     return next(filter(None, misfits), "")

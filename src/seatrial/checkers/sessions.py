@@ -76,7 +76,10 @@ def _writers(columns: Columns) -> dict[int, Row] | None:
 
 
 def _older(value: int, than: int, writers: dict[int, Row]) -> bool:
-    """Return whether `value` was definitely overwritten by the time `than` was written."""
+    """Return whether the value with the ID `value` is definitely older than the value with the ID `than`.
+
+    `writers` maps each value ID to the operation that wrote it.
+    """
     newer = writers.get(than)
     if newer is None or value == than:
         return False

@@ -55,7 +55,7 @@ class BadValue(ValueError):
 
 @dataclass(frozen=True, slots=True)
 class Adding:
-    """A checker that applies a rule to each key."""
+    """A checker for grow-only sets or for counters. `rule` is the function that checks one key's operations."""
 
     name: str
     rule: Callable[[_Added], Iterator[_Found]]
@@ -111,7 +111,11 @@ def _by_key(history: History) -> dict[str | None, _Added]:
 
 
 def of_set(here: _Added) -> Iterator[_Found]:
-    """Check that the reads can be ordered as growing sets, and that each element appears when it was being added."""
+    """Check the operations on one grow-only set.
+
+    Of any two reads, one must contain all elements of the other. Each element must become visible between the
+    invocation and the completion of its addition.
+    """
     adds: dict[Identity, _Operation] = {}
     for one in here.adds:
         if adds.setdefault(identity(one.value), one) is not one:
@@ -148,7 +152,11 @@ def of_set(here: _Added) -> Iterator[_Found]:
 def _in_order(
     adds: dict[Identity, _Operation], sets: Sequence[tuple[frozenset[Identity], list[_Operation]]]
 ) -> Iterator[_Found]:
-    """Order additions and reads by the sets read, and report any that contradict real-time order."""
+    """Report the additions and reads of a set that contradict real-time order.
+
+    `sets` holds each distinct result with the reads that returned it, from smallest to largest. This determines the
+    order in which the additions and reads must have taken effect.
+    """
     latest: _Operation | None = None  # the last to begin among the earlier steps
     had: frozenset[Identity] = frozenset()
     steps: list[list[_Operation]] = []
@@ -184,7 +192,11 @@ def _text(elements: frozenset[Identity] | set[Identity]) -> str:
 
 
 def of_counter(here: _Added) -> Iterator[_Found]:
-    """Check that each read includes all additions completed before it and none that began after it."""
+    """Check that each read of a counter lies within the bounds that the additions allow.
+
+    A read must include every addition that completed before it began. It must not include any that began after it
+    completed.
+    """
     for one in (*here.adds, *here.reads):
         if type(one.value) not in ((int,) if one.f == ADD else (int, type(None))):
             raise BadValue(f"a counter needs whole numbers, not {shown(one.value)[:80]}")
@@ -199,7 +211,7 @@ def of_counter(here: _Added) -> Iterator[_Found]:
 
 
 class _Sums:
-    """Prefix sums over time of the additions of one sign."""
+    """Running totals of a counter's increments, or of its decrements, for finding the bounds of each read."""
 
     def __init__(self, adds: Sequence[_Operation]) -> None:
         self._begins = [one.begin for one in adds]

@@ -38,7 +38,10 @@ def title(name: str, detail: Mapping[str, Json]) -> str:
 
 
 def argument(detail: Mapping[str, Json]) -> list[str]:
-    """Return one line for each transaction that an anomaly involves, and one for each edge of its cycles."""
+    """Format the evidence for a transaction anomaly as lines of text.
+
+    There is one line for each transaction involved, followed by one for each dependency in its cycles.
+    """
     rows = [row for row in detail.get("core", ()) if "transaction" in row]
     return [
         *(f"{row['transaction']}, client {row['client']}: {row['value']}" for row in rows),

@@ -32,7 +32,7 @@ Place: TypeAlias = tuple[int, str]  # revision and key
 
 @dataclass(slots=True)
 class _Observations:
-    """The combined observations of all operations."""
+    """The changes, writes and watch streams that all clients of a history recorded."""
 
     # The value, and the first operation that reported it.
     changes: dict[Place, tuple[Json, Op]] = field(default_factory=dict)
@@ -76,7 +76,7 @@ class Watches:
 
 
 def _known(history: History) -> _Observations:
-    """Collect the observations. Raises ValueError for a malformed value."""
+    """Collect the changes, writes and watch streams of a history. Raises ValueError for a malformed value."""
     known = _Observations()
     for request, ended in history.pairs():
         try:
@@ -141,7 +141,10 @@ def _wrong(
 
 
 def _false(anomaly: partial[Anomaly], text: str, place: Place, value: Json, known: _Observations) -> Iterator[Anomaly]:
-    """Yield the anomalies of an event that contradicts other observations of the same change."""
+    """Yield an anomaly if a watch event has a value that no client wrote or that differs from what others saw.
+
+    `place` is the event's (revision, key), and `text` describes the event for messages.
+    """
     agreed, teller = known.changes[place]
     if agreed != value:
         yield anomaly("differing-event", f"{text}, but other clients observed {agreed!r}", teller)
