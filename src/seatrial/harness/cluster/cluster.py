@@ -114,11 +114,14 @@ class Cluster(NodeGroup):
         return sum(exited.who == f"node {node}" for exited in self.unexpected_exits)
 
     def excuse_exits(self, node: int, since: int) -> None:
-        """Mark the node's exits after the first `since` as caused by a fault, so that they are not crashes."""
+        """Attribute the node's recent exits to a fault, so that they are not reported as crashes.
+
+        `since` is the value of `exits_of(node)` before the fault. All exits after that are affected.
+        """
         self._excused |= {(f"node {node}", number) for number in range(since, self.exits_of(node))}
 
     def excuse_exit(self, exited: NodeExited) -> None:
-        """Attribute one of `unexpected_exits` to a fault, so that it is not a crash."""
+        """Attribute an exit from `unexpected_exits` to a fault, so that it is not reported as a crash."""
         same = [other for other in self.unexpected_exits if other.who == exited.who]
         self._excused.add((exited.who, same.index(exited)))
 
@@ -151,7 +154,10 @@ class Cluster(NodeGroup):
         raise Unavailable(NO_OPERATIONS)
 
     async def operate(self, operation: str, *nodes: int) -> None:
-        """Call one of the driver's `OPERATIONS` with these nodes. Raises NoAnswer if it fails."""
+        """Call an optional method of the driver, such as "transfer_leadership", with these nodes as arguments.
+
+        `driver.OPERATIONS` lists the valid names. Raises NoAnswer if the operation fails.
+        """
         raise Unavailable(NO_OPERATIONS)
 
     # -- for the clients of tests and faults
@@ -175,7 +181,10 @@ class Cluster(NodeGroup):
     def filtered(
         self, nodes: Sequence[int], requests: Sequence[Mapping[str, Any]]
     ) -> AbstractAsyncContextManager[FilterFault]:
-        """Attach message filters to these nodes. `requests` are bodies for the `--test-hooks` API."""
+        """Return a context manager that filters the Raft messages of these nodes during its block.
+
+        Each item of `requests` defines one filter, as a JSON body for the API of `seatrial serve --test-hooks`.
+        """
 
     # -- links
 
@@ -202,7 +211,10 @@ class Cluster(NodeGroup):
         return links_of(self.nodes, node)
 
     def links_between(self, *groups: Collection[int]) -> tuple[Link, ...]:
-        """Return every directed link between different groups. The remaining nodes form one more group."""
+        """Return every directed link from a node in one of these groups to a node in another.
+
+        Nodes that are in none of the groups form one more group.
+        """
         return links_between_groups(self.nodes, groups)
 
     def partition(self, *groups: Collection[int], mode: CutMode = "hold") -> LinkContext:

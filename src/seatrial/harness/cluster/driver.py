@@ -71,7 +71,11 @@ class NodePlace:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Command:
-    """A command to run. `environment` is added to the harness's, minus variables that could configure the system."""
+    """The command that starts a node.
+
+    The process gets the harness's environment plus `environment`. Inherited variables that could configure the system
+    by accident, such as `ETCD_*`, are removed.
+    """
 
     argv: tuple[str, ...]
     environment: Mapping[str, str] = field(default_factory=dict)
@@ -131,7 +135,7 @@ class Driver(Protocol):
 
     @property
     def clients(self) -> Mapping[str, type]:
-        """The system's own clients by workload. The first workload is the default."""
+        """The client class that the system provides for each workload name. The first workload is the default."""
 
     @property
     def failover_time(self) -> float | None:
@@ -203,12 +207,18 @@ def driver_lacks(driver: Driver, need: str) -> str | None:
 
 
 def maintenance_of(driver: Driver) -> tuple[str, ...]:
-    """Return the names of the driver's maintenance operations, which change no value."""
+    """Return the names of the driver's maintenance operations, such as "defragment".
+
+    These operations leave the stored values intact.
+    """
     return tuple(getattr(driver, "maintenance", ()))
 
 
 def tunables_of(driver: Driver) -> Mapping[str, Sequence[object]]:
-    """Return the candidate values of each tunable option. The seed picks one, and None leaves the option unset."""
+    """Return the options that may vary between runs, each with its candidate values.
+
+    The run's seed picks one value per option. A value of None leaves the option unset.
+    """
     return getattr(driver, "tunables", {})
 
 
@@ -285,10 +295,10 @@ def companions_of(driver: Driver) -> Mapping[str, Driver]:
 
 
 def companion_port(service: str, port: str) -> str:
-    """Return the name that a companion's port has among the ports of a node."""
+    """Return the name under which a node lists a port of its companion, an auxiliary service that runs beside it."""
     return f"{service}_{port}"
 
 
 def companion_ports(driver: Driver) -> list[str]:
-    """Return the names of the ports that belong to the system's companions."""
+    """Return the port names of the system's companions, the auxiliary services that run beside each node."""
     return [companion_port(name, port) for name, other in companions_of(driver).items() for port in other.ports]

@@ -35,9 +35,9 @@ class NodeExited(ClusterError):
         summary: A one-line description that ends with the last line of the log.
         how: A description of how the process ended. The default describes its exit status.
         cause: An explanation, if the harness itself caused the exit.
-        incarnation: The number of the node's start.
+        incarnation: How many times the node had been started, including this time.
         starting: Whether the node had not become ready yet.
-        fault: The fault that caused the exit, if that fault had already ended.
+        fault: The fault that the exit is attributed to, if the process exited shortly after that fault had ended.
     """
 
     cause: str | None = None

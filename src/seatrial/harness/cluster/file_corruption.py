@@ -73,9 +73,11 @@ class Damage:
 
 
 def damaged(directory: Path, files: str, rng: Rng, *, cut: bool, spared: Collection[Path] = ()) -> Damage:
-    """Flip a bit in one matching file below the directory, or cut off its end. Raises ClusterError.
+    """Corrupt one random file below the directory, and return a record of the change.
 
-    The files in `spared`, and files that are named like configuration files, are never chosen.
+    One bit is flipped or, with `cut`, the file is truncated. The file's relative path must match the glob pattern
+    `files`. Files in `spared`, and files that are named like configuration files, are never chosen. Raises ClusterError
+    if no matching file holds data.
     """
     paths = [p for p in sorted(directory.rglob("*")) if p not in spared and p.suffix not in CONFIGURATION_SUFFIXES]
     written = {path: content for path in paths if (content := _written(directory, path, files))}

@@ -39,7 +39,10 @@ CLIENTS = 0
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """Where a toxic is attached: a proxy, a direction, and the caller whose connections it affects (None for all)."""
+    """The proxy and the stream direction to which a toxic (a Toxiproxy fault) is attached.
+
+    If `caller` is set, the toxic affects only the connections that this node opened.
+    """
 
     proxy: str
     stream: str
@@ -59,7 +62,10 @@ class LinkFault:
 
     @property
     def bit(self) -> bool | None:
-        """Whether the fault affected any byte or connection. None with a real Toxiproxy, which has no counters."""
+        """Whether the fault took effect on any byte or connection.
+
+        The value is None with an external Toxiproxy server, which does not count effects.
+        """
         return any(self.evidence.get(name) for name in PROOF) if self.observed else None
 
 
@@ -82,7 +88,10 @@ def places_of(style: LinkStyle, link: Link, newcomers: Sequence[int] = ()) -> tu
 
 
 def proxy_names(style: LinkStyle, nodes: Iterable[int]) -> dict[str, tuple[int | None, int]]:
-    """Map each proxy's name to the node that connects to it (None for any) and the node that it leads to."""
+    """Map the name of each proxy to its (source node, target node).
+
+    The source is None for a proxy that all nodes share.
+    """
     if style is LinkStyle.PER_LINK:
         return {f"{source}-{target}": (source, target) for source, target in permutations(sorted(nodes), 2)}
     targets = sorted(nodes)  # a single node needs no proxy
@@ -90,7 +99,7 @@ def proxy_names(style: LinkStyle, nodes: Iterable[int]) -> dict[str, tuple[int |
 
 
 def suffix_of(port: str) -> str:
-    """Return the suffix of the proxy names for a port."""
+    """Return the suffix that distinguishes the proxies of a named port: ".NAME", or "" for the "peer" port."""
     return "" if port == "peer" else f".{port}"
 
 
@@ -116,7 +125,11 @@ class Message(NamedTuple):
 def message_of(
     proxy: str, stream: str, caller: str | None, came_us: int, went_us: int | None, size: int
 ) -> Message | None:
-    """Convert a proxy's segment to a message, or return None if its caller is unknown."""
+    """Convert a chunk of bytes that a proxy recorded to a `Message` between two nodes.
+
+    `caller` names the node that opened the connection. `came_us` and `went_us` are the times at which the proxy
+    received and forwarded the bytes. Return None if it is unknown which node opened the connection.
+    """
     dialled_by, _, dialled = proxy.partition(".")[0].partition("-")
     source = caller.removeprefix("n") if dialled_by == "to" and caller else dialled_by
     if not source.isdecimal():
@@ -155,7 +168,10 @@ class Links:
         self.cuts = Cuts()
 
     async def set_caller(self, node: int, pids: Sequence[int], service: str = "") -> None:
-        """Register the current processes of a node, or of its companion `service`, if the proxy identifies callers."""
+        """Register a node's process IDs, so that a shared proxy can tell which node opened a connection.
+
+        If `service` is given, the processes are those of that auxiliary service of the node.
+        """
         self._pids.setdefault(node, {})[service] = pids
         self._callers[caller_name(node)] = [pid for group in self._pids[node].values() for pid in group]
         if self._style is LinkStyle.PER_DESTINATION or self._newcomers:
@@ -184,7 +200,10 @@ class Links:
     async def applied(
         self, kind: str, attributes: Mapping[str, int | float], links: Sequence[Link]
     ) -> AsyncIterator[LinkFault]:
-        """Add a toxic to these links. On exit, remove it and collect its evidence."""
+        """Apply a toxic (a Toxiproxy fault) of this kind to the links during the block.
+
+        On exit, the toxic is removed, and its counters are stored in the `LinkFault` that was yielded.
+        """
         known = set(permutations((CLIENTS, *self._nodes) if self._client_ports else self._nodes, 2))
         for link in links:
             if link not in known:
@@ -220,7 +239,7 @@ class Links:
             await _all([self._client.follow(self._followed)])
 
     async def sent_messages(self) -> list[Message]:
-        """Return the messages since the last call."""
+        """Return the messages between nodes that the proxy has recorded since the last call."""
         if not self._followed or not self._ours:
             return []
         try:
@@ -283,9 +302,9 @@ class Links:
 
 
 def count(fault: LinkFault, link: Link, counters: Mapping[str, Any]) -> None:
-    """Add one toxic's counters to the fault's evidence. Counters that prove an effect are also kept per link.
+    """Add the counters of one toxic (a Toxiproxy fault) on `link` to `fault.evidence`.
 
-    Zeros and gauges are omitted.
+    Counters that prove that the toxic took effect are also added to `fault.by_link`. Zeros and gauges are omitted.
     """
     of_link = fault.by_link.setdefault(f"{link[0]}->{link[1]}", {})
     for name, value in counters.items():

@@ -56,9 +56,10 @@ class PowerCut:
 
 
 class Machines(ABC):
-    """Faults of each node's disk, clock, power and limits, even if all nodes share a host.
+    """Injects faults into a single node's disk, clock, power and resource limits, even if all nodes share a host.
 
-    Each context adds its evidence to `counted`, which is complete after the context is left.
+    Most methods return a context manager that keeps the fault active during its block. They count the fault's effects
+    in their argument `counted`. The counts are complete once the block has ended.
     """
 
     def __init_subclass__(cls, **settings: object) -> None:
@@ -78,17 +79,26 @@ class Machines(ABC):
 
     @abstractmethod
     def full_disk(self, node: int, counted: Counter[str]) -> AbstractAsyncContextManager[None]:
-        """Fail every write to the node's disk."""
+        """Fail every write to the node's disk with ENOSPC during the block.
+
+        `counted` receives the number of failures.
+        """
 
     @abstractmethod
     def slow_disk(self, node: int, delay_ms: float, counted: Counter[str]) -> AbstractAsyncContextManager[None]:
-        """Delay each sync of the node's disk."""
+        """Delay each sync of the node's disk by `delay_ms` during the block.
+
+        `counted` receives the number of delays.
+        """
 
     @abstractmethod
     def failing_disk(
         self, node: int, on: Literal["write", "sync"], counted: Counter[str]
     ) -> AbstractAsyncContextManager[None]:
-        """Fail the next write or sync of the node's disk with EIO."""
+        """Fail the node's next disk write or sync, as chosen by `on`, with EIO.
+
+        `counted` receives the number of failures.
+        """
 
     @abstractmethod
     def hit_calls(
@@ -103,52 +113,74 @@ class Machines(ABC):
         delay_ms: float = 0,
         error: str = "",
     ) -> AbstractAsyncContextManager[None]:
-        """Delay the node's calls on matching files below its directory, or fail them with an errno name such as "EIO".
+        """Delay or fail some of the node's file syscalls during the block.
 
-        The fault applies from the `nth` call on, to `times` calls, or to all of them if `times` is 0.
+        `on` is the kind of syscall, and `files` is a glob pattern for paths below the node's directory. A matching call
+        is delayed by `delay_ms`, or fails with `error`, an errno name such as "EIO".
+
+        The fault starts at the `nth` matching call. It affects `times` calls, or all further ones if `times` is 0.
+        `counted` receives the number of affected calls.
         """
 
     def held_call(
         self, node: int, call: FileCall, *, files: str = "*", nth: int = 1
     ) -> AbstractAsyncContextManager[HeldCall]:
-        """Hold the node's `nth` call on matching files, and all its later file operations, until the context is left.
+        """Suspend the node at one of its file syscalls until the block ends.
 
-        The node may be down. A rename matches by its old or its new name.
+        The syscall is the `nth` one of the kind `call` on a file that matches the glob pattern `files`. A rename
+        matches by its old or its new name. All later file operations of the node are suspended too. The node may be
+        down when the block is entered.
         """
         raise Unavailable(simulation_lacks("calls"))
 
     @abstractmethod
     def damage(self, node: int, files: str, rng: Rng, *, cut: bool) -> Damage:
-        """Flip a bit in a file of a stopped node, or truncate the file. Raises ClusterError."""
+        """Corrupt a file of a stopped node by flipping one bit or, with `cut`, by truncating it.
+
+        The file is chosen at random among those that match the glob pattern `files`. Raises ClusterError.
+        """
 
     @abstractmethod
     def skewed_clock(
         self, node: int, counted: Counter[str], *, offset_ms: float, drift_ppm: int
     ) -> AbstractAsyncContextManager[None]:
-        """Offset the node's wall clock and change the rate of its clocks."""
+        """Skew the node's clocks during the block.
+
+        The wall clock is shifted by `offset_ms`, and the rate of the clocks changes by `drift_ppm` parts per million.
+        `counted` receives the observed effects.
+        """
 
     @abstractmethod
     def limited(
         self, node: int, what: Literal["memory", "files"], counted: Counter[str]
     ) -> AbstractAsyncContextManager[None]:
-        """Limit the node's process to its current memory or number of open files."""
+        """Prevent the node from using more memory or more open files than it does now, during the block.
+
+        `what` selects the resource. `counted` receives the number of times that a limit was set.
+        """
 
     @abstractmethod
     def stalled_output(self, node: int, counted: Counter[str]) -> AbstractAsyncContextManager[None]:
-        """Stop reading the node's output and log, so that it blocks once a pipe is full."""
+        """Stop draining the node's output and log during the block, as a hung log collector would.
+
+        The node blocks on its next write once the pipe is full. `counted` receives the observed effects.
+        """
 
     @abstractmethod
     async def power_off(self, nodes: Sequence[int], written_back_s: float = WRITTEN_BACK_S) -> int:
-        """Cut the power of these running nodes at once, and return the number of lost writes. They stay down.
+        """Cut the power of these running nodes simultaneously, and return the number of unsynced writes that were lost.
 
-        Writes older than `written_back_s` seconds are kept even if unsynced. The simulator decides that at random
-        instead.
+        The nodes stay down. An unsynced write survives if it is older than `written_back_s` seconds. In the simulator,
+        the surviving writes are chosen at random instead.
         """
 
     async def cut_power(self, nodes: Sequence[int], written_back_s: float) -> PowerCut:
-        """Do the same as `power_off`, and return the evidence."""
+        """Cut the power of these nodes as `power_off` does, but return a full report of what was lost."""
         return PowerCut(Counter(writes_lost=await self.power_off(nodes, written_back_s)))
 
     async def power_off_images(self, nodes: Sequence[int]) -> int:
-        """Cut the nodes' power, letting the kernel's ext4 decide what is lost. Return the number of changed files."""
+        """Cut the power of nodes whose data is on ext4 disk images, losing whatever the kernel had not yet written.
+
+        Return the number of files that changed as a result.
+        """
         raise Unavailable(simulation_lacks("images"))

@@ -106,9 +106,10 @@ class NodeFilters:
 
 @asynccontextmanager
 async def filtered(filters: NodeFilters, under_way: list[NodeFilters]) -> AsyncIterator[FilterFault]:
-    """Attach the filters during the block. Raises ClusterError.
+    """Attach message filters to their nodes during the block. Raises ClusterError.
 
-    They are listed in `under_way` meanwhile, so that the cluster attaches them again to a restarted node.
+    During the block, `filters` is also kept in the cluster's list `under_way`. The cluster uses that list to attach the
+    filters again when a node restarts.
     """
     under_way.append(filters)
     try:

@@ -41,7 +41,10 @@ class AddressLease(Protocol):
 
 
 class LoopbackNetwork:
-    """One leased /24 of 127.0.0.0/8. Slot N is its address .N, and ports are used as requested."""
+    """A /24 network within 127.0.0.0/8 that is reserved for one cluster.
+
+    `address(n, port)` returns the host address that ends in `.n`, with the port unchanged.
+    """
 
     def __init__(self, lease: socket.socket, prefix: str) -> None:
         self._lease = lease
@@ -106,10 +109,10 @@ def split_address(address: str) -> tuple[str, int]:
 
 
 class ClientAddresses:
-    """Reserves client addresses on 127.0.0.1 for each node, so that no other cluster takes them until `close`.
+    """Reserves ports of 127.0.0.1 for each node's clients, so that no other cluster takes them until `close`.
 
-    An address is reserved by binding the same port on the address `CLAIMS`, which leaves it free for the proxy to
-    listen on. This works only on Linux.
+    The reservation is a socket bound to the same port on another loopback address, `CLAIMS`. The port on 127.0.0.1
+    itself stays free for the proxy to listen on. This works only on Linux.
     """
 
     def __init__(self, by_node: dict[int, dict[str, str]], added: int) -> None:
@@ -144,10 +147,12 @@ class ClientAddresses:
 
 
 def claim_for_clients(ports: Mapping[str, int], nodes: int, *, before: int | None = None) -> ClientAddresses:
-    """Claim the well-known ports if they are free, or else the same ports plus an offset.
+    """Reserve client ports on 127.0.0.1 for `nodes` nodes. Raises Unavailable if none are free.
 
-    `before` is the offset of an earlier run. It is tried first and several times, because another cluster that is
-    searching for free ports may hold them briefly. Raises Unavailable.
+    `ports` holds the system's usual port numbers by name. If these are taken, an offset is added to all of them.
+
+    `before` is the offset that an earlier run used. It is tried first and several times, because another cluster may
+    hold those ports briefly while it searches for free ones.
     """
     numbers = sorted(ports.values())
     step = 1 if all(above - below >= nodes for below, above in pairwise(numbers)) else 100
