@@ -20,7 +20,10 @@ from seatrial.inputs import plugins
 
 
 async def set_up(cluster: ProcessCluster, talk: Conversation, timeout: float, *, recovering: bool) -> None:
-    """Form the cluster and set up the workload. Raises Refused or SetupFailed."""
+    """Run the driver's step that forms the cluster, and then the workload's setup.
+
+    Set `recovering` after a crash, when the cluster may already be formed. Raises Refused or SetupFailed.
+    """
     driver = cluster.driver
 
     async def form() -> bool:
@@ -49,7 +52,11 @@ async def maintain(
     *,
     excused: Callable[[], Awaitable[bool]],
 ) -> None:
-    """Retry a maintenance operation until it succeeds or `excused()` returns True. Raises Refused on timeout."""
+    """Run one of the driver's maintenance operations on a node, retrying until it succeeds.
+
+    The retries also stop if `excused()` returns True, which means that a failure is expected. Raises Refused after
+    `timeout` seconds.
+    """
     call, place = cluster.driver.maintain, cluster.places[node - 1]  # type: ignore[attr-defined]
     async with http_client(timeout) as http:
 
@@ -72,7 +79,10 @@ async def _attempt(talk: Conversation, call: Awaitable[object]) -> bool:
 
 
 async def probe(target: Target, cluster: ProcessCluster, timeout: float) -> Abilities:
-    """Return the protocol of a running store, and whether it supports long values and deletion. Raises Refused."""
+    """Detect which protocol a running key-value store uses, and whether it supports long values and deletion.
+
+    Raises Refused if a written value cannot be read back.
+    """
     kind, endpoints, found = target.register_client(), endpoints_of(cluster), Abilities()
     if kind is None:
         found = Abilities(dialect=await find_dialect(with_http(endpoints, "kv"), timeout=timeout))

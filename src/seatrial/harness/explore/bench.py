@@ -44,7 +44,7 @@ class Bench(ABC):
 
     @abstractmethod
     async def probe(self) -> Target:
-        """Run the system once, and return the target updated with the features that it supports.
+        """Run the system once to detect its features, and return a copy of `self.target` that records them.
 
         Raises WorkloadFailed.
         """
@@ -95,7 +95,10 @@ class Bench(ABC):
         return text.decode(errors="replace").replace(str(self.cluster.data_directory(node)), "$DATA")
 
     def unexpected_exit(self) -> NodeExited | None:
-        """Return the first exit of a node in the current run. Raises ClusterError if the harness is the cause."""
+        """Return the first unexpected exit of a node in the current run, or None.
+
+        Raises ClusterError if a failure of the harness caused that exit.
+        """
         exited = next(iter(self.cluster.unexpected_exits), None)
         if exited is not None and exited.cause:
             raise ClusterError(exited.cause)
@@ -104,7 +107,10 @@ class Bench(ABC):
     async def finish(
         self, node: int, recording: Recording, record: Incarnation, history: Sequence[Operation] = ()
     ) -> None:
-        """Stop recording a stopped node, and store its file operations and its log in `record`."""
+        """End the recording of a stopped node's file operations, and store them and the node's log in `record`.
+
+        `history` holds the operations that the recording started with, which come from before the node's last start.
+        """
         record.problems = await recording.problems()
         # Reuse the operation objects of `history`, so that all recoveries share them in memory.
         own = (await recording.finish())[len(history) :]
@@ -112,7 +118,11 @@ class Bench(ABC):
         record.log = self._take_log(node)
 
     def accept(self, recordings: Sequence[Incarnation]) -> Sequence[Incarnation]:
-        """Validate the recordings of the fault-free run, and mask random file names in them. Raises WorkloadFailed."""
+        """Validate and return each node's recorded file operations from the run without faults.
+
+        Random parts of file names are replaced by a placeholder, so that different runs can be compared. Raises
+        WorkloadFailed if a recording is unusable.
+        """
         patterns = random_names.learn([operation for recorded in recordings for operation in recorded.operations])
         self.target = msgspec.structs.replace(self.target, random_names=patterns)
         for node, recorded in zip(self.cluster.nodes, recordings, strict=True):
@@ -121,7 +131,11 @@ class Bench(ABC):
         return recordings
 
     def _verify(self, node: int, recorded: Incarnation) -> None:
-        """Raise WorkloadFailed unless a recording has crash points and reproduces the node's real directory."""
+        """Raise WorkloadFailed if a node's recorded file operations are unusable.
+
+        Replaying them must reproduce the node's real directory. They must also include at least one operation at which
+        a crash can be injected.
+        """
         if different := Tree(recorded.operations).differences(self.cluster.data_directory(node)):
             reasons = "".join(f"; {problem}" for problem in recorded.problems)
             raise WorkloadFailed(f"the recording does not reproduce these files: {', '.join(different[:5])}{reasons}")
@@ -130,16 +144,20 @@ class Bench(ABC):
 
 
 def symptom_of(kind: str, error: Exception, exited: NodeExited | None) -> Symptom:
-    """Build a symptom of this kind from the node's exit or, if it did not exit, from the timeout.
+    """Return a `Symptom`, which describes one way in which an experiment failed.
 
-    The log is omitted.
+    It describes the node's exit if `exited` is set. Otherwise it describes `error` and counts as a timeout. The node's
+    log is not included.
     """
     reason = f"{exited.who} {exited.how}" if exited else " ".join(str(error).partition("\n  | ")[0].split())
     return Symptom(kind, (reason,), timed_out=exited is None)
 
 
 def require_success(symptoms: Sequence[Symptom], log: str, subject: str) -> None:
-    """Raise WorkloadFailed if a run without faults had a symptom."""
+    """Raise WorkloadFailed if a run without faults had any failures (`symptoms`).
+
+    The message names `subject`, such as "cluster", and quotes the most relevant line of `log`.
+    """
     for symptom in symptoms:
         complaint = complaint_in(log) or log.strip().rpartition("\n")[2]
         logged = f"; its log reports: {complaint}" if complaint else ""

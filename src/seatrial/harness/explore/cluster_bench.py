@@ -1,4 +1,6 @@
-"""Runs experiments on a multi-node cluster. Each experiment is a short live run with a syscall trigger.
+"""Runs experiments on a multi-node cluster. Each experiment is a short live run with one injected fault.
+
+The fault is injected by a trigger, which fires when a node makes a chosen file syscall.
 
 The run passes through the `PHASES`. Each node's file operations are labeled with the phase and the node's role. The
 trigger is armed on all nodes, but fires only on the node that has the requested role, whichever node wins the
@@ -70,11 +72,11 @@ REACTION_SHARE: Final = 0.5  # A node gets this share of the timeout to react to
 
 
 class _PhaseOver(Exception):
-    """The phase in which the trigger should have fired has ended."""
+    """The trigger did not inject the fault during the phase of the run that it was set for."""
 
 
 class ClusterBench(Bench):
-    """A bench that starts every experiment from empty directories."""
+    """A reusable multi-node cluster for fault experiments. Every experiment starts from empty data directories."""
 
     async def probe(self) -> Target:
         async with _Trial(self, None) as trial:
@@ -165,7 +167,7 @@ class _Trial:
         require_success(self.symptoms, self.logs[-1][1], "cluster")
 
     async def victim(self) -> int | None:
-        """Return the node on which the trigger has fired."""
+        """Return the node into which the fault has been injected, or None if that has not happened yet."""
         for node, armed in self._armed.items():
             if await self._recordings[node].fired(armed):
                 return node
@@ -175,7 +177,11 @@ class _Trial:
         return await self.victim() is not None
 
     async def watch(self, script: Coroutine[Any, Any, None], reaction_s: float = 0) -> None:
-        """Run the coroutine until it ends, a node exits, or the trigger has fired. Record a failure as a symptom."""
+        """Run `script` until it ends, a node exits, or the fault has been injected.
+
+        After the injection, the affected node gets time to react, up to `reaction_s` seconds for an I/O error. A
+        failure before the injection is added to `symptoms`.
+        """
         task = asyncio.ensure_future(script)
         try:
             while not (await asyncio.wait([task], timeout=WATCH_S))[0]:
@@ -197,10 +203,10 @@ class _Trial:
             await cancellation.cancel_or_abandon([task])
 
     async def _await_reaction(self, task: asyncio.Future[None], victim: int, seconds: float) -> None:
-        """Give the victim time to react to the fault.
+        """Give the node `victim` time to react to the injected fault, while the workload runs in `task`.
 
-        If a file operation is blocked, wait briefly for responses that do not depend on it. If it failed with an error,
-        let the node serve a few more requests.
+        If the fault suspended a file operation, wait briefly for responses that do not depend on that operation. If the
+        fault was an I/O error, wait up to `seconds` for the node to serve a few more requests.
         """
         assert self._fault is not None
         deadline = time.monotonic() + (seconds if self._fault.is_error else SETTLE_S)
@@ -217,7 +223,10 @@ class _Trial:
     # -- the run up to the fault
 
     async def probe(self) -> None:
-        """Find out what the store supports, and whether the cluster serves without its leader."""
+        """Detect the store's features, and whether the cluster still accepts writes after its leader is killed.
+
+        The results are stored in `self.target`.
+        """
         await self._boot()
         if self.target.workload_name() == "kv":
             abilities = await actions.probe(self.target, self._cluster, self._timeout)
@@ -234,7 +243,7 @@ class _Trial:
             self.target = msgspec.structs.replace(self.target, failover=False)
 
     async def workload(self) -> None:
-        """Run the workload through all the `PHASES`."""
+        """Run the workload through all phases, from the first boot to a leader change and the old leader's return."""
         share = max(NEW_WRITES, self.target.operations // 8)
         await self._enter(FIRST_BOOT, {self._order[0]: "first node"})
         await self._boot()
@@ -281,7 +290,11 @@ class _Trial:
         return {self._order[0]: LEADER if self._cluster.driver.tells_leader else "first node", self._order[1]: FOLLOWER}
 
     async def _enter(self, phase: str, roles: dict[int, str]) -> None:
-        """Start a phase, and label each node's file operations with its role. Nodes without a role get no faults."""
+        """Start a phase of the run, and label each node's file operations with the phase and the node's role.
+
+        No fault is injected into a node that is missing from `roles`. Raises _PhaseOver if the fault was set for an
+        earlier phase.
+        """
         fault = self._fault
         if fault is not None and PHASES.index(phase) > PHASES.index(fault.at.phase.partition(", ")[0]):
             await asyncio.sleep(SETTLE_S)
@@ -326,9 +339,9 @@ class _Trial:
         await self._talk.write(max(NEW_WRITES, count), self._timeout)
 
     async def _find_leader(self) -> None:
-        """Move the leader to the front of `_order`.
+        """Find the current leader, and move it to the front of the node list `_order`.
 
-        With several Raft groups, use the leader of the workload's group.
+        If the system has several Raft groups, the leader of the workload's group is used.
         """
         cluster, name = self._cluster, self.target.workload_name()
         if cluster.driver.tells_leader:
@@ -339,9 +352,10 @@ class _Trial:
     # -- the recovery
 
     async def crash(self, victim: int, *, auto_da_alloc: bool) -> State | None:
-        """Kill the victim and remove from its directory what the fault loses.
+        """Kill the node `victim`, and remove from its directory the data that the simulated crash would lose.
 
-        Return the resulting state, or None if the fault mode does not apply at this point.
+        Return the resulting state of the directory, or None if this kind of crash is impossible at this point. With
+        `auto_da_alloc`, data survives if ext4's mount option of that name would have flushed it.
         """
         assert self._fault is not None
         mode = "power" if self._fault.mode == SYNC_THEN_POWER else "kill" if self._fault.is_error else self._fault.mode
@@ -363,11 +377,17 @@ class _Trial:
         return state
 
     def _witnesses(self, victim: int) -> list[int]:
-        """Return the most up-to-date nodes other than the victim, as many as form the largest minority."""
+        """Return the nodes to keep down after the fault, so that they cannot repair the node `victim`.
+
+        These are the most up-to-date of the other nodes. There are as many as can be down without losing the majority.
+        """
         return [node for node in self._order if node != victim][: self._minority]
 
     async def recovery(self, victim: int, timeout: float) -> None:
-        """Check that the victim does not spread data loss to other nodes, and that the cluster repairs the victim."""
+        """Restart the cluster after the fault was injected into the node `victim`, and check how it recovers.
+
+        Data that the victim lost must not disappear from the other nodes, and the cluster must repair the victim.
+        """
         self._timeout, witnesses = timeout, self._witnesses(victim)
         if self.target.failover and self._set_up:
             try:
@@ -396,13 +416,16 @@ class _Trial:
             await self._talk.write(NEW_WRITES, timeout)
 
     async def _check(self) -> bool:
-        """Read everything through every running node, and return whether the history has an anomaly."""
+        """Read all data through every running node, check the history, and return whether any failure was found."""
         self._stage = NO_SERVICE
         self.symptoms += await self._talk.check(self._timeout)
         return bool(self.symptoms)
 
     async def _compare_replicas(self) -> None:
-        """Require equal digests at the same index, if the system reports digests."""
+        """Wait until all replicas have the same applied index and the same state digest.
+
+        This does nothing if the system reports no digests.
+        """
         cluster, self._stage = self._cluster, NOT_HEALED
 
         async def compare() -> bool:
@@ -423,7 +446,11 @@ class _Trial:
 
 
 def _triggers(fault: Fault) -> list[Trigger]:
-    """Return the triggers of a fault. A failed sync has a second one, which stops the node before it can sync again."""
+    """Return the syscall triggers that inject a fault.
+
+    A failed sync that is followed by a power loss needs two. The first fails the sync, and the second stops the node
+    before it can sync again.
+    """
     phase, label, nth = fault.at
     if fault.mode == SYNC_THEN_POWER:
         return [Trigger(action, label=label, phase=phase, nth=nth + n) for n, action in enumerate(("EIO", "stop"))]
