@@ -192,7 +192,10 @@ class Files(Protocol):
         """
 
     def when_short(self, told: Callable[[], None]) -> None:
-        """Register a callback that closes idle files. A worker calls it whenever no file descriptor is available."""
+        """Register the callback `told`, which should close idle files.
+
+        A worker calls it whenever the process has run out of file descriptors.
+        """
 
     def lock(self, path: str) -> File:
         """Take an exclusive lock that is released when this process exits, or raise BlockingIOError."""

@@ -56,7 +56,10 @@ def run_command(run: Callable[[], int]) -> int:
 
 
 def leave_threads_behind(status: int) -> None:
-    """Exit with `status` after THREADS_S even if a non-daemon thread, such as one of a user's library, never ends."""
+    """Make sure that the process exits with `status` even if a non-daemon thread never ends.
+
+    A user's library may have started such a thread. The exit is forced after THREADS_S seconds.
+    """
     if "threading" not in sys.modules:
         return
     import threading
@@ -112,7 +115,10 @@ def _unraisable(dropped: sys.UnraisableHookArgs) -> None:
 
 
 def _interrupt_again(main: int) -> None:
-    """Send SIGINT after the main thread has left `_unraisable`, where it would be discarded again."""
+    """Send SIGINT to the main thread, whose ID is `main`, once it has left the hook `_unraisable`.
+
+    Python would discard a KeyboardInterrupt that is raised inside that hook.
+    """
     import time
 
     while True:
