@@ -31,9 +31,10 @@ async def _no_position() -> int:
 
 
 class Conversation:
-    """Sends the workload's requests and appends them to `steps`, which may already hold requests from before a restart.
+    """A sender of the workload's requests, one at a time.
 
-    The callback `position` returns the number of file operations that the node has performed so far.
+    Each request and its outcome are appended to the list `steps`, which may already hold requests from before a
+    restart. The callback `position` returns the number of file operations that the node has performed so far.
     """
 
     def __init__(
@@ -85,12 +86,20 @@ class Conversation:
         return completion.type is OpType.OK
 
     async def write(self, count: int, timeout: float) -> None:
-        """Send requests of the workload until `count` of them have succeeded. Raises Refused."""
+        """Send the workload's requests until `count` of them have succeeded.
+
+        Raises Refused if no request succeeds for `timeout` seconds.
+        """
         for _ in range(count):
             await self.until(self.advance, timeout)
 
     async def perform(self, request: Request, *, client: int = 0, scripted: bool = True) -> Completion:
-        """Send one request. If this call is cancelled, the request is recorded with an unknown outcome."""
+        """Send one request, record it in the history, and return its outcome.
+
+        `client` is the index of the workload's client that sends it. Pass `scripted=False` for a request that belongs
+        to a check and not to the workload. It is then sent by a separate client. If this call is cancelled, the request
+        is recorded with an unknown outcome.
+        """
         number = client if scripted else self.workload.clients
         if number not in self._clients:
             self._sessions += 1
@@ -117,7 +126,11 @@ class Conversation:
         await self._read(self.workload.final(self.endpoints), timeout)
 
     async def await_service(self, timeout: float) -> None:
-        """Perform one final read on each node. Raises Refused."""
+        """Wait until each node has served one read.
+
+        The reads are taken from those that the workload performs at its end. Raises Refused if a read keeps failing for
+        `timeout` seconds.
+        """
         reads = [request for request in self.workload.final(self.endpoints) if _only_reads(request)]
         await self._read(list({request.node: request for request in reversed(reads)}.values()), timeout)
 
@@ -130,7 +143,10 @@ class Conversation:
             await self.until(read, timeout)
 
     async def until(self, attempt: Callable[[], Awaitable[bool]], timeout: float) -> None:
-        """Repeat an attempt until it succeeds. Raises Refused with the last error."""
+        """Call `attempt` repeatedly until it returns True.
+
+        After `timeout` seconds, raise Refused with the error of the last failed request.
+        """
         pause = RETRY_S
         try:
             async with asyncio.timeout(timeout):
@@ -141,7 +157,10 @@ class Conversation:
             raise Refused(self.last_error) from None
 
     async def check(self, timeout: float) -> list[Symptom]:
-        """Read everything, and return one symptom for each kind of anomaly. Raises Refused or Undecided."""
+        """Read back all data, run the workload's checkers, and return one `Symptom` for each kind of anomaly.
+
+        Raises Refused if a read keeps failing for `timeout` seconds, or Undecided if a checker cannot reach a verdict.
+        """
         self._reads.clear()
         await self.read_everything(timeout)
         nodes = tuple(endpoint.node for endpoint in self.endpoints)
@@ -168,7 +187,7 @@ def _only_reads(request: Request) -> bool:
 
 
 def _by_key(step: Step) -> list[Step]:
-    """Split a successful read of many keys into one step for each key."""
+    """Split a successful multi-key read into one read for each key. Return any other operation unchanged."""
     request, completion = step.request, step.completion
     if not request.keys or completion.type is not OpType.OK:
         return [step]

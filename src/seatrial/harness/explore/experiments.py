@@ -1,4 +1,7 @@
-"""Opens benches and runs experiments on them. A failure of the harness itself is stored in `Outcome.error`."""
+"""Runs crash and I/O error experiments on benches, which are clusters that are reused between experiments.
+
+If the harness itself fails during an experiment, the error is stored in `Outcome.error`.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +24,10 @@ from seatrial.inputs import cancellation, plugins
 
 @asynccontextmanager
 async def open_bench(target: Target) -> AsyncIterator[Bench]:
-    """Provide a bench with its own addresses and temporary directory."""
+    """Create a reusable cluster for experiments, with its own addresses and temporary directory.
+
+    Its nodes are not started.
+    """
     spec = ClusterSpec(system=target.system, nodes=target.nodes, version=target.version, seed=target.seed, links=False)
     async with spawn_cluster(spec, boot=False, driver=target.new_driver()) as cluster:
         yield (NodeBench if target.nodes == 1 else ClusterBench)(target, cluster)
@@ -38,7 +44,7 @@ async def run_experiment(bench: Bench, experiment: Experiment, timeout: float) -
 
 
 def run_batch(target: Target, timeout: float, experiments: Sequence[Experiment]) -> list[Outcome]:
-    """Run experiments on a new bench. A Dask worker calls this function."""
+    """Run the experiments one after another on a new cluster. A Dask worker calls this function."""
 
     async def run() -> list[Outcome]:
         async with open_bench(target) as bench:

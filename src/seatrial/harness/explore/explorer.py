@@ -115,7 +115,7 @@ async def replay(target: Target, experiment: Experiment) -> Outcome:
 
 
 def _notes(target: Target, recorded: Sequence[Incarnation]) -> list[str]:
-    """Return notes on what the exploration cannot cover, judging by the recording."""
+    """Return notes for the user about gaps in coverage, such as a recorded workload without a leader change."""
     notes = [problem for run in recorded for problem in run.problems]
     if not target.failover:
         notes.append(
@@ -147,9 +147,10 @@ class _Explorer:
         self._timeout = self._long_timeout = benches[0].full_timeout
 
     async def run_baseline(self) -> bool:
-        """Run the baseline experiment to calibrate the timeouts.
+        """Run the first experiment, a simple kill, and derive the timeouts from the time that its recovery takes.
 
-        Return whether a node's directory also works on another bench, which parallel experiments require.
+        Return whether experiments can run in parallel. They cannot if the node's files work only at their original path
+        and address.
         """
         baseline = self._plan.baseline
         outcome = await run_experiment(self._benches[0], baseline.experiment, self._timeout)
@@ -198,7 +199,10 @@ class _Explorer:
             raise
 
     def _feed_workers(self, scheduler: str) -> None:
-        """Run the queue on Dask. Repeat until the finished batches reveal no new sites."""
+        """Run the queued experiments on Dask workers.
+
+        Results can queue more experiments, so repeat until none is left.
+        """
         function = partial(run_batch, self._result.target.with_absolute_paths(), self._long_timeout)
         waiting: dict[int, Entry] = {}
 
@@ -213,7 +217,10 @@ class _Explorer:
                     self._complete(waiting.pop(id(experiment)), outcome)
 
     async def confirm_findings(self, benches: Sequence[Bench]) -> None:
-        """Reproduce the first failure of each finding. If it does not recur, regroup the rest and try the next one."""
+        """Confirm each finding, which is a group of similar failures, by reproducing its first failure.
+
+        If that failure does not recur, the remaining failures are grouped again and the next one is tried.
+        """
         result = self._result
         deadline = max(self._deadline, time.monotonic()) + CONFIRMATION_GRACE_S
         while True:
@@ -272,7 +279,11 @@ def _kinds(outcome: Outcome) -> set[str]:
 async def _share(
     benches: Sequence[Bench], take: Callable[[], T | None], run: Callable[[Bench, T], Awaitable[None]]
 ) -> None:
-    """Run each item from `take` on an idle bench until none is left. A running item may queue further items."""
+    """Process items concurrently, with one item at a time on each of the clusters in `benches`.
+
+    `take()` returns the next item, or None if none is queued. `run(bench, item)` processes an item and may queue more.
+    This returns when no item is queued or running.
+    """
     idle = list(benches)
     running: dict[asyncio.Future[None], Bench] = {}
     try:

@@ -41,7 +41,7 @@ CONSEQUENCES = {
 
 @dataclass(eq=False)
 class Failure:
-    """One symptom of one experiment."""
+    """One problem that an experiment revealed, such as a lost write. An experiment can reveal several."""
 
     entry: Entry
     symptom: Symptom
@@ -57,13 +57,17 @@ class Failure:
 
     @property
     def is_side_effect(self) -> bool:
-        """Whether the experiment has a more important symptom. A rollback, for example, also undoes deletions."""
+        """Whether the same experiment revealed a more important problem than this one.
+
+        For example, a crash that loses recent writes can also bring back deleted keys. The lost writes are then the
+        main problem.
+        """
         symptoms = self.entry.outcome.symptoms if self.entry.outcome else ()
         return self.symptom is not min(symptoms, key=lambda one: one.kind != LOST)
 
     @cached_property
     def damaged(self) -> frozenset[str]:
-        """The labels of the files that lost operations in the crash."""
+        """The paths of the files that lost changes in the crash, with the numbers in them masked."""
         state = self.entry.outcome.state if self.entry.outcome else None
         return (
             frozenset(one.label.split(" ", 1)[1].split(" -> ")[0] for one in dropped(state)) if state else frozenset()
@@ -72,7 +76,10 @@ class Failure:
 
 @dataclass(eq=False)
 class Finding:
-    """A group of failures with one probable cause. The first failure has the weakest fault at the earliest site."""
+    """A group of failed experiments that probably have the same cause.
+
+    `failures` is sorted so that the first one is the simplest: it has the mildest fault, at the earliest operation.
+    """
 
     failures: list[Failure] = field(default_factory=list)
 
@@ -86,7 +93,10 @@ class Finding:
         return f"{CONSEQUENCES.get(kind, f'the history shows the anomaly {kind}').capitalize()} after {faults}."
 
     def explains(self, failure: Failure) -> bool:
-        """Return whether this finding's cause probably also explains `failure`, whose fault is at least as strong."""
+        """Return whether `failure` probably has the same cause as this finding.
+
+        The fault behind `failure` must be at least as severe as the fault behind this finding's first failure.
+        """
         first, symptom = self.first, failure.symptom
         # One dropped or failed operation can lose a write at one site and a deletion at another.
         both_data = first.fault.mode != "kill" and {symptom.kind, first.symptom.kind} <= {LOST, RESURRECTED}
@@ -122,7 +132,11 @@ class Finding:
 
 
 def group(entries: Iterable[Entry], routine: Collection[str]) -> list[Finding]:
-    """Group the failures into findings, with mere remarks last. `routine` holds the log patterns of a healthy node."""
+    """Group the failures of these experiments by their probable cause, and return one finding for each group.
+
+    Findings that are only informational, such as a failure under strict POSIX rules, come last. `routine` holds the
+    patterns of the error lines that a healthy node logs too. Those lines are ignored.
+    """
     failures = [
         Failure(entry, symptom, pattern_of(complaint_in(entry.outcome.logs[-1][1], routine)))
         for entry in entries

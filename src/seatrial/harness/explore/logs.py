@@ -21,6 +21,9 @@ def routine_patterns(log: str) -> frozenset[str]:
 
 
 def complaint_in(log: str, routine: Collection[str] = ()) -> str:
-    """Return the last error line of the log that matches no `routine` pattern, or an empty string."""
+    """Return the last unusual error line of a log, or an empty string if there is no such line.
+
+    `routine` holds the patterns of the error lines that a healthy node logs too. Those lines are skipped.
+    """
     lines = (line for line in reversed(log.splitlines()) if COMPLAINT.search(line))
     return next((line.strip()[:LINE_MAX] for line in lines if pattern_of(line) not in routine), "")

@@ -59,7 +59,11 @@ RESTARTED_TWICE: Final = ("short", "torn", "hole")
 
 
 class NodeBench(Bench):
-    """A bench that computes post-crash directories from one recording, so that most experiments need only one start."""
+    """A reusable single-node cluster for experiments.
+
+    The workload is recorded once, and the data directory after each crash is computed from that recording. Most
+    experiments therefore start the node only once, to check its recovery.
+    """
 
     async def probe(self) -> Target:
         target = self.target
@@ -112,7 +116,11 @@ class NodeBench(Bench):
         return Outcome(symptoms=symptoms, state=state, recovery=recovery, logs=logs, recovery_s=recovery_s)
 
     async def _run_workload(self, trigger: Trigger | None, timeout: float, *, reads: bool) -> Incarnation:
-        """Run the workload from the first boot. Raises WorkloadFailed if it fails before the trigger fires."""
+        """Start the node on an empty directory, run the workload, and return the recording.
+
+        `trigger` is a fault to inject at one of the node's file operations. Raises WorkloadFailed if the workload fails
+        although no fault was injected.
+        """
         self.lay_out(NODE, None)
         incarnation = await self._incarnate(None, trigger, timeout, _Run.workload, reads=reads)
         if not incarnation.fired:
@@ -128,9 +136,11 @@ class NodeBench(Bench):
         *,
         reads: bool,
     ) -> Incarnation:
-        """Start the node, run `script` against it, and return the recording. The directory must already hold `state`.
+        """Start the node, run the coroutine function `script` against it, and return the recording of that run.
 
-        With `reads`, read syscalls are recorded too, which also intercepts reads from sockets.
+        The node's directory must already contain the files of `state`, which is None for a first boot. `trigger` is a
+        fault to inject at one of the node's file operations. If `reads` is true, read syscalls are recorded too. Reads
+        from sockets are then intercepted as well.
         """
         history = state.operations if state is not None and state.unsynced_remain else ()
         steps = [] if state is None else list(state.steps)
@@ -171,9 +181,10 @@ class _Run:
         return self._armed is not None and await self.recording.fired(self._armed)
 
     async def supervise(self, script: Coroutine[Any, Any, None], *, stops: bool) -> None:
-        """Run the coroutine until it ends, the node exits, or a trigger has taken effect.
+        """Run `script` until it finishes or the node exits, and record any failure in the run's symptoms.
 
-        Record a failure as a symptom.
+        Also return early if the injected fault has left the node unable to serve. `stops` means that the fault freezes
+        the node, so this returns as soon as the fault is injected.
         """
         self._cluster.unexpected_exits.clear()
         task = asyncio.ensure_future(script)
@@ -190,7 +201,7 @@ class _Run:
             await cancellation.cancel_or_abandon([task])
 
     async def _has_given_up(self) -> bool:
-        """Return whether the node has only rejected requests for a while, without using its files."""
+        """Return whether the node has stopped working: for a while, all requests failed and it touched no file."""
         progress = (await self.recording.position(), self.conversation.successes)
         if progress != self._progress:
             self._progress, self._progress_at, self._failures = progress, time.monotonic(), self.conversation.failures
@@ -198,7 +209,10 @@ class _Run:
         return rejects and time.monotonic() - self._progress_at > QUIET_SHARE * self.timeout
 
     async def start(self, *, recovering: bool = False) -> None:
-        """Start the node. Skip the set-up if it was acknowledged before, because repeating it could hide data loss."""
+        """Start the node and run the workload's setup.
+
+        A setup that the node acknowledged before a restart is not repeated, because repeating it could hide data loss.
+        """
         await self._cluster.start(NODE, self.timeout)
         self._stage = NO_SERVICE
         if self._record.set_up_at is None:
@@ -206,7 +220,11 @@ class _Run:
             self._record.set_up_at = await self.recording.position()
 
     async def workload(self) -> None:
-        """Run requests, each maintenance operation twice, more requests, and a graceful shutdown."""
+        """Start the node, run the whole workload, and stop the node gracefully.
+
+        The driver's maintenance operations, such as snapshots, each run twice between the requests. The workload ends
+        early if an I/O error is injected.
+        """
         await self.start()
         await self.conversation.read_everything(self.timeout)
         self._stage = NO_WRITES
@@ -240,12 +258,15 @@ class _Run:
         return await self.conversation.advance() or await self.fired()
 
     async def _continue_after_error(self) -> None:
-        """Send only a few more requests and skip the shutdown, because later work could repair the damage."""
+        """Send a few more requests after an injected I/O error.
+
+        The rest of the workload and the graceful shutdown are skipped, because they could repair the damage.
+        """
         for _ in range(WRITES_AFTER):
             await self.conversation.advance()
 
     async def recovery(self) -> None:
-        """Check that the node starts, serves, has the acknowledged data, and accepts new writes."""
+        """Check that the restarted node serves requests, still has all acknowledged data, and accepts new writes."""
         await self.start(recovering=True)
         self._record.symptoms += await self.conversation.check(self.timeout)
         self._stage = NO_WRITES
@@ -270,7 +291,10 @@ def _trigger(fault: Fault) -> Trigger | None:
 
 
 def _state_after(run: Incarnation, fault: Fault, *, auto_da_alloc: bool) -> State | None:
-    """Return the state that the fault leaves, or None if the run did not reach the fault."""
+    """Return the node's files and client history after `fault`, computed from the recording `run`.
+
+    Return None if the run never reached the point at which the fault applies.
+    """
     end = len(run.operations)
     if _trigger(fault) is not None and not run.fired:
         return None

@@ -45,7 +45,11 @@ POSIX_FAILURES_MAX = 5
 
 @dataclass(slots=True, eq=False)
 class Entry:
-    """An experiment, the (site, mode) cells of the coverage map that it covers, and its outcome once it has run."""
+    """An experiment in the plan, and its outcome once it has run.
+
+    `cells` lists the parts of the coverage report that the experiment covers. Each is a pair of a place in the workload
+    and a kind of fault.
+    """
 
     experiment: Experiment
     position: int
@@ -58,7 +62,7 @@ class Entry:
 
 
 class Plan:
-    """The queue of experiments. `baseline` runs first, and calibrates the timeouts."""
+    """A priority queue of experiments. The experiment `baseline` runs first, and is used to calibrate the timeouts."""
 
     baseline: Entry
 
@@ -71,7 +75,7 @@ class Plan:
         self._arrivals = count()
 
     def pop(self) -> Entry | None:
-        """Return the most promising experiment that has not run."""
+        """Remove and return the queued experiment with the highest priority, or None if the queue is empty."""
         while self._queue:
             entry = heapq.heappop(self._queue)[2]
             if entry.expand is not None:
@@ -84,7 +88,10 @@ class Plan:
         return None
 
     def complete(self, entry: Entry, outcome: Outcome) -> None:
-        """Store an outcome. Drop the recordings of a passed experiment, because there may be thousands of those."""
+        """Store the outcome of an experiment.
+
+        If it passed, its logs and file operations are discarded, because thousands of experiments may pass.
+        """
         entry.number = self._completed = self._completed + 1
         self._posix_failures += entry.experiment.mode == "posix" and bool(outcome.symptoms)
         entry.outcome = (
@@ -97,7 +104,10 @@ class Plan:
 
 
 class NodePlan(Plan):
-    """The experiments on one node. The queue grows as recoveries reveal new sites."""
+    """The queue of experiments for a single node.
+
+    The queue grows while it runs, because faults are also injected into the file operations of each recovery.
+    """
 
     def __init__(self, recorded: Incarnation, modes: Collection[str]) -> None:
         super().__init__(modes)
@@ -110,7 +120,7 @@ class NodePlan(Plan):
         self._add(recorded, None, frozenset())
 
     def complete(self, entry: Entry, outcome: Outcome) -> None:
-        """Store an outcome, and queue the new sites of its recovery."""
+        """Store the outcome of an experiment, and queue experiments that inject a second fault during its recovery."""
         super().complete(entry, outcome)
         experiment, recovery = entry.experiment, outcome.recovery
         served = recovery is not None and not any(one.kind in UNAVAILABLE for one in recovery.symptoms)
@@ -120,9 +130,9 @@ class NodePlan(Plan):
             self._add(recovery, parent, known)
 
     def _baseline(self, recorded: Incarnation) -> Entry:
-        """Return the baseline: a kill at the end of the workload.
+        """Create the first experiment, which kills the node at the end of the workload.
 
-        It runs first, because its recovery reads the most data.
+        It is used to calibrate the timeouts, because its recovery has the most data to read.
         """
         points = _crash_points(recorded)
         index = max((index for index, point in points.items() if point.phase != SHUTDOWN), default=max(points))
@@ -212,10 +222,14 @@ class NodePlan(Plan):
 
 
 class ClusterPlan(Plan):
-    """The experiments on a cluster. A site is one file operation of one role in one phase.
+    """The queue of experiments for a cluster of several nodes.
 
-    The order of operations varies between live runs, so a site does not include the preceding operation. Instead, the
-    site gets one experiment for each distinct predecessor in the recording, at the first such occurrence.
+    Faults are injected at sites. Here a site is one file operation, performed by a node in one role (such as the
+    leader) during one phase of the workload.
+
+    Unlike on a single node, the preceding operation is not part of the site, because the order of operations varies
+    between runs. A site is still tested once for each different operation that preceded it in the recording. Each such
+    test uses the first occurrence of that pair.
     """
 
     def __init__(self, recordings: Sequence[Incarnation], modes: Collection[str]) -> None:
@@ -240,9 +254,10 @@ class ClusterPlan(Plan):
         self.entries.append(self.baseline)
 
     def _modes_at(self, run: Incarnation, index: int, point: Point, *, large: bool) -> Iterator[str]:
-        """Yield the fault modes that apply to an operation.
+        """Yield the kinds of fault to inject at the recorded file operation `index`.
 
-        Skip a mode that leaves the same directory as a weaker one.
+        A kind of crash is skipped if a milder one leaves the same files. That comparison is omitted if `large` is true,
+        because it is slow for a large recording.
         """
         kind, seen = run.operations[index].kind, set()
         for mode in self.modes:
@@ -274,10 +289,10 @@ def _first_occurrences(run: Incarnation) -> dict[int, Point]:
 
 
 def _crash_points(run: Incarnation) -> dict[int, Point]:
-    """Return the operations after which a crash can leave a different state.
+    """Return the recorded file operations after which to simulate a crash, by index.
 
-    Stores to mapped memory are detected in batches, by comparing the file, and are logged in the order of their
-    offsets. Their real order is unknown, so there is no crash point within a batch.
+    Operations that change nothing, such as reads, are omitted. Writes to mapped memory are found by comparing the file,
+    so several are found at once and their real order is unknown. Only the last write of such a batch is included.
     """
     inner = {
         index
@@ -296,7 +311,10 @@ def _crash(run: Incarnation, mode: str, index: int, points: Mapping[int, Point])
 
 
 def _context(run: Incarnation, index: int) -> tuple[str, bool]:
-    """Return the client operation that was sent last, and whether it is acknowledged before the next file operation."""
+    """Describe what the client was doing at the recorded file operation `index`.
+
+    Return the name of the last request sent, and whether it was acknowledged before the next file operation.
+    """
     step = next((step for step in reversed(run.steps) if step.sent <= index), None)
     if step is None or run.operations[index].phase == RECOVERY:
         return "", False
@@ -304,12 +322,18 @@ def _context(run: Incarnation, index: int) -> tuple[str, bool]:
 
 
 def _changes_names(site: Site) -> bool:
-    """Return whether the site or its predecessor changes a file other than by a write. Most bugs are found there."""
+    """Return whether this file operation or the one before it is a change other than a write, such as a rename.
+
+    Most bugs are found at such operations.
+    """
     return any(label.split()[0] in CHANGES - {"write"} for label in (site.previous, site.label))
 
 
 def _may_apply(mode: str, operation: Operation) -> bool:
-    """Return False if a crash mode cannot apply after an operation. This is much cheaper than building the state."""
+    """Return False if this kind of crash is impossible after the operation, such as a torn write after a rename.
+
+    This is a quick test that avoids computing the files that the crash would leave.
+    """
     if mode == "torn":
         return operation.kind == "write" and len(pages_of(operation.offset, len(operation.data))) > 1
     return mode != "hole" or operation.kind == "write"
@@ -325,6 +349,9 @@ def _has_data(state: State) -> bool:
 
 
 def _identity(state: State) -> tuple[object, ...]:
-    """Return a key that is equal for states with the same directory content and the same client outcomes."""
+    """Return a key for detecting duplicate post-crash states.
+
+    Two states have the same key if their files are identical and their client requests had the same outcomes.
+    """
     outcomes = "".join(step.completion.type.value[0] for step in state.steps)
     return Tree(state.operations).fingerprint(), state.set_up, outcomes

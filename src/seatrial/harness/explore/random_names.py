@@ -1,4 +1,4 @@
-"""Recognizes the random names of temporary files, so that their operations are the same site in every run."""
+"""Recognizes the random names of temporary files, so that operations on them can be matched between runs."""
 
 from __future__ import annotations
 

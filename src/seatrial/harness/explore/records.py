@@ -31,9 +31,9 @@ NOT_SITES: Final = frozenset({"open", "read", "close"})
 
 
 class FaultMode(NamedTuple):
-    """A kind of crash or I/O error, and a column of the coverage map.
+    """A kind of crash or I/O error. Each is one column of the coverage report.
 
-    `fails` lists the operations that an error hits.
+    For an I/O error, `fails` lists the kinds of file operation that can fail with it. It is empty for a crash.
     """
 
     event: str
@@ -60,7 +60,11 @@ RANK: Final = {mode: rank for rank, mode in enumerate(MODES)}
 
 
 class Site(NamedTuple):
-    """A place to inject faults, and a row of the coverage map: a file operation's label and that of its predecessor."""
+    """A place in the workload at which faults are injected. Each is one row of the coverage report.
+
+    `label` names a file operation by its kind and path, `previous` names the operation before it, and `phase` is the
+    part of the workload in which they occur.
+    """
 
     phase: str
     previous: str
@@ -68,7 +72,10 @@ class Site(NamedTuple):
 
 
 class Point(NamedTuple):
-    """The nth operation with a label in a phase. It identifies the same operation in another run."""
+    """A reference to a file operation that is also valid in another run of the workload.
+
+    It means the `nth` operation with this `label` (its kind and path) during this `phase` of the workload.
+    """
 
     phase: str
     label: str
@@ -76,9 +83,10 @@ class Point(NamedTuple):
 
 
 class Fault(msgspec.Struct, frozen=True):
-    """A crash after the operation `at`, or a failure of that operation.
+    """A fault at one file operation: a crash right after the operation `at`, or an I/O error of that operation.
 
-    To reproduce a kill on a live node, the node is stopped at the next operation, `following`.
+    `following` is the next file operation. To reproduce a kill on a running node, the node is frozen when it attempts
+    that operation, and is then killed.
     """
 
     mode: str
@@ -94,7 +102,11 @@ class Fault(msgspec.Struct, frozen=True):
 
 
 class Step(NamedTuple):
-    """A client operation. `sent` and `answered` count the file operations before its request and its response."""
+    """A client request and its outcome.
+
+    `sent` is the number of file operations that the node had performed when the request was sent. `answered` is that
+    number when the response arrived.
+    """
 
     request: Request
     completion: Completion
@@ -106,7 +118,10 @@ class Step(NamedTuple):
 
 
 class Symptom(NamedTuple):
-    """One way in which a node failed its check. `facts` identifies the affected client operations."""
+    """A problem found when a node was checked after a fault, such as a lost write or a failure to start.
+
+    `facts` identifies the affected client operations, so that problems from different experiments can be compared.
+    """
 
     kind: str
     details: tuple[str, ...]
@@ -116,7 +131,11 @@ class Symptom(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class State:
-    """A directory after a crash, and the client operations that determine what it must contain."""
+    """The state of a node after a crash.
+
+    Replaying `operations` builds its data directory. `steps` holds the client requests up to the crash, which determine
+    the data that the node must still have.
+    """
 
     operations: Sequence[Operation]
     steps: Sequence[Step]
@@ -128,7 +147,10 @@ class State:
 
 @dataclass(slots=True, kw_only=True)
 class Incarnation:
-    """The recording of one run of a node. The operations before the index `first` come from earlier runs."""
+    """The recording of a node from one start to its exit: its file operations, client requests and log.
+
+    `operations` can begin with those of earlier runs. This run's own operations begin at the index `first`.
+    """
 
     configuration: Mapping[str, bytes]
     operations: Sequence[Operation] = ()
@@ -141,7 +163,10 @@ class Incarnation:
     problems: Sequence[str] = ()
 
     def crash(self, position: int, mode: str, *, auto_da_alloc: bool = False) -> State | None:
-        """Return the state after a crash at a position, or None if the mode does not apply there."""
+        """Return the node's state if it had crashed after the first `position` file operations.
+
+        `mode` is the kind of crash. Return None if that kind is impossible there, such as a torn write after a rename.
+        """
         before = self.operations[:position]
         kept = surviving(before, Mode(mode), auto_da_alloc=auto_da_alloc)
         if kept is None:
@@ -162,9 +187,9 @@ class Incarnation:
         )
 
     def points(self) -> dict[int, Point]:
-        """Return the points at which a fault can be injected, by index.
+        """Return the file operations at which a fault can be injected, keyed by their index in `operations`.
 
-        These are this run's operations that have a phase.
+        These are the operations that the node itself performed in this run, during a named phase of the workload.
         """
         counts: dict[tuple[str, str], int] = {}
         points = {}
@@ -178,11 +203,10 @@ class Incarnation:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Experiment:
-    """The steps of one test: start from `state`, inject each fault in `pending` in its own run, and check the recovery.
+    """One test: start a node from `state`, inject the faults in `pending`, and check that it recovers.
 
-    A `state` of None is an empty directory.
-
-    `trail` lists all faults since the first boot, including those that led to `state`.
+    The node is restarted after each fault. A `state` of None means an empty directory. `trail` lists all faults since
+    the first boot, including those that produced `state`.
     """
 
     trail: tuple[Fault, ...]
@@ -198,7 +222,7 @@ class Experiment:
         return self.trail[-1].mode
 
     def from_scratch(self) -> Experiment:
-        """Return the experiment that runs the workload again and injects every fault of the trail."""
+        """Return a copy that starts from an empty directory, runs the workload, and injects all of the faults again."""
         return replace(self, state=None, pending=self.trail)
 
 

@@ -67,7 +67,7 @@ class Registers:
         return Request("delete", key) if deletes else Request("write", key, number)
 
     def completed(self, request: Request, completion: Completion) -> None:
-        """Ignore the outcome, because the sequence of writes is fixed."""
+        """Ignore the outcome of a request, because later writes do not depend on it."""
 
     def client(self, endpoints: Sequence[Endpoint], number: int, rng: Rng) -> Client:
         if self._kind is not None:
@@ -88,9 +88,9 @@ class Registers:
         return (Durability(),)
 
     def pad(self, number: int) -> int:
-        """Return the padded value that is stored for a number.
+        """Return the value to write for `number`, padded with random digits if the store supports long values.
 
-        Number 0, which tests the size limit, gets the longest.
+        The number 0 gets the most padding, because it is used to test the store's size limit.
         """
         if not self._abilities.long_values:
             return number
@@ -147,9 +147,10 @@ class _PaddingClient:
 
 
 class Durability:
-    """Checks that each read of a sequential history returns the last acknowledged write or an unacknowledged one.
+    """A durability checker for a history in which no operations overlap.
 
-    A rejected write counts as unacknowledged, because a store may report a disk error after the data was written.
+    Each read must return the value of the last acknowledged write to its key, or the value of an unacknowledged write.
+    A rejected write counts as unacknowledged, because a store may report a disk error after it has written the data.
     """
 
     name = "durability"

@@ -33,7 +33,10 @@ SMALL_WORKLOADS: Mapping[str, Callable[[], Workload]] = {
 
 
 class Target(msgspec.Struct, frozen=True, kw_only=True):
-    """The system to explore, with its options and workload. The last three fields are learned from the first runs."""
+    """The system to explore, with its options and workload.
+
+    The fields `abilities`, `failover` and `random_names` are filled in by observing the system's first runs.
+    """
 
     system: str = "own"
     version: str | None = None
