@@ -64,10 +64,10 @@ class Effect:
     """The evidence of what a fault did.
 
     Attributes:
-        description: A short text that replaces the fault's name and targets.
-        counted: Counts by name. If all are zero, the fault had no effect.
+        description: A short description of the fault. If it is empty, the fault's name and targets are shown.
+        counted: Named counters, such as the number of dropped bytes. If all are zero, the fault had no effect.
         details: Further evidence.
-        bit: Whether the fault took effect, if the counts do not show that. None means that it cannot be known.
+        bit: Whether the fault took effect, or None if that cannot be known. By default, `counted` decides.
     """
 
     description: str = ""
@@ -78,7 +78,10 @@ class Effect:
 
 @dataclass(slots=True, kw_only=True)
 class Injection:
-    """An active fault. `evidence` and `bit` (whether it took effect) are complete once it is undone."""
+    """A fault that has been injected.
+
+    `evidence` describes what the fault did, and `bit` is whether it took effect. Both are set when the fault is undone.
+    """
 
     description: str
     targets: tuple[int, ...]
@@ -86,9 +89,10 @@ class Injection:
     bit: bool | None = None
 
     def complete(self, effect: Effect | None) -> None:
-        """Record the evidence after the fault has been undone.
+        """Copy the evidence from `effect` after the fault has been undone.
 
-        A fault that yielded no `Effect` counts as effective, because it raised no error.
+        `effect` is None if the fault does not collect evidence. The fault is then assumed to have taken effect, because
+        it raised no error.
         """
         self.bit = True
         if effect is not None:
@@ -275,7 +279,11 @@ async def _restart_after_errors(cluster: Cluster, injection: Injection) -> None:
 async def choose_nodes(
     target: Target | Role | tuple[int, ...], cluster: Cluster, rng: Rng, *, room: int | None = None
 ) -> tuple[int, ...]:
-    """Return the named nodes, or those that the target currently selects. Raises NoTarget."""
+    """Return the ids of the nodes to inject a fault into.
+
+    `target` is either a tuple of ids or a selector, such as the leader. `room` limits how many nodes a selector may
+    choose. Raises NoTarget if an id is unknown or no node matches.
+    """
     if isinstance(target, tuple):
         if unknown := sorted(set(target) - set(cluster.nodes)):
             raise NoTarget(f"there is no node {unknown[0]}; the cluster has {list(cluster.nodes)}")

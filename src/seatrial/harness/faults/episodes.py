@@ -1,11 +1,11 @@
-"""Generates plans from episodes: short sequences of faults that are scaled to the system's failover time.
+"""Generates fault plans from episodes. An episode is a short sequence of faults, scaled to the system's failover time.
 
-Every requested fault gets one episode of its own. The remaining time is filled with more single-fault episodes and with
-compound episodes, which combine outages in ways that expose recovery bugs. All faults are `ordered`, so their order and
-gaps hold even if restarts and elections are slow.
+Every requested fault gets one episode of its own. The remaining time is filled with more single-fault episodes, and
+with compound episodes, which combine several outages to expose recovery bugs. The faults keep their planned order and
+spacing even if restarts and elections are slow.
 
-Invariant: the same choices, settings and seed give the same plan, and it contains only kinds that were requested. A
-fault that was requested with a target always has that target.
+Invariant: the same requested faults, settings and seed give the same plan. The plan contains only the requested kinds
+of fault. A fault that was requested with a target always has that target.
 """
 
 from __future__ import annotations
@@ -68,7 +68,10 @@ class Setting:
 
 @dataclass(frozen=True, slots=True)
 class _Episode:
-    """A sequence of faults that starts at time zero, the quiet period after it, and its estimated real duration."""
+    """A short sequence of faults, with times relative to its own start.
+
+    `calm_us` is the fault-free period that follows it. `cost_us` estimates its real duration, including that period.
+    """
 
     faults: Sequence[PlannedFault]
     calm_us: int
@@ -100,7 +103,10 @@ def generate_episodes(choices: Sequence[Choice], setting: Setting, *, duration_u
 
 
 def required_us(choices: Sequence[Choice], setting: Setting, seed: int) -> int:
-    """Estimate the time that it takes to inject every requested fault once. Raises ValueError."""
+    """Estimate the microseconds needed to inject every requested fault once.
+
+    Raises ValueError if the cluster does not support one of the faults.
+    """
     return sum(episode.cost_us for episode in _required(choices, setting, seed))
 
 
@@ -129,9 +135,9 @@ class _Composer:
         self._crashes = [kind for kind in CRASHES if kind in self._outages]
 
     def first_episode(self, choice: Choice) -> _Episode:
-        """Return an episode that injects one requested fault on its own.
+        """Return a sequence that consists of just this requested fault.
 
-        If only a few kinds were requested, an outage lasts longer than a failover.
+        If few kinds of fault were requested, a fault that makes a node unavailable lasts long enough for a failover.
         """
         fault = self._single(choice, until_chance=1)
         if by_name(fault.kind).duration_range_us is None and fault.until is None:
@@ -141,7 +147,10 @@ class _Composer:
         return self.episode([fault])
 
     def compounds(self) -> list[Callable[[], list[PlannedFault]]]:
-        """Return a factory for each kind of compound episode that the requested faults and the cluster allow."""
+        """Return the functions that generate multi-fault sequences, such as a series of crashes.
+
+        Only the sequences that are possible with the requested faults and this cluster are included.
+        """
         compounds: list[Callable[[], list[PlannedFault]]] = []
         if self._crashes:
             compounds += [self._crash_storm, self._interrupted_recovery]
@@ -255,7 +264,7 @@ class _Composer:
     def _weakened_node(self) -> list[PlannedFault]:
         """Crash a node while a milder fault, such as a slow disk, is active.
 
-        Slow writes expose early acknowledgements.
+        With a slow disk, the crash is more likely to lose a write that was acknowledged before it was durable.
         """
         first = self._single(self._rng.choice(self._degradations()), until_chance=0)
         first = replace(first, duration_us=self._log_uniform(STEADY.on_us[0], self._longest // 2))
@@ -278,9 +287,9 @@ class _Composer:
         return [choice for choice in self._choices if not by_name(choice.kind).takes_out]
 
     def _crash_kind(self) -> str:
-        """Return the cheapest requested kind of crash.
+        """Return the requested kind of crash that has the least overhead.
 
-        A triggered power failure requires tracking every write of the run.
+        A kill is preferred, because a power failure at a chosen system call requires tracking every write of the run.
         """
         return self._crashes[0]
 

@@ -55,7 +55,10 @@ _WRITES: Final = "Produce,OffsetCommit,EndTxn"
 
 
 class _RequestFault(Fault):
-    """The base class of faults that install request rules on the nodes. `client_id` restricts them to one client."""
+    """The base class of faults that make the brokers mishandle certain Kafka requests.
+
+    If `client_id` is set, only the requests of that Kafka client are affected.
+    """
 
     needs: ClassVar[str] = "messages"
     targets: ClassVar[tuple[Target, ...]] = (Target.ALL,)
@@ -107,8 +110,8 @@ class _OfApi(_RequestFault):
 class RequestError(_OfApi):
     """Reject the next `count` Kafka requests of an API on each target with an error code, without applying them.
 
-    `error` is Kafka's name of any error, or one name for each API. By default it is a transient error that Apache Kafka
-    returns for the API.
+    `error` is the name of a Kafka error. If `api` lists several APIs, `error` may list one name for each, separated by
+    commas. The default is a transient error that Apache Kafka itself returns for the API.
     """
 
     error: str = ""

@@ -88,7 +88,10 @@ class OnCalls(Fault):
     async def hit(
         self, cluster: Cluster, nodes: tuple[int, ...], does: str, **how: Any
     ) -> AsyncGenerator[Effect, None]:
-        """Apply the fault to the selected calls."""
+        """Delay or fail the matching system calls of these nodes, and yield the evidence.
+
+        `how` holds the delay or the error. `does` is the end of the fault's description, such as "fails with EIO".
+        """
         which = f"{self.on} {self.nth}" if self.times == 1 else f"each {self.on}"
         effect = Effect(description=f"{which} of {node_names(nodes)} to {self.files} {does}")
         how |= {"files": self.files, "nth": self.nth, "times": self.times}
@@ -99,7 +102,10 @@ class OnCalls(Fault):
 
 
 class DelayCall(OnCalls):
-    """Delay the targets' writes or syncs (`on`) to matching files, from the nth call on."""
+    """Delay the targets' writes or syncs to the files that match a pattern.
+
+    `on` selects writes or syncs, and `files` is the glob pattern. The delays begin with the `nth` matching call.
+    """
 
     targets: ClassVar[tuple[Target, ...]] = (Target.LEADER, Target.ONE, Target.ALL)
     takes_out: ClassVar[bool] = False
@@ -114,7 +120,11 @@ class DelayCall(OnCalls):
 
 
 class FailCall(OnCalls):
-    """Fail the targets' nth write or sync (`on`) to matching files, and the following ones up to `times`."""
+    """Fail the targets' writes or syncs to the files that match a pattern.
+
+    `on` selects writes or syncs, and `files` is the glob pattern. The failures begin with the `nth` matching call.
+    `times` is the number of calls that fail, or 0 for no limit.
+    """
 
     may_exit: ClassVar[bool] = True
     times: Annotated[int, msgspec.Meta(ge=0)] = 1
@@ -301,7 +311,10 @@ class BitFlip(Fault):
             await asyncio.gather(*(self._start(cluster, node, damages.get(node), effect) for node in nodes))
 
     async def _start(self, cluster: Cluster, node: int, damage: Damage | None, effect: Effect) -> None:
-        """Restart a node. If it rejects the damaged file, repair the damage and start it again."""
+        """Restart a node after one of its files was corrupted.
+
+        If the node cannot run, restore the file and start it again.
+        """
         try:
             await cluster.start(node)
             await asyncio.sleep(GIVE_UP_S)

@@ -33,9 +33,10 @@ MESSAGE_RULES: Sequence[tuple[str, float, float]] = (
 
 
 class Messages(Fault):
-    """Drop, delay, hold, duplicate or rewrite individual Raft messages of the targets, by a rule and its value.
+    """Drop, delay, hold, duplicate or rewrite individual Raft messages of the targets.
 
-    `direction` selects the messages that the targets send (`out`), those they receive (`in`), or both.
+    `rule` names the action, such as "lose-messages", and `value` is its parameter, such as a probability. `direction`
+    selects the messages that the targets send (`out`), those they receive (`in`), or both.
     """
 
     nodes_min: ClassVar[int] = 2

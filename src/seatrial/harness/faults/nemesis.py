@@ -60,9 +60,9 @@ async def run_plan(
     """Execute every fault of the plan at its time, and return when the cluster is healed.
 
     Args:
-        now_ns: Returns the nanoseconds since the run began, the clock of the plan and the events.
+        now_ns: Returns the nanoseconds since the run began. Planned times and event times use this clock.
         stop: Ends the plan early when it is set.
-        patience: The seconds that a fault waits for earlier ones to heal before it is skipped.
+        patience: How many seconds a fault may wait for earlier faults to heal. After that it is skipped.
 
     Raises:
         ValueError: A fault has an unknown setting. Nothing was injected.
@@ -143,9 +143,9 @@ class _Nemesis:
         self._late_ns: dict[int, asyncio.Future[int]] = {}  # by node: the delay of the last fault that names it
 
     def missed(self, plan: FaultPlan) -> list[PlannedFault]:
-        """Return a new planned fault for each kind that never took effect.
+        """Return one fault to retry now for each kind of fault that has never taken effect.
 
-        Skip faults with named nodes or a trigger.
+        Faults that name specific nodes or wait for a trigger event are not retried.
         """
         now_us = self._now_ns() // 1000
         found = {
@@ -158,7 +158,10 @@ class _Nemesis:
         return [] if self._stop.is_set() else list(found.values())
 
     async def carry_out(self, number: int, planned: PlannedFault, fault: Fault) -> None:
-        """Execute one fault at its time. This emits a `skip` event, or an `inject` and a `heal`."""
+        """Wait until the fault is due, inject it, and undo it after its duration.
+
+        This emits an `inject` and a `heal` event, or a `skip` event if the fault cannot be injected.
+        """
         named = () if isinstance(planned.target, str) or planned.ordered else planned.target
         before = [self._late_ns[node] for node in named if node in self._late_ns]
         turn = _Turn(number, planned, fault, asyncio.get_running_loop().create_future(), planned.target)
@@ -179,7 +182,10 @@ class _Nemesis:
                 turn.late_ns.set_result(0)
 
     async def _triggered(self, turn: _Turn, trigger: Trigger) -> bool:
-        """Wait for the event that starts a fault, and return whether to inject it. Otherwise emit a `skip` event."""
+        """Wait for the event that should start a fault, and return whether to inject the fault.
+
+        If the event does not occur in time, `trigger.otherwise` decides. A skipped fault emits a `skip` event.
+        """
         if self._stop.is_set():
             return False
         began_ns, event = self._now_ns(), None
@@ -205,14 +211,20 @@ class _Nemesis:
         return True
 
     async def _watched(self, trigger: Trigger, turn: _Turn, default: tuple[int, ...]) -> tuple[int, ...]:
-        """Return the nodes that a trigger watches. Raises NoTarget."""
+        """Return the nodes on which to watch for the trigger's event, or `default` if the trigger names none.
+
+        Raises NoTarget if no node matches.
+        """
         if trigger.on is Target.ALL:  # This includes the nodes that are down.
             return self._cluster.nodes
         rng = self._rng.child(f"trigger/{turn.number}")
         return default if trigger.on is None else await choose_nodes(trigger.on, self._cluster, rng)
 
     async def _event_before(self, wait: Wait, limit_ns: int) -> Event | None:
-        """Wait for an event. Return None if the time limit or `stop` comes first."""
+        """Return the event that `wait()` produces.
+
+        Return None if the time `limit_ns` is reached or the plan is stopped first.
+        """
         waiting = asyncio.ensure_future(wait())
         limit = asyncio.ensure_future(self._until_ns(limit_ns))
         try:
@@ -223,7 +235,10 @@ class _Nemesis:
         return event
 
     async def _try(self, turn: _Turn) -> None:
-        """Try to inject the fault until it succeeds or is skipped."""
+        """Inject the fault, retrying after temporary errors such as a missing leader.
+
+        Emit a `skip` event if the injection keeps failing.
+        """
         number, fault = turn.number, turn.fault
         rng = self._rng.child(f"fault/{number}")
         deadline_ns = self._now_ns() + int(self._patience_s * 1e9)
@@ -255,7 +270,10 @@ class _Nemesis:
             self._event("skip", number, fault.name, **skipped)
 
     async def _aim(self, turn: _Turn, rng: Rng, deadline_ns: int) -> tuple[int, ...]:
-        """Choose the fault's targets, after the faults that are already waiting for nodes have chosen theirs."""
+        """Choose the nodes to inject the fault into.
+
+        Faults that must wait for healthy nodes choose in arrival order.
+        """
         if turn.planned.over_budget and (turn.planned.when or turn.planned.ordered):
             return await self._choose(turn, rng, deadline_ns)
         async with AsyncExitStack() as stack:
@@ -318,9 +336,10 @@ class _Nemesis:
             await self._until_ns(await self._steps.due_ns(end_of(turn.number, planned)))
 
     def _unblock(self, turn: _Turn) -> None:
-        """If the cluster has no majority, let the ordered faults that wait for this one to end proceed.
+        """If the cluster has no majority, mark this fault as ended, so that the faults scheduled after it can start.
 
-        A restarted node may never become ready without a majority, so they would otherwise wait forever.
+        This fault really ends only when its restarted node is ready. That may never happen without a majority, so the
+        later faults could otherwise wait forever.
         """
         if self._cluster.connected_majority() is None:
             self._steps.reach(end_of(turn.number, turn.planned))
@@ -344,9 +363,10 @@ class _Nemesis:
         )
 
     def _halt_evidence(self, number: int, fault: Fault, before: Sequence[NodeState]) -> dict[str, Any]:
-        """Return the targets that have stayed dead or paused since the injection.
+        """Return evidence of which target nodes have been down or paused ever since the fault was injected.
 
-        `cross_check` compares the history.
+        `before` holds the nodes' earlier states. The module `trial.cross_check` later verifies that the history has no
+        operations that are impossible while those nodes are halted.
         """
         # A paused node counts only if it was paused throughout. An overlapping fault, or the fault `cpu`, resumes it at
         # times.
@@ -404,9 +424,10 @@ class _Nemesis:
         return targets
 
     async def _others_healed(self, planned: PlannedFault) -> None:
-        """Wait until all overdue faults have healed, so that no recovering node is hit. Raises _Stopped.
+        """Wait until the faults that should have ended by now have healed, so that no recovering node gets a new fault.
 
-        A fault with explicitly named nodes waits only for the faults that were planned to end before its start.
+        If `planned` names specific nodes, it waits only for the faults that were planned to end before it starts.
+        Raises _Stopped if the plan is stopped meanwhile.
         """
         deadline_ns = self._now_ns() + int(self._patience_s * 1e9)
         while self._now_ns() < deadline_ns:
@@ -418,9 +439,10 @@ class _Nemesis:
             await asyncio.sleep(POLL_S)
 
     async def _room(self, needed: int, deadline_ns: int, calm_s: float) -> int:
-        """Wait until `needed` more nodes may become unavailable and `calm_s` has passed since the last heal.
+        """Wait until `needed` more nodes can be made unavailable without exceeding the limit, normally a minority.
 
-        Return the number of nodes that may become unavailable. Raises NoTarget or _Stopped.
+        Also wait until `calm_s` seconds have passed since the last fault healed. Return how many more nodes can be made
+        unavailable. Raises NoTarget at the deadline, or _Stopped if the plan is stopped.
         """
         budget = budget_of(len(self._cluster.nodes))
         while (room := budget - len(self._lost())) < needed or self._now_ns() < self._healed_ns + int(calm_s * 1e9):
@@ -461,7 +483,7 @@ class _Nemesis:
 
 
 async def _release(turn: _Turn, begun: asyncio.Event) -> None:
-    """Disarm the fault's trigger once the fault has begun, which releases a held call."""
+    """Disarm the fault's trigger once the fault has begun. This unblocks the system call, if any, that triggered it."""
     with suppress(TimeoutError):
         await asyncio.wait_for(begun.wait(), None if turn.fault.kills_only else HOLD_S)
     await turn.trigger.aclose()

@@ -35,7 +35,7 @@ class NetworkFault(Fault):
     needs: ClassVar[str] = "links"
 
     def begin(self, cluster: Cluster, rng: Rng, targets: tuple[int, ...]) -> tuple[str, LinkContext]:
-        """Return the fault's description and the context that applies it."""
+        """Return a description of the fault, and a context manager that keeps the fault active while it is entered."""
         raise NotImplementedError
 
     async def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
@@ -48,7 +48,10 @@ class NetworkFault(Fault):
 
 
 class Cut(NetworkFault):
-    """The base class of faults that cut links. A cut delays traffic until it ends (`hold`) or resets connections."""
+    """The base class of faults that cut links between nodes.
+
+    With the `mode` "hold", traffic is buffered and delivered when the cut ends. With "reset", connections are reset.
+    """
 
     mode: CutMode = "hold"
 
@@ -192,7 +195,10 @@ class Flapping(NetworkFault):
 
     @asynccontextmanager
     async def _flapping(self, cluster: Cluster, targets: tuple[int, ...]) -> AsyncIterator[LinkFault]:
-        """Flap in the background, and collect the evidence of all cuts."""
+        """Repeatedly cut and restore the targets' links during the block.
+
+        On exit, add up the counters of all the cuts.
+        """
         total = LinkFault("hold", cluster.links_between(targets))
         cuts: list[LinkFault] = []
         # Register the links as cut for the whole fault, so that the targets do not count toward the connected majority.

@@ -30,7 +30,10 @@ TRANSFER_S = 5.0
 
 @asynccontextmanager
 async def _repeated(operation: Callable[[], Awaitable[None]], every_ms: float, effect: Effect) -> AsyncIterator[None]:
-    """Repeat an operation during the block, and wait for the last one afterwards. Failures are recorded."""
+    """Call `operation` in the background during the block, with a pause of `every_ms` between calls.
+
+    On exit, wait for the call in progress to finish. Failed calls are counted in `effect`.
+    """
     over = asyncio.Event()
 
     async def repeat() -> None:
@@ -143,10 +146,10 @@ class Wipe(Fault):
     explicit_only: ClassVar[bool] = True
 
     async def leave(self, cluster: Cluster, node: int) -> None:
-        """Prepare the cluster for the loss of a node."""
+        """Hook that runs before the node's data is deleted. A subclass can remove the node from the membership here."""
 
     async def join(self, cluster: Cluster, node: int) -> None:
-        """Prepare the cluster for the return of an empty node."""
+        """Hook that runs before the wiped node is restarted. A subclass can add the node to the membership here."""
 
     async def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
         effect = Effect()

@@ -1,4 +1,6 @@
-"""Preserves the planned order and spacing of `ordered` faults, even if some of them start or end late.
+"""Preserves the planned order and spacing of faults, even if some of them start or end late.
+
+This applies only to faults that have the flag `ordered`. The start and the end of such a fault are each one step.
 
 Invariant: a step waits only for steps that are planned earlier, so the steps cannot wait for each other in a cycle.
 """
@@ -13,7 +15,7 @@ from seatrial.harness.faults.plan import PlannedFault
 
 
 class Step(NamedTuple):
-    """The start or the end of a fault. Steps are ordered by their planned time, and then by their rank."""
+    """The start or the end of a fault. Steps sort by their planned time, and `rank` breaks ties."""
 
     at_us: int
     rank: int  # The end of an earlier fault (0) precedes a start (1), which precedes the end of an instant fault (2).
@@ -46,7 +48,10 @@ class Steps:
             self._reached_ns[step].set_result(self._now_ns())
 
     async def due_ns(self, step: Step) -> int:
-        """Wait for all earlier steps, and return the time that keeps the planned gap after the last of them."""
+        """Wait until all earlier starts and ends of faults have happened, and return the time at which `step` is due.
+
+        That is the actual time of the last of them, plus the gap that the plan has between it and `step`.
+        """
         earlier = [other for other in self._reached_ns if other[:2] < step[:2]]
         reached_ns = [await asyncio.shield(self._reached_ns[other]) for other in earlier]
         return max(reached_ns, default=0) + (step.at_us - max((other.at_us for other in earlier), default=0)) * 1000

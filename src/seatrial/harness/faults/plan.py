@@ -32,12 +32,13 @@ class PlannedFault:
     """One fault of a plan. Times are in microseconds since the run began.
 
     Attributes:
-        target: A target name, or the nodes themselves.
+        target: A selector such as "leader", or the ids of the nodes.
         settings: The values of the fault's fields.
-        over_budget: It may take out more than a minority, because that was explicitly requested.
-        when: The event that starts the fault. The trigger is armed at `at_us`.
+        over_budget: Whether the fault may make more than a minority unavailable. This must be requested explicitly.
+        when: An event that starts the fault. The wait for this event begins at `at_us`.
         until: The event that ends the fault before `duration_us` has passed.
-        ordered: Its start and end wait for the earlier starts and ends of ordered faults, and keep their planned gap.
+        ordered: Whether the fault keeps its planned order and spacing relative to the other faults with this flag.
+            If one of them starts or ends late, the later ones are postponed.
     """
 
     at_us: int
@@ -69,7 +70,7 @@ class PlannedFault:
 
     @property
     def requirements(self) -> set[str]:
-        """The capabilities without which the fault would be skipped."""
+        """The capabilities that a cluster must have for this fault to run. Without one of them, it is skipped."""
         triggers = (trigger for trigger in self.triggers if trigger.otherwise == "skip")
         return {by_name(self.kind).needs, *(trigger.needs for trigger in triggers)} - {""}
 
@@ -127,11 +128,14 @@ class FaultPlan:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Pace:
-    """The ranges of fault durations and of the pauses between faults, in microseconds.
+    """The timing of a plan: the ranges of fault durations (`on_us`) and of pauses between faults (`calm_us`).
 
-    `wide` is for a system that needs seconds to fail over. The duration of an outage is then either in the upper half
-    of the range or log-uniform over the whole range, and longer outages are followed by longer pauses. Outages overlap
-    if the cluster tolerates two failures, and some crashes take down every node.
+    Set `wide` for a system that needs seconds to fail over. It has these effects:
+
+    - The duration of an outage is drawn either from the upper half of the range, or log-uniformly from all of it.
+    - Longer outages are followed by longer pauses.
+    - Outages can overlap if the cluster tolerates two failures.
+    - Some crashes take down every node.
     """
 
     on_us: tuple[int, int]
@@ -139,7 +143,10 @@ class Pace:
     wide: bool = False
 
     def quickened(self, share: float) -> Pace:
-        """Return a copy with its times multiplied by `share`. A wide pace keeps its minimum duration and its pauses."""
+        """Return a copy whose fault durations and pauses are multiplied by the factor `share`.
+
+        If `wide` is set, only the maximum duration is scaled.
+        """
         if self.wide:
             return replace(self, on_us=(self.on_us[0], max(self.on_us[0], int(self.on_us[1] * share))))
         on, calm = self.on_us, self.calm_us
@@ -158,7 +165,10 @@ QUICKEST = 40  # Durations shrink to no less than this percentage, because short
 
 @dataclass(frozen=True, slots=True)
 class Choice:
-    """A requested kind of fault and its target. With a target of None, the plan picks one of the fault's own."""
+    """A requested kind of fault and its target.
+
+    If `target` is None, a target that suits the kind is chosen randomly.
+    """
 
     kind: str
     target: Target | Role | None = None
@@ -168,7 +178,10 @@ ALL_KINDS, NO_KINDS = "all", "none"  # accepted in place of a list of kinds
 
 
 def every_kind(*, nodes: int, has: Collection[str]) -> tuple[str, ...]:
-    """Return the kinds that a cluster of this size supports and must tolerate. `has` lists its capabilities."""
+    """Return the names of the faults that a cluster supports, except those that must be requested explicitly.
+
+    `nodes` is the size of the cluster, and `has` lists its capabilities.
+    """
     return tuple(
         name
         for name, fault in FAULTS.items()
@@ -195,12 +208,12 @@ def parse_kinds(text: str) -> tuple[Choice, ...]:
 
 
 def wide_pace(shortest_s: float, longest_s: float) -> Pace:
-    """Return the wide pace for this range of fault durations."""
+    """Return the timing for a system that needs seconds to fail over, with fault durations in the given range."""
     return Pace(on_us=(round(shortest_s * SECOND_US), round(longest_s * SECOND_US)), calm_us=STEADY.calm_us, wide=True)
 
 
 def pace_of(choices: Sequence[Choice]) -> Pace:
-    """Return RAPID if all choices are crashes, and STEADY otherwise."""
+    """Return the default timing of a plan: the faster `RAPID` if only crashes were requested, else `STEADY`."""
     return RAPID if choices and all(by_name(choice.kind).kills_only for choice in choices) else STEADY
 
 
@@ -213,14 +226,17 @@ def generate(
     pace: Pace | None = None,
     tells_leader: bool = True,
 ) -> FaultPlan:
-    """Generate a plan of sequential faults, with every kind about equally often and in shuffled order.
+    """Generate a plan that injects the requested faults one after another, in random order and about equally often.
 
-    If crashes were requested, a node also crashes during each fault that leaves its targets working, such as a slow
-    disk or a skewed clock. Slow writes expose early acknowledgements, and many bugs need two faults. The last fault
-    ends before the run does. If a kind would not fit, the pace is increased, down to `QUICKEST`.
+    Some faults leave their targets working, such as a slow disk or a skewed clock. If crashes were requested, a node
+    also crashes during each of those. Many bugs need two faults. For example, a crash during slow writes exposes writes
+    that were acknowledged before they were durable.
 
-    `tells_leader` says whether the system reports its leader. Raises ValueError for a kind that needs more nodes, or
-    for a target that needs a leader if the system reports none.
+    The last fault ends before the run does. If the run is too short for every kind of fault, the faults are shortened,
+    at most to `QUICKEST` percent of their duration.
+
+    `tells_leader` is whether the system reports its leader. Raises ValueError if a fault needs more nodes, or if its
+    target depends on the leader and `tells_leader` is false.
     """
     require_support(choices, nodes, tells_leader)
     if not choices:
@@ -238,7 +254,11 @@ def generate(
 
 
 def require_support(choices: Sequence[Choice], nodes: int, tells_leader: bool) -> None:
-    """Raise ValueError if a choice requires more nodes, or a leader that the system does not report."""
+    """Check that a cluster with this many nodes supports the requested faults.
+
+    Raises ValueError if a fault needs more nodes. It is also raised if a fault's target depends on the leader and the
+    system does not report its leader (`tells_leader` is false).
+    """
     for choice in choices:
         if choice.target in NEED_LEADER and not tells_leader:
             raise ValueError(
@@ -288,7 +308,11 @@ def _generate(
 def _widen(
     fault: PlannedFault, before: Sequence[PlannedFault], choices: Sequence[Choice], nodes: int, pace: Pace, rng: Rng
 ) -> list[PlannedFault]:
-    """Return the fault with a duration from a wide pace, possibly followed by a second outage that overlaps it."""
+    """Adapt a planned fault to a system that needs seconds to fail over, and return the faults that replace it.
+
+    The fault gets a new duration from the range in `pace`. A long outage may be joined by an overlapping kill or pause,
+    and a kill may become a kill of all nodes. `before` holds the faults planned so far.
+    """
     kind = by_name(fault.kind)
     if kind.duration_range_us is not None:
         return [fault]
@@ -313,7 +337,10 @@ def _widen(
 
 
 def plan_one(choice: Choice, at_us: int, pace: Pace, rng: Rng, tells_leader: bool) -> PlannedFault:
-    """Return a fault with a random duration and settings, and a random target unless the choice has one."""
+    """Plan one fault at the time `at_us`, with a random duration and random settings.
+
+    The target is random too, unless `choice` specifies it.
+    """
     fault = by_name(choice.kind)
     targets = [target for target in fault.targets if tells_leader or target not in NEED_LEADER]
     target = choice.target or rng.choice(targets)

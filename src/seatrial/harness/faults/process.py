@@ -42,7 +42,10 @@ class Kill(Fault):
         return report.exit_status == -signal.SIGKILL
 
     async def come_back(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> list[ExitReport]:
-        """Hook that runs before the stopped nodes are restarted. Return any further exits that it caused."""
+        """Hook that runs before the stopped nodes are restarted.
+
+        If the hook stops any nodes itself, it must return their exit reports.
+        """
         return []
 
     async def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
@@ -66,8 +69,9 @@ class Kill(Fault):
 class KillAll(Kill):
     """Kill every node at once, and restart them afterwards; unlike in a power failure, all writes are kept.
 
-    With `in_turns`, a majority restarts first and runs alone. Its leader is then killed as the others return, so the
-    writes acknowledged meanwhile must survive among nodes that mostly missed them.
+    If `in_turns` is set, only a majority restarts at first, and it serves requests for a while. Its leader is then
+    killed, and the remaining nodes restart. This tests that the writes acknowledged in between survive, although most
+    of the running nodes never received them.
     """
 
     in_turns: bool = False

@@ -34,7 +34,11 @@ class Role(str):
 
 
 def parse_target(word: object, more: str = "") -> Target | Role:
-    """Return the target with this name. Raises ValueError that lists the valid ones, followed by `more`."""
+    """Parse the name of a fault target, such as "leader" or "coordinator:GROUP".
+
+    Raises ValueError for an unknown name. The message lists the valid names, and the text `more` is appended to that
+    list.
+    """
     if word in list(Target):
         return Target(str(word))
     kind, _, name = str(word).partition(":")

@@ -79,11 +79,11 @@ class Trigger(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
 
     @classmethod
     def from_data(cls, data: object) -> Self:
-        """Parse a table of a plan. Raises ValueError."""
+        """Create a trigger from its JSON or TOML data in a fault plan. Raises ValueError if the data is invalid."""
         return parse_struct(data, cls)
 
     def to_data(self) -> dict[str, Any]:
-        """Return the table for a plan, without default values."""
+        """Return the trigger as plain data for JSON or TOML. Fields that have their default value are omitted."""
         data: dict[str, Any] = msgspec.json.decode(msgspec.json.encode(self))
         return data
 
@@ -114,7 +114,10 @@ _Poll: TypeAlias = Callable[[], Awaitable[str | None]]
 
 @asynccontextmanager
 async def armed(trigger: Trigger, cluster: Cluster, nodes: Sequence[int]) -> AsyncIterator[Wait]:
-    """Watch these nodes during the block, and yield a function that waits for the event. Raises ClusterError."""
+    """Watch these nodes for the trigger's event during the block, and yield an async function that waits for it.
+
+    Raises ClusterError if the nodes cannot be watched.
+    """
     if reason := cluster.unsupported_reason(trigger.needs):
         raise Unavailable(reason)
     if trigger.leader_change:
@@ -187,7 +190,10 @@ def _identify(path: Path) -> tuple[int, int] | None:
 
 
 class _Leaders:
-    """Waits until a majority confirms another leader, or the same leader in a later term."""
+    """A watcher for leader elections.
+
+    An election counts when a majority confirms a different leader, or the same leader in a later term.
+    """
 
     def __init__(self, cluster: Cluster, nth: int) -> None:
         self._cluster = cluster
@@ -196,7 +202,7 @@ class _Leaders:
         self._term: int | None = None
 
     async def start(self) -> None:
-        """Record the current leader according to most nodes, even if that leader is already down."""
+        """Remember the leader and term that most nodes report now, even if that leader is already down."""
         statuses = of_group(await self._cluster.statuses(), self._cluster.driver.group).values()
         for (leader, term), _ in Counter((one.leader, one.term) for one in statuses if one.leader).most_common(1):
             self._leader, self._term = leader, term
