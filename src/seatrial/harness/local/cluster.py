@@ -68,7 +68,7 @@ class ProcessCluster(Nodes, Cluster):
         self._closing = False
 
     def _pid(self, node: int) -> int:
-        """Return the node's pid, or 0 if it is down, because the pid may have been reused."""
+        """Return the node's pid, or 0 if the node is down. Its old pid may belong to another process by then."""
         state = self.node_state(node)
         return 0 if state.state == "down" else state.pid
 
@@ -102,7 +102,10 @@ class ProcessCluster(Nodes, Cluster):
     def filtered(
         self, nodes: Sequence[int], requests: Sequence[Mapping[str, Any]]
     ) -> AbstractAsyncContextManager[FilterFault]:
-        """Attach message filters to these nodes. `requests` are bodies for the `--test-hooks` API."""
+        """Return a context manager that makes these nodes of the built-in server drop, delay or alter messages.
+
+        `requests` describe the filters to install. Each is the body of a request to the server's `--test-hooks` API.
+        """
         urls = {node: self.addresses(node).http or "" for node in nodes}
         return filtered(NodeFilters(self._http, urls, requests), self._filters)
 
@@ -151,7 +154,7 @@ class ProcessCluster(Nodes, Cluster):
             await links.set_down(node, down)
 
     async def _proxies_updated(self, node: int) -> None:
-        """Wait until the proxies know of the node's last exit. Raises ClusterError if they could not be reached."""
+        """Wait until the proxies have been notified that the node went down. Raises ClusterError if that failed."""
         if node in self._refusing:
             await asyncio.shield(self._refusing[node])
 

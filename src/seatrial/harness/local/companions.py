@@ -1,4 +1,7 @@
-"""Runs a companion service as a second cluster on the hosts of the main cluster (see `systems.companions`)."""
+"""Runs a companion service, which is a dependency that runs beside each node, such as the etcd that Patroni uses.
+
+Its processes form a second cluster on the hosts of the main cluster (see `systems.companions`).
+"""
 
 from __future__ import annotations
 

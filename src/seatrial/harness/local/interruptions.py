@@ -32,7 +32,10 @@ BY_STOP: Final = "a fault had just stopped it with SIGSTOP or ptrace, after whic
 
 @dataclass(frozen=True, slots=True)
 class Interruption:
-    """The supervisor's last observation of an interrupted call, which the kernel may have restarted."""
+    """The last time that the seccomp supervisor saw a signal interrupt a system call of a node.
+
+    The call did not necessarily fail, because the kernel may have restarted it.
+    """
 
     at: float = -math.inf  # The monotonic time.
     continued: bool = False  # Whether the node has used its files since.
@@ -40,7 +43,10 @@ class Interruption:
 
 @dataclass(slots=True)
 class Exposure:
-    """The mechanisms that may have caused an EINTR in one node: the seccomp filter and process stops."""
+    """A record of what the harness has done to one node that can make its system calls fail with EINTR.
+
+    There are two such actions: installing the seccomp filter, and stopping the node's processes.
+    """
 
     filtered: bool = False
     # The signals that the node catches without SA_RESTART, or None if they are unknown.
@@ -50,7 +56,10 @@ class Exposure:
     _stopped_at: float = -math.inf
 
     def restart(self, *, filtered: bool) -> None:
-        """Reset the state for a restarted node. It runs the same program, so its known signal handlers are kept."""
+        """Reset this record when the node restarts. `filtered` is whether the node starts under the seccomp filter.
+
+        The known signal handlers are kept, because the node runs the same program.
+        """
         self.filtered, self._stopped_at = filtered, -math.inf
         self.inspected.clear()
 
@@ -65,7 +74,10 @@ class Exposure:
             self._stopped_at = time.monotonic()
 
     def explain(self, exited: NodeExited, interruption: Interruption, quiet_s: float) -> str | None:
-        """Return how the harness caused an exit, or None if it did not. `quiet_s` is the age of the last log line."""
+        """Return an explanation if the node exited on an EINTR that the harness caused, and otherwise None.
+
+        `quiet_s` is the number of seconds since the node last wrote to its log.
+        """
         named = EINTR_TEXT.search("\n".join(exited.log_tail.splitlines()[-LOG_LINES:]))
         since_s = time.monotonic() - interruption.at
         if named:

@@ -65,7 +65,10 @@ _UNAVAILABLE: Final[Mapping[str, Callable[[], str | None]]] = {
 
 
 def machine_lacks(need: str) -> str | None:
-    """Return why this host cannot provide a capability, or None if a cluster that is started with it can."""
+    """Return the reason why this host does not support the fault capability `need`, or None if it does.
+
+    A supported capability may still have to be requested when the cluster starts.
+    """
     reason = _UNAVAILABLE[need]()
     if reason is None:
         return None
@@ -76,17 +79,20 @@ def machine_lacks(need: str) -> str | None:
 
 
 def needed_at_start(needs: Collection[str]) -> set[str]:
-    """Return the capabilities that must be set up when a cluster starts. The others are set up when a fault begins."""
+    """Return those fault capabilities in `needs` that must be enabled when a cluster starts.
+
+    The others can be enabled later, when a fault begins.
+    """
     found = set(needs) & NEEDS.keys()
     return found - WATCHED if found & WATCHED and disk_faults.cannot_attach() is None else found
 
 
 class LocalMachines(Machines):
-    """The host-level faults of one local cluster.
+    """Injects disk, clock, resource and power faults into the nodes of one local cluster.
 
     Args:
-        needs: The capabilities that the cluster is started with. With "power", a node's writes are tracked from its
-            start, and not only for `written_back_s` before the power failure.
+        needs: The fault capabilities to enable from the start. If they include "power", each node's writes are tracked
+            from its start. Otherwise, tracking begins only shortly before a power failure.
         data: Returns a node's data directory.
         pid: Returns a node's pid, or 0 if it is down.
     """
@@ -142,7 +148,11 @@ class LocalMachines(Machines):
         return self._disks
 
     async def _watch(self, node: int, *, lasting: bool = False) -> None:
-        """Put every process of the node under the filter, unless nodes are started under it."""
+        """Attach the seccomp filter to every process of the node. If `lasting` is true, also track its unsynced writes.
+
+        Nothing is attached on a host that cannot attach to running processes, because nodes start with the filter
+        there.
+        """
         exposure = self.exposures[node]
         exposure.filtered = True
         with exposure.stopping():
@@ -162,7 +172,10 @@ class LocalMachines(Machines):
     async def record_files(
         self, node: int, *, history: Sequence[Operation] = (), phase: str = "", hold_s: float = 0, reads: bool = True
     ) -> Recording:
-        """Record the file operations of a node that is down, from its next start on (see `DiskCalls.record`)."""
+        """Record the file operations of a stopped node, beginning with its next start.
+
+        The keyword arguments are passed to `DiskCalls.record`. Raises ClusterError if the node is running.
+        """
         if reason := machine_lacks("disks"):
             raise Unavailable(reason)
         if self._pid(node):

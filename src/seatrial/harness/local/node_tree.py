@@ -36,7 +36,10 @@ def spawn_tree(
     inherited: Sequence[int],
     namespace: Sequence[int],
 ) -> NodeTree:
-    """Start a node below a subreaper of its own. The arguments and errors are those of `Processes.spawn`."""
+    """Start a node's process under a dedicated child subreaper, which keeps track of all of its descendants.
+
+    The arguments and exceptions are the same as for `Processes.spawn`.
+    """
     harness = os.getpid()
     reports, report = os.pipe()
 
@@ -100,14 +103,19 @@ class NodeTree(NodeProcess):
         return process_tree.living(self.child) if self.alive else []
 
     def state(self) -> str:
-        """Return "stopped" only if every process is stopped, and otherwise the state of the first that is not."""
+        """Return the combined state of the node's processes.
+
+        It is "stopped" if all are stopped, and "gone" if none is left. Otherwise it is the state of the first process
+        that is not stopped.
+        """
         states = [member.state for member in self.members()]
         return next((state for state in states if state != "stopped"), "stopped") if states else "gone"
 
     def stop_next(self) -> bool:
-        """Stop more of the processes, and return whether all are stopped. Call it until they are.
+        """Send SIGSTOP to the next level of the process tree, and return whether all processes have stopped.
 
-        A process is stopped after its parent, because a parent in `vfork` cannot stop until its child has run.
+        Call this repeatedly until it returns True. Parents are stopped before their children, because a parent in
+        `vfork` cannot stop until its child has run.
         """
         members = self.members()
         done = {member.pid for member in members if member.state == "stopped" and member.pid in self._held}
@@ -127,7 +135,7 @@ class NodeTree(NodeProcess):
         process_tree.release(pids)
 
     def end(self, number: signal.Signals) -> None:
-        """Send a signal to every process. The exit that follows is not a crash."""
+        """Send a terminating signal to every process of the node. The resulting exit is not reported as a crash."""
         if not self.alive:
             raise ClusterError(f"{self.name} (pid {self.pid}) is not running: {self.how_it_ended()}")
         # Process pending exits first, so that an earlier crash is not mistaken for the requested exit.
@@ -150,10 +158,11 @@ class NodeTree(NodeProcess):
         os.kill(self.child, signal.SIGTERM)  # The subreaper kills any processes that were forked in the meantime.
 
     def watch_critical(self, names: Sequence[str]) -> list[str]:
-        """Treat the exit of any running process with one of these names as a crash.
+        """Watch the running processes that have these names, and treat the exit of any of them as a crash of the node.
 
-        Workers that were forked from a process of the same name are not watched, because they may come and go. Return
-        the names that match no process. If there are any, nothing is watched.
+        A worker that was forked from a process of the same name is not watched, because workers may come and go.
+
+        Return the names that match no process. If that list is not empty, no process is watched.
         """
         members = self.members() if names else []
         found: list[ProcessInfo] = []

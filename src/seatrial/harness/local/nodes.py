@@ -130,18 +130,24 @@ class Nodes(NodeGroup):
         return process
 
     def _wrapped(self, node: int, argv: Sequence[str]) -> tuple[Sequence[str], Sequence[int]]:
-        """Return the node's command with any wrapper, and the descriptors that it inherits."""
+        """Return the command that starts the node, and the descriptors that it must inherit.
+
+        A subclass can override this to run `argv` under a wrapper, such as the seccomp filter.
+        """
         return argv, ()
 
     def _namespace(self, node: int) -> Sequence[int]:
-        """Return the namespaces that the node's processes enter (see `process.die_with_parent`)."""
+        """Return the descriptors of the network and user namespaces to start the node in. By default there are none."""
         return ()
 
     async def _configured(self, node: int) -> None:
         """Called when the node's directory is ready for its start."""
 
     async def _spawned(self, node: int, pids: Sequence[int]) -> None:
-        """Called before the wait for readiness. Every process of the node is one of `pids` or descends from one."""
+        """Hook that runs after a node was spawned, before the wait for it to become ready.
+
+        Every process of the node is one of `pids` or descends from one of them.
+        """
 
     def _went_down(self, node: int) -> None:
         """Called when the last process of the node has exited."""
@@ -154,7 +160,10 @@ class Nodes(NodeGroup):
         return None
 
     def _can_serve(self, node: int) -> bool:
-        """Return whether enough peers are up for the node to become ready. If not, any response counts as started."""
+        """Return whether enough peers are up for the node to become ready.
+
+        If this is False, `start` waits only until the node responds at all.
+        """
         return True
 
     # -- node state
@@ -209,9 +218,10 @@ class Nodes(NodeGroup):
     # -- processes
 
     async def start(self, node: int, timeout: float | None = None) -> None:
-        """Start a stopped node and wait until it is ready, or until it responds if it has no majority.
+        """Start a stopped node and wait until it is ready.
 
-        Raises NodeExited with the end of its log if it exits first, or DeadlineExceeded on timeout.
+        If too few peers are up for it to become ready, wait only until it responds. Raises NodeExited, with the end of
+        the node's log, if the node exits first. Raises DeadlineExceeded on timeout.
         """
         this = self._node(node)
         if this.process is not None and this.process.alive:
@@ -370,7 +380,10 @@ def clean_environment(added: Mapping[str, str]) -> dict[str, str]:
 
 
 async def one_try(answer: Awaitable[None], method: str, start_timeout: float) -> None:
-    """Await one attempt of a driver method that is retried during startup. Raises NoAnswer on timeout."""
+    """Await `answer`, which is one call of the driver's `method` during startup, with a timeout.
+
+    The timeout is proportional to `start_timeout`. Raises NoAnswer when it expires, so that the caller can retry.
+    """
     seconds = ONE_TRY_TIMEOUTS * start_timeout
     try:
         async with asyncio.timeout(seconds):

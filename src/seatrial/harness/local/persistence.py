@@ -33,7 +33,7 @@ Entry: TypeAlias = tuple[int, str]
 
 
 class Mode(StrEnum):
-    """A kind of crash."""
+    """A kind of crash, which determines the file operations that survive it."""
 
     KILL = "kill"  # The process dies, and everything that it wrote is kept.
     POWER = "power"  # Unsynced data is lost. Directory changes and truncations are kept.
@@ -67,7 +67,10 @@ class Operation(NamedTuple):
 
     @property
     def label(self) -> str:
-        """The kind and path with numbers masked, so that operations on rotated files compare equal."""
+        """The operation's kind and path, with each number in the path replaced by "#".
+
+        The same operation on two numbered files, such as log segments, therefore has the same label.
+        """
         return f"{'mmap-' * self.mapped}{self.kind} {_NUMBER.sub('#', self._names())}"
 
     def describe(self) -> str:
@@ -89,10 +92,12 @@ def pages_of(offset: int, length: int) -> range:
 
 
 def surviving(operations: Sequence[Operation], mode: Mode, *, auto_da_alloc: bool = False) -> list[Operation] | None:
-    """Return the operations, or parts of them, that are on the disk after a crash that follows the last one.
+    """Return the operations that survive a crash right after the last of `operations`. A write may survive in part.
 
-    With `auto_da_alloc`, a file's data is written back when the file replaces another one or is closed after a
-    truncation to zero, as on ext4 by default. The result is None if the mode does not apply at this point.
+    Return None if the kind of crash `mode` is impossible there, such as a torn write after a rename.
+
+    `auto_da_alloc` models the ext4 option of that name, which is on by default. It flushes a file's data when the file
+    is renamed over another one, or is closed after a truncation to zero.
     """
     done = [operation for operation in operations if not operation.error]
     if mode == Mode.KILL:

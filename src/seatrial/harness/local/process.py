@@ -31,9 +31,10 @@ CLOSE_TIMEOUT_S = 5.0
 
 
 def die_with_parent(parent: int, namespace: Sequence[int] = ()) -> Callable[[], None]:
-    """Return a `preexec_fn` that kills the child when the calling thread exits.
+    """Return a `preexec_fn` that makes the kernel kill the child when the thread that spawned it exits.
 
-    `namespace` holds descriptors for the child to enter: a network namespace, and the user namespace that owns it.
+    It also moves the child into the namespaces in `namespace`. That holds the descriptor of a network namespace,
+    optionally followed by the descriptor of the user namespace that owns it.
     """
 
     def prepare() -> None:
@@ -197,8 +198,8 @@ class Processes:
     ) -> NodeProcess:
         """Start `argv` with exactly this environment, appending its output to stdout.log and stderr.log in `logs`.
 
-        `inherited` lists extra descriptors to pass. For `namespace`, see `die_with_parent`. Raises Unavailable if the
-        program does not exist.
+        `inherited` lists extra descriptors to pass to the process. `namespace` holds the descriptors of the network and
+        user namespaces to run it in. Raises Unavailable if the program does not exist.
         """
         prepare = die_with_parent(os.getpid(), namespace)
         popen, log_starts = self.popen(name, argv, environment, cwd, logs, inherited, prepare)
@@ -216,7 +217,10 @@ class Processes:
         inherited: Sequence[int],
         prepare: Callable[[], None],
     ) -> tuple[subprocess.Popen[bytes], dict[Path, int]]:
-        """Start a process that the caller passes to `add`. Also return the size of each log before the start."""
+        """Start a process, and return its `Popen` and the size that each of its log files had before the start.
+
+        `prepare` runs in the child before `exec`. The process is not tracked until it is passed to `add`.
+        """
         logs.mkdir(parents=True, exist_ok=True)
         with (logs / "stdout.log").open("ab") as stdout, (logs / "stderr.log").open("ab") as stderr:
             log_starts = {Path(log.name): log.tell() for log in (stderr, stdout)}

@@ -71,9 +71,10 @@ def living(root: int) -> list[ProcessInfo]:
 
 
 def family(pid: int) -> list[int]:
-    """Return all processes of the node whose main process this is, or none if it has exited or `pid` is 0.
+    """Return the pids of all processes of a node, given the pid of its main process.
 
-    For a process that is not a node, return the process and its descendants.
+    If `pid` is not a node's process, return it and its descendants. The list is empty if the process has exited or
+    `pid` is 0.
     """
     info = inspect(pid) if pid else None
     if info is None:
@@ -105,7 +106,7 @@ def hold(pids: Collection[int]) -> None:
 
 
 def release(pids: Collection[int], *, resume: bool = True) -> None:
-    """Undo `hold`. Pass `resume=False` for processes that have exited."""
+    """Resume processes that `hold` has stopped. With `resume=False`, only forget them, because they have exited."""
     with _pausing:
         _paused.difference_update(pids)
         send(pids if resume else (), signal.SIGCONT)
@@ -113,7 +114,10 @@ def release(pids: Collection[int], *, resume: bool = True) -> None:
 
 @contextmanager
 def briefly_stopped(pid: int) -> Iterator[None]:
-    """Send SIGSTOP on entry and SIGCONT on exit. Leave the process stopped if a pause fault began. Raises OSError."""
+    """Stop a process with SIGSTOP during the block, and continue it afterwards. Raises OSError.
+
+    The process stays stopped if a pause fault is active on it when the block ends.
+    """
     os.kill(pid, signal.SIGSTOP)
     try:
         yield
@@ -125,7 +129,10 @@ def briefly_stopped(pid: int) -> Iterator[None]:
 
 @asynccontextmanager
 async def kept_up(act: Callable[[], None]) -> AsyncIterator[None]:
-    """Call `act` on entry and then periodically, to reach new processes. It runs in a thread, so it may block."""
+    """Call `act` on entry and then periodically during the block, so that a fault also reaches new processes.
+
+    `act` runs in a thread, so it may block.
+    """
     over = asyncio.Event()
 
     async def keep_up() -> None:

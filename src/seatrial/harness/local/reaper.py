@@ -24,7 +24,7 @@ EXIT_TIMEOUT_S = 5.0
 
 
 def obey(line: str, groups: set[int], directories: set[str]) -> None:
-    """Apply one line of the protocol to the lists."""
+    """Apply one command from the harness to the sets of process groups to kill and directories to remove."""
     verb, _, argument = line.partition(" ")
     if verb == "+":
         groups.add(int(argument))
@@ -37,7 +37,10 @@ def obey(line: str, groups: set[int], directories: set[str]) -> None:
 
 
 def listen(descriptor: int, parent: int) -> tuple[set[int], set[str]]:
-    """Read lines until the pipe closes or the parent exits, and return what is still listed."""
+    """Read the harness's commands until the pipe closes or the harness exits.
+
+    Return the process groups that remain to be killed, and the directories that remain to be removed.
+    """
     groups: set[int] = set()
     directories: set[str] = set()
     pending = b""

@@ -55,10 +55,11 @@ PROXY_START_TIMEOUT_S = 30.0  # The proxy normally starts within a second, but t
 async def spawn_cluster(
     what: int | ClusterSpec = 3, *, boot: bool = True, driver: Driver | None = None
 ) -> AsyncIterator[ProcessCluster]:
-    """Start a cluster from a spec, or with this many nodes of the built-in server, and wait until all are ready.
+    """Start a local cluster, wait until its nodes are ready, and tear it down on exit.
 
     Args:
-        boot: Whether to start the nodes. Otherwise all are down.
+        what: The cluster's spec, or a number of nodes of the built-in server.
+        boot: Whether to start the nodes. If false, all nodes are initially down.
         driver: Replaces the driver that the spec names.
 
     Raises:
@@ -129,7 +130,10 @@ async def _start_companion(main: ProcessCluster, name: str, stack: AsyncExitStac
 
 
 async def _formed(cluster: ProcessCluster, driver: UserDriver) -> None:
-    """Form the cluster, retrying until it succeeds. Raises DeadlineExceeded."""
+    """Call the driver's `form` method, which joins the started nodes into a cluster, and retry until it succeeds.
+
+    Raises DeadlineExceeded if it does not succeed within the start timeout.
+    """
     loop = asyncio.get_running_loop()
     timeout = max(cluster.spec.start_timeout, driver.start_timeout or 0)
     deadline = loop.time() + timeout
@@ -143,7 +147,10 @@ async def _formed(cluster: ProcessCluster, driver: UserDriver) -> None:
 
 
 def node_places(spec: ClusterSpec, driver: Driver, run: RunDirectory, lease: AddressLease) -> dict[int, NodePlace]:
-    """Return every node's directory and addresses. `peers` go through the proxies if there are any."""
+    """Return the data directory, listen addresses and peer addresses of every node.
+
+    If the cluster uses proxies, the peer addresses are those of the proxies.
+    """
     nodes = range(1, spec.nodes + 1)
     return {
         node: NodePlace(
@@ -202,7 +209,7 @@ def _peer_address(
 
 
 async def _network(cluster: ProcessCluster, lease: AddressLease) -> None:
-    """Create a namespace for each node, with the addresses that it would have on loopback."""
+    """Create a network namespace for each node. The nodes keep the loopback addresses that they use without one."""
     network = Network(cluster.processes, cluster.run.root / "network", cluster.spec.seed)
     cluster.attach_network(network)
     for place in cluster.places:
@@ -292,7 +299,10 @@ async def _until_proxy_answers(url: str, process: NodeProcess) -> None:
 
 
 async def _links(cluster: ProcessCluster, lease: AddressLease) -> Links:
-    """Create every proxy. Raises Unavailable if an external Toxiproxy cannot support this system."""
+    """Create the proxies that carry the traffic between nodes and, if requested, between clients and nodes.
+
+    Raises Unavailable if an external Toxiproxy lacks a feature that this system needs.
+    """
     client = ProxyClient(await _proxy_url(cluster, lease))
     style = cluster.driver.link_style
     ours = (await client.version()).ours

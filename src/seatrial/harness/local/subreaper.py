@@ -50,7 +50,10 @@ def descendants(root: int) -> list[int]:
 
 
 def reap(report: int) -> bool:
-    """Report each child that has exited, and return whether any child is left."""
+    """Reap the children that have exited, and return whether any child is left.
+
+    The pid and exit status of each are written to the descriptor `report`.
+    """
     while True:
         try:
             pid, status = os.waitpid(-1, os.WNOHANG)

@@ -23,7 +23,10 @@ SWEEP_AGE_S = 10.0
 
 
 class TemporaryWorkspace:
-    """A new directory that is locked until `close`. `Processes.remove_at_end` removes it."""
+    """A new temporary directory, with a lock that marks it as in use until `close` is called.
+
+    `close` does not delete the directory. Pass it to `Processes.remove_at_end` for that.
+    """
 
     def __init__(self) -> None:
         self.root = Path(tempfile.mkdtemp(prefix=PREFIX))

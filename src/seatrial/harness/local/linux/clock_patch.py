@@ -85,7 +85,10 @@ def unavailable() -> str | None:
 
 
 class ClockPatch:
-    """The clock patch of one process. Raises ClusterError if it cannot be stopped, or OSError if it has exited."""
+    """Skews the wall clock of one process by patching its vDSO.
+
+    The methods raise ClusterError if the process cannot be stopped, and OSError if it has exited.
+    """
 
     def __init__(self, pid: int) -> None:
         self.pid = pid
@@ -111,7 +114,7 @@ class ClockPatch:
         self._write({_room(): CODE[: -SETTINGS.size] + settings, report - self._start: bytes(REPORT.size), **jumps})
 
     def offset_read_ns(self) -> int:
-        """Return the offset of the last wall-clock time that the process has read since `set`, or 0 if it read none."""
+        """Return how far the clock was skewed when the process last read it, or 0 if it has not read it since `set`."""
         with Path(f"/proc/{self.pid}/mem").open("rb", buffering=0) as memory:
             memory.seek(self._report_address())
             return int.from_bytes(memory.read(REPORT.size), "little", signed=True)
@@ -126,7 +129,10 @@ class ClockPatch:
         raise OSError(errno.EFAULT, "the process has no initial stack")
 
     def undo(self) -> None:
-        """Restore the clock. The code stays mapped, because a thread may be executing it."""
+        """Restore the original clock functions.
+
+        The injected code is left in place, because a thread may be executing it.
+        """
         self._write({at: image()[at : at + JUMP_BYTES] for at in _functions().values()})
 
     def _write(self, changes: dict[int, bytes]) -> None:
@@ -137,9 +143,10 @@ class ClockPatch:
             time.sleep(0.001)
 
     def _written(self, changes: dict[int, bytes]) -> bool:
-        """Stop the process, write the changes and resume it.
+        """Stop the process, patch its vDSO and resume it. `changes` maps offsets to the bytes to write there.
 
-        Return False, without writing, if it did not stop or a thread stopped inside the bytes that would change.
+        Return False, without writing, if the process did not stop or a thread is in the middle of the code to be
+        patched.
         """
         with _LOCKS[self.pid % len(_LOCKS)], briefly_stopped(self.pid):
             for _ in range(1000):  # on a busy host, each thread must first be scheduled
@@ -179,7 +186,7 @@ def _functions() -> dict[str, int]:
 
 @cache
 def _room() -> int:
-    """Return the offset of free space for CODE, or 0 if there is none."""
+    """Return the offset in the vDSO at which the injected clock code fits, or 0 if it does not fit."""
     free = unused()
     return free if free + len(CODE) <= len(image()) else 0
 
@@ -207,7 +214,7 @@ class _Skew:
         return 1000 * round(self._offset_ms * 1000 + self._drift_ppm * (time.monotonic() - self._began))
 
     def keep_up(self) -> None:
-        """Collect the evidence so far, and patch any processes that have started since the last call."""
+        """Record which processes have read the skewed clock, and patch any that have started since the last call."""
         self._find_distorted_waits()
         for process in family(self._pid()):
             try:
@@ -239,7 +246,10 @@ class _Skew:
         self._distorted |= deadlines.distorted(waits - self._earlier_waits, self._offset_ns() / 1e9)
 
     def _restore(self) -> bool:
-        """Return whether any process may still be patched. A forked child inherits the patch of its parent."""
+        """Remove the clock patch from the node's processes, and return whether another pass is needed.
+
+        That is the case if any process was still patched, because it may have forked a child that inherited the patch.
+        """
         found = False
         for process in filter(self._controls, family(self._pid())):
             try:
@@ -254,7 +264,10 @@ class _Skew:
         return found
 
     def end(self, counted: Counter[str]) -> None:
-        """Restore every clock and add the evidence. Raises ClusterError."""
+        """Restore the clock of every process, and add the fault's statistics to `counted`.
+
+        Raises ClusterError if a clock cannot be restored in time.
+        """
         # Look for distorted waits first. Restoring the clock interrupts every wait, and /proc shows no syscall for a
         # runnable thread.
         self._find_distorted_waits()
@@ -282,9 +295,12 @@ async def skewed(
 ) -> AsyncIterator[None]:
     """Skew the wall clock of every process of a node, including those that start during the fault.
 
-    `counted` receives `clock_readers`, the number of processes that read a skewed time, and `wall_clock_off_us`, the
-    offset of the last such read. It receives `processes_not_skewed` for processes that could not be patched, and
-    `deadlines_distorted` for threads that were seen waiting for a deadline that they computed from the skewed clock.
+    On exit, these counters are added to `counted`:
+
+    - `clock_readers`: the processes that read a skewed time.
+    - `wall_clock_off_us`: how far the clock was off at the last such read.
+    - `processes_not_skewed`: the processes that could not be patched.
+    - `deadlines_distorted`: the threads that were seen waiting for a deadline computed from the skewed clock.
     """
     skew = _Skew(pid, offset_ms, drift_ppm)
     try:

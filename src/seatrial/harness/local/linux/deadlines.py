@@ -46,7 +46,10 @@ def distorted(waits: Iterable[tuple[int, float]], offset_s: float) -> set[int]:
 
 
 def _deadline_address(words: list[bytes]) -> int:
-    """Return the address of the deadline in a line of /proc/PID/syscall, or 0 if the call has none."""
+    """Return the memory address of the wall-clock deadline that a blocked system call waits for, or 0 if it has none.
+
+    `words` are the fields of /proc/PID/syscall.
+    """
     if len(words) < 7:
         return 0
     number, (first, second, third, fourth) = int(words[0]), (int(word, 16) for word in words[1:5])

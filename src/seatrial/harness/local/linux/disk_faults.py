@@ -170,7 +170,7 @@ def describe_asynchronous_io(node: int, interface: str) -> str:
 
 
 class DiskCalls:
-    """The seccomp supervisor of one cluster."""
+    """Starts and controls the seccomp supervisor, the process that intercepts the file system calls of the nodes."""
 
     def __init__(self, processes: Processes, logs: Path) -> None:
         self._socket, control = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
@@ -218,12 +218,19 @@ class DiskCalls:
                 socket.send_fds(self._memory, [b"+"], [memory.fileno()])
 
     def wrap(self, node: int, directory: Path, argv: Sequence[str], *, lasting: bool) -> list[str]:
-        """Return the command that starts a node under the filter. With `lasting`, its unsynced writes are tracked."""
+        """Return a command that runs `argv` under the seccomp filter.
+
+        If `lasting` is true, the node's unsynced writes are tracked from its start, so that a power failure can lose
+        them.
+        """
         scope = self._scopes.get(node, "faults")
         return _filtered_command(self._socket, node, directory, argv, lasting=lasting, scope=scope)
 
     async def watch(self, node: int, directory: Path, processes: Sequence[int], *, lasting: bool) -> None:
-        """Install the filter in the running processes of a node. Raises ClusterError."""
+        """Install the seccomp filter in the running processes of a node. Raises ClusterError if that fails.
+
+        If `lasting` is true, also start to track the node's unsynced writes.
+        """
         registration = _registration(node, directory, lasting=False, starts=False).encode()
 
         # Passing the listener to the supervisor must not be cancelled, or the node's syscalls would fail.
@@ -245,12 +252,18 @@ class DiskCalls:
             await self.track(node, directory)
 
     async def track(self, node: int, directory: Path) -> None:
-        """Track a node's unsynced writes until `lose_writes`. All its processes must have the filter."""
+        """Track a node's unsynced writes until `lose_writes` is called.
+
+        The seccomp filter must be installed in all of the node's processes.
+        """
         self._tracked.add(node)
         await self.ask(node, "track", directory=str(directory.resolve()))
 
     def is_active(self, node: int) -> bool:
-        """Return whether a new process of this node must be started under the filter."""
+        """Return whether the node must be started under the seccomp filter.
+
+        That is the case while it has a disk fault or its file operations are being tracked.
+        """
         return node in self._hit.values() or node in self._tracked or node in self._scopes
 
     def last_interruption(self, node: int) -> Interruption:
@@ -273,11 +286,17 @@ class DiskCalls:
         return bool(poll.poll(0))
 
     async def power_off(self, node: int, written_back_s: float) -> int:
-        """Lose the unsynced writes that a node, which has exited, made in the last seconds. Return their number."""
+        """Simulate a power failure of a node that has exited, and return the number of writes that were lost.
+
+        Only the unsynced writes of the last `written_back_s` seconds are lost. Older ones count as written back.
+        """
         return (await self.lose_writes(node, time.monotonic() - written_back_s)).counted["writes_lost"]
 
     async def lose_writes(self, node: int, written_back_at: float | None) -> PowerCut:
-        """Stop tracking a node, and lose its unsynced writes since a monotonic time, or none if the time is None."""
+        """Discard the unsynced writes that a node made after the monotonic time `written_back_at`.
+
+        This also stops tracking the node. If `written_back_at` is None, no writes are discarded.
+        """
         self._tracked.discard(node)
         response = await self.ask(node, "power_off", written_back_at=written_back_at)
         counted = Counter[str](response["counted"])
@@ -293,10 +312,11 @@ class DiskCalls:
 
     @asynccontextmanager
     async def hit(self, node: int, on: CallKind, **how: float | str) -> AsyncIterator[Counter[str]]:
-        """Apply a `seccomp_supervisor.Rule` with these fields during the block. Raises ClusterError.
+        """Delay or fail matching system calls of a node during the block. Raises ClusterError.
 
-        After the block, the yielded counter holds the number of syscalls that the rule affected ("hit") and the number
-        that could not be inspected ("unexamined").
+        `on` and `how` are the fields of a `seccomp_supervisor.Rule`, which selects the calls and the fault. After the
+        block, the yielded counter holds the number of calls that were affected ("hit") and the number that could not be
+        inspected ("unexamined").
         """
         number = next(self._numbers)
         found: Counter[str] = Counter()
@@ -310,7 +330,11 @@ class DiskCalls:
 
     @asynccontextmanager
     async def hold(self, node: int, call: FileCall, *, files: str, nth: int) -> AsyncIterator[HeldCall]:
-        """Apply a rule that holds a call (see `Machines.held_call`). Raises ClusterError."""
+        """Block the node's `nth` matching system call, and all its later file operations, until the context exits.
+
+        A call matches if it is of the kind `call` and its path matches the glob pattern `files`. Yields an async
+        function that describes the blocked call, or returns None if no call is blocked yet. Raises ClusterError.
+        """
         selector = {} if call == "any" else {"on": call} if call in ("write", "sync") else {"kind": call}
         number = await self.add_rule(node, action="hold", files=files, nth=nth, times=1, **selector)
         self._hit[number] = node
@@ -334,12 +358,14 @@ class DiskCalls:
         hold_s: float = 0,
         reads: bool = True,
     ) -> Recording:
-        """Record the file operations of a node that is down, from its next start on. Syncs are not executed.
+        """Record the file operations of a stopped node from its next start on. Syncs are logged but not executed.
 
         Args:
-            history: The log that produced the directory's content, if its unsynced operations are to stay unsynced.
-            phase: The phase with which operations are labelled at first.
-            hold_s: A delay for each change, so that an acknowledgement that does not wait for it arrives first.
+            history: The earlier operations that produced the directory's content. Pass them if a later crash should
+                still be able to lose the unsynced ones.
+            phase: The name of the workload phase to store with each operation, until `Recording.set_phase` is called.
+            hold_s: The seconds by which each change to a file is delayed. If the node acknowledges a request without
+                waiting for the change, the acknowledgement is then observed first.
             reads: Whether opens and reads are recorded too.
         """
         recording = Recording(self, node, self._logs / f"operations-{node}")
@@ -355,7 +381,11 @@ class DiskCalls:
         await self.ask(node, "finish")
 
     async def add_rule(self, node: int, **fields: Any) -> int:
-        """Add a rule that lasts as long as the node's recording, and return its number."""
+        """Add a fault rule to the seccomp supervisor, and return the rule's id.
+
+        `fields` are those of a `seccomp_supervisor.Rule`. Unless it is removed, the rule lasts until the recording of
+        the node's file operations ends.
+        """
         number = next(self._numbers)
         await self.ask(node, "add", id=number, **fields)
         return number
@@ -381,11 +411,16 @@ class DiskCalls:
 
 @dataclass(frozen=True, slots=True)
 class Trigger:
-    """A fault on `times` consecutive matching file operations, starting with the `nth`. A `times` of 0 is unlimited.
+    """A fault to inject into certain file operations of a node that is being recorded.
 
-    `action` is the name of an errno, "short" for half of a write followed by ENOSPC, "stop" to block this and every
-    later file operation until the node is killed, or "stop-after" to block only the later ones. `label`, `kind` and
-    `phase` are compared with those of the `Operation` unless they are empty, and `files` is a glob pattern.
+    Attributes:
+        action: The name of an errno to fail with, or one of three special actions. "short" writes half of the data
+            and then fails with ENOSPC. "stop" blocks this and every later file operation until the node is killed.
+            "stop-after" blocks only the later ones.
+        label, kind, phase: The values that the `Operation` must have. An empty string matches any value.
+        files: A glob pattern that the path must match.
+        nth: The number of the first matching operation to affect, counted from 1.
+        times: How many consecutive matching operations to affect, or 0 for no limit.
     """
 
     action: str
@@ -410,7 +445,7 @@ class Recording:
         self.transfer = transfer  # The log is too large for a message, so it is passed through this file.
 
     async def position(self) -> int:
-        """Return the length of the log. Every call that has returned to the node is included."""
+        """Return the number of file operations logged so far, which includes every system call that has completed."""
         return int((await self._disks.ask(self.node, "position"))["position"])
 
     async def set_phase(self, phase: str) -> int:
@@ -418,7 +453,10 @@ class Recording:
         return int((await self._disks.ask(self.node, "position", phase=phase))["position"])
 
     async def inject(self, trigger: Trigger) -> int:
-        """Arm a trigger, and return the handle for `fired`."""
+        """Schedule a fault for a future file operation.
+
+        Return an id. Pass it to `fired` to test whether the fault has happened.
+        """
         fields = asdict(trigger)
         if trigger.action not in ACTIONS:
             fields["error"] = getattr(errno, fields.pop("action"))
@@ -428,7 +466,10 @@ class Recording:
         return bool((await self._disks.ask(self.node, "hits", rule=trigger))["hit"])
 
     async def wait_until_fired(self, trigger: int, timeout: float) -> bool:
-        """Return whether the trigger fires within the timeout."""
+        """Wait up to `timeout` seconds for a scheduled fault, and return whether it happened.
+
+        `trigger` is the id that `inject` returned.
+        """
         deadline = time.monotonic() + timeout
         while not (fired := await self.fired(trigger)) and time.monotonic() < deadline:
             await asyncio.sleep(POLL_S)

@@ -66,7 +66,7 @@ def unavailable() -> str | None:
 
 
 class DiskImages:
-    """The images of one cluster, by mount point."""
+    """The ext4 disk images that are mounted on the data directories of one cluster's nodes."""
 
     # Only one cluster at a time can have images, because a second mount namespace would keep the first one's mounts
     # alive.
@@ -99,10 +99,10 @@ class DiskImages:
         await _run("sync", "--file-system", directory)
 
     async def power_off(self, directory: Path) -> int:
-        """Drop everything that the kernel has not written, and recover the file system as after a reboot.
+        """Simulate a power failure: discard all data that has not reached the image, and mount the image again.
 
-        Returns the number of files that changed size or time, disappeared or reappeared. The node must have exited.
-        Raises ClusterError.
+        The node must have exited. Returns the number of files that this affected, meaning that their size or
+        modification time changed, or that they disappeared or reappeared. Raises ClusterError.
         """
         before = _files(directory)
         descriptor = os.open(directory, os.O_RDONLY)

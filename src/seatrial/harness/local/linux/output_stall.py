@@ -49,7 +49,10 @@ class _Stall:
         return int.from_bytes(fcntl.ioctl(self._reader, termios.FIONREAD, bytes(4)), sys.byteorder)
 
     def begin(self) -> None:
-        """Redirect each output that goes to a file. An output to a pipe or socket stalls when its reader does."""
+        """Redirect the stdout and stderr of each process to the unread pipe, if they currently go to a file.
+
+        Output that goes to another pipe or a socket is left alone. It stalls when the process that reads it stalls.
+        """
         fcntl.fcntl(self._reader, fcntl.F_SETPIPE_SZ, PIPE_BYTES)
         for process in family(self._pid):
             try:
@@ -125,10 +128,13 @@ def _open(tracee: Tracee, path: str) -> int:
 
 @asynccontextmanager
 async def stalled(pid: int, counted: Counter[str], directory: Path) -> AsyncIterator[None]:
-    """Stall the output of the process and its descendants. Raises ClusterError.
+    """Redirect the output of a process and its descendants to a pipe that is not read. Raises ClusterError.
 
-    `counted` receives `outputs_unread`, the number of processes, and `bytes_unread`. The named pipe is created in
-    `directory`. It needs a name, because a process in another user namespace cannot open the harness's descriptors.
+    On exit, two counters are added to `counted`. `outputs_unread` is the number of redirected processes, and
+    `bytes_unread` is the amount of data left in the pipe.
+
+    The pipe is a named pipe in `directory`, because a process in another user namespace cannot open the harness's
+    descriptors.
     """
     stall = _Stall(pid, directory.resolve() / f"output-{pid}-{id(counted)}.pipe")
     try:

@@ -89,7 +89,10 @@ class Tracee:
         _trace(SET_MASK, pid, 8, ctypes.addressof(quiet))
 
     def put(self, make: Callable[[int], bytes]) -> int:
-        """Write `make(address)` into the process's memory and return the address. It is valid until the next `put`."""
+        """Write data to a scratch area in the process's memory, and return its address.
+
+        `make` receives that address and returns the bytes to write. The next call overwrites them.
+        """
         data = make(self._room)
         if self._room + len(data) > self._end:
             raise OSError(errno.ENOSPC, NO_ROOM)

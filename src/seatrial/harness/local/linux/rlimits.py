@@ -45,7 +45,7 @@ def unavailable() -> str | None:
 
 
 class _Limits:
-    """One kind of limit on all processes of a node."""
+    """Lowers and restores one resource limit, either memory or open files, in all processes of a node."""
 
     def __init__(self, pid: int, what: Limited, counted: Counter[str]) -> None:
         self._pid = pid
@@ -87,9 +87,10 @@ class _Limits:
 
 @contextlib.asynccontextmanager
 async def limited(pid: int, what: Limited, counted: Counter[str]) -> AsyncIterator[None]:
-    """Limit the process and its descendants to their current use, and keep lowering the limit as they use less.
+    """Keep a process and its descendants from using more memory, or more open files, than they use now.
 
-    `counted` receives `limits_set`, the number of times that a limit was lowered. Raises ClusterError.
+    `what` selects the resource. The limit is lowered again whenever their use drops, and is restored on exit. Each
+    reduction increments `counted["limits_set"]`. Raises ClusterError.
     """
     limits = _Limits(pid, what, counted)
     try:

@@ -108,10 +108,11 @@ class Call:
         self._reads_data = False
 
     def decode(self, directory: str, known: Container[Inode], *, reads_data: bool) -> Request | None:
-        """Return the request if it concerns a file below the directory, or a known inode under any name.
+        """Return the file operation that this system call requests, or None if the call is irrelevant.
 
-        The result is None for other calls, and for calls that the kernel will reject. Raises OSError if the call
-        cannot be examined. Without `reads_data`, the data and length of a write are not determined.
+        A call is relevant if its file is below `directory` or its inode is in `known`, unless the kernel will reject
+        the call. The data and length of a write are filled in only if `reads_data` is true. Raises OSError if the call
+        cannot be examined.
         """
         self._directory, self._known, self._reads_data = directory + "/", known, reads_data
         try:
@@ -132,7 +133,10 @@ class Call:
             raise
 
     def concerns(self, directory: str, known: Container[Inode]) -> bool:
-        """Return False if a quick test shows that a read or write is irrelevant, as one on a socket is."""
+        """Return whether this system call may concern a file that is below `directory` or whose inode is in `known`.
+
+        This is a quick test that rules out reads, writes and closes of other descriptors, such as sockets.
+        """
         self._directory, self._known = directory + "/", known
         if self.name not in ("read", "readv", "write", "writev", "close"):
             return True

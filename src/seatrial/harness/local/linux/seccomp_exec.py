@@ -80,7 +80,10 @@ def instructions(scope: str = "faults") -> tuple[bytes, int]:
 
 
 def lay(scope: str = "faults") -> int:
-    """Install the filter in this process and return its listener. Raises OSError."""
+    """Install the seccomp filter in this process, and return the descriptor that receives its notifications.
+
+    `scope` names the set of system calls to intercept. Raises OSError.
+    """
     steps, count = instructions(scope)
     code = ctypes.create_string_buffer(steps)
     program = ctypes.create_string_buffer(struct.pack("<HxxxxxxQ", count, ctypes.addressof(code)))

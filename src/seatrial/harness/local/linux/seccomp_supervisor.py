@@ -57,11 +57,13 @@ INTERRUPTION: Final = struct.Struct("d?")  # The fields of `interruptions.Interr
 
 @dataclass
 class Rule:
-    """A selection of a node's calls, and the fault to inject into them. Empty selectors match every call.
+    """A fault to inject into certain system calls of a node.
 
-    `on` is "write", "sync" or the name of a system call, and a write with O_DSYNC is both a write and a sync. `kind`,
-    `label` and `phase` are those of a `persistence.Operation`. The rule applies from the `nth` matching call on, to
-    `times` calls, or to all of them if `times` is 0.
+    The fields `on`, `kind`, `label` and `phase` select the calls, and an empty one matches every call. `on` is "write",
+    "sync" or the name of a system call. A write with O_DSYNC counts as both a write and a sync. The other three are
+    compared with the fields of the call's `persistence.Operation`.
+
+    The fault begins at the `nth` matching call. It affects `times` calls, or all further ones if `times` is 0.
     """
 
     id: int
@@ -121,10 +123,12 @@ class Node:
     interrupted_at: float = 0
 
     def set_interrupted(self, interrupted: bool) -> None:
-        """Publish the time at which a signal interrupted a call, and whether the node has used its files since.
+        """Report to the harness whether a signal has just interrupted a file system call of the node.
 
-        Until the supervisor has received a call, a signal handler without SA_RESTART makes the call fail with EINTR.
-        A local disk never causes that error, so an exit that follows it is not the node's fault.
+        Pass False when the node makes another file operation, which shows that it survived the interruption.
+
+        A signal handler without SA_RESTART makes an intercepted call fail with EINTR if the supervisor has not received
+        the call yet. A local disk never causes that error, so an exit that follows it is not a bug in the node.
         """
         if interrupted:
             self.interrupted_at = time.monotonic()
@@ -167,7 +171,11 @@ class Notification:
     held: bool = False  # Whether the recorder has already delayed it.
 
     def respond(self, *, error: int = 0, result: int | None = None) -> None:
-        """Fail the call, return a result in its place, or by default let the kernel execute it."""
+        """Unblock the intercepted system call.
+
+        With `error`, the call fails with that errno. With `result`, it returns that value without being executed. By
+        default, the kernel executes it.
+        """
         flags = 0 if error or result is not None else CONTINUE
         with contextlib.suppress(FileNotFoundError):  # The thread has been killed.
             fcntl.ioctl(self.listener, SEND, struct.pack("<QqiI", self.id, result or 0, -error, flags))
@@ -263,7 +271,10 @@ class Supervisor:
             node.tracker = UnsyncedWrites(directory)
 
     def _do_power_off(self, node: Node, written_back_at: float | None) -> dict[str, Any]:
-        """Lose the unsynced writes of a node that has exited, or none if the time is None, and stop tracking it."""
+        """Discard the unsynced writes that an exited node made after the time `written_back_at`, and stop tracking it.
+
+        If `written_back_at` is None, no writes are discarded.
+        """
         node.settle()
         tracker, counted = node.tracker, Counter[str]()
         counted["calls_unexamined"] = node.unexamined
@@ -356,7 +367,11 @@ class Supervisor:
         return call.decode(node.directory, node.tracker.identities, reads_data=True)
 
     def _intervene(self, node: Node, notification: Notification, request: Request) -> bool:
-        """Apply the rules and track the request. Return False if the kernel should execute the call now."""
+        """Inject any matching fault into an intercepted system call, and pass the call to the node's tracker.
+
+        Return True if the call has been completed, delayed or blocked here, and False if the kernel should execute it
+        now.
+        """
         call, tracker = notification.call, node.tracker
         node.set_interrupted(False)
         if node.stopped:
@@ -419,7 +434,10 @@ class Supervisor:
 
 
 def _write_half(node: Node, notification: Notification, request: Request) -> bool:
-    """Execute half of a write in the node's place, as on a disk that fills up. Return False if that is impossible."""
+    """Simulate a disk that fills up: write half of the data on the node's behalf, and report a short write.
+
+    Return False if this call cannot be split.
+    """
     call, half = notification.call, (request.data or b"")[: request.length // 2]
     if not half or "write" not in call.name:
         return False

@@ -67,7 +67,10 @@ def relative(path: str, directory: str) -> str:
 
 
 class Tracker(ABC):
-    """The base class of `Recorder` and `UnsyncedWrites`. It lets only one modifying syscall of a node run at a time."""
+    """The base class for tracking a node's file operations. Its subclasses are `Recorder` and `UnsyncedWrites`.
+
+    Only one system call that modifies files runs at a time, so that the order of the changes is known.
+    """
 
     def __init__(self, directory: str) -> None:
         self.directory = directory
@@ -96,7 +99,7 @@ class Tracker(ABC):
 
     @abstractmethod
     def begin(self, request: Request, thread: int) -> None:
-        """Prepare for a request that the kernel is about to execute."""
+        """Called just before the kernel executes a file operation that `thread` has requested."""
 
     @abstractmethod
     def unexamined(self) -> None:
@@ -104,10 +107,13 @@ class Tracker(ABC):
 
     @abstractmethod
     def _complete(self, request: Request) -> None:
-        """Log the observed effect of a request."""
+        """Called after a file operation has been executed, to log what it actually changed."""
 
     def settle(self) -> None:
-        """Wait until the pending request has taken effect or its call has returned, and log it. Raises OSError."""
+        """Wait for the file operation in progress, if there is one, and log what it changed. Raises OSError.
+
+        The wait ends when the change is visible in the file system or the system call has returned.
+        """
         request, self._pending = self._pending, None
         if request is None:
             return
@@ -152,7 +158,7 @@ class Tracker(ABC):
         return Operation(kind, relative(path, self.directory), file, phase=self.phase, time=at, **fields)
 
     def _content_changes(self, request: Request) -> Iterator[Operation]:
-        """Yield the operations that describe what a write or truncation really did."""
+        """Yield log entries for what a write or truncation actually changed, found by inspecting the file."""
         assert request.status is not None
         file, path, offset = self._identity(request), request.path, request.offset
         descriptor = self._descriptors[file]
@@ -171,7 +177,11 @@ class Tracker(ABC):
 
 
 def _may_be_in_call(thread: int) -> bool:
-    """Return whether a thread is running or waits for a disk. A call on a local file never sleeps interruptibly."""
+    """Return whether a thread may still be inside a system call on a local file.
+
+    That is possible only in the states R (running) and D (waiting for a disk), because such a call never sleeps
+    interruptibly.
+    """
     try:
         return read_proc(f"/proc/{thread}/stat").rpartition(") ")[2][:1] in ("R", "D")
     except (FileNotFoundError, ProcessLookupError):
@@ -188,7 +198,10 @@ class _Dirty:
 
 
 class _Rename:
-    """A rename of a file that is about to be executed, and the file that it replaces."""
+    """A rename that a power failure may have to undo.
+
+    Create it before the rename is executed, so that it can keep the file that the rename overwrites.
+    """
 
     def __init__(self, request: Request) -> None:
         self.request = request
@@ -206,7 +219,7 @@ class _Rename:
             os.close(self._replaced)
 
     def undo(self) -> bool:
-        """Restore both names, and return whether the rename had been executed."""
+        """Rename the file back and restore any file that it overwrote. Return False if the rename never happened."""
         path, target, status = self.request.path, self.request.target, self.request.status
         assert status is not None
         if inode_at(path) is not None or inode_at(target) != inode_of(status):
@@ -248,7 +261,7 @@ class UnsyncedWrites(Tracker):
             self._rename = None
 
     def unexamined(self) -> None:
-        """Treat everything written so far as durable, because the unexamined syscall may have been a sync."""
+        """Handle a system call that could not be examined. It may have been a sync, so treat all writes as durable."""
         self._pending = None
         self.close()
 
@@ -299,7 +312,10 @@ class UnsyncedWrites(Tracker):
             os.close(self._descriptors.pop(self.identities.pop(inode)))
 
     def lose(self, written_back_at: float) -> None:
-        """Remove from the real files what a power failure loses. The node must have exited. Raises OSError."""
+        """Simulate a power failure by reverting the unsynced changes in the node's real files.
+
+        Changes before the monotonic time `written_back_at` are kept. The node must have exited. Raises OSError.
+        """
         others = [Operation("sync", time=self._last_sync), Operation("sync_all", time=written_back_at)]
         for inode, dirty in self._dirty.items():
             log = sorted([*dirty.operations, *others], key=lambda operation: operation.time)
@@ -329,14 +345,17 @@ class UnsyncedWrites(Tracker):
 
 
 def _damaged(lost: Operation, size: int) -> range:
-    """Return the pages, within the restored size, that a lost operation has changed."""
+    """Return the page numbers that must be rewritten to revert a lost operation, in a file of `size` bytes."""
     start = lost.offset - lost.offset % PAGE
     end = size if lost.kind == "truncate" else min(size, lost.offset + len(lost.data))
     return pages_of(start, end - start)
 
 
 class Recorder(Tracker):
-    """A complete log of a node's file operations. `history` is the log that produced the directory's content."""
+    """A tracker that logs every file operation of a node.
+
+    The log begins with `history`, the earlier operations that produced the directory's current content.
+    """
 
     def __init__(self, directory: str, history: Sequence[Operation], hold_s: float) -> None:
         super().__init__(directory)
@@ -348,7 +367,7 @@ class Recorder(Tracker):
         self._emptied: set[int] = set()  # Files that were truncated to zero and not closed since.
 
     def start(self) -> None:
-        """Log what the harness and the driver have changed while the node was down."""
+        """Called when the node starts. Log the changes that were made to its directory while it was down."""
         self.close()
         self._mapped.clear()
         self._register(self.directory, os.stat(self.directory), ROOT)
@@ -369,9 +388,9 @@ class Recorder(Tracker):
         self._tree.apply(operation)
 
     def compare_mappings(self) -> None:
-        """Log the stores to shared mappings, which make no syscall.
+        """Find and log the writes to memory-mapped files by comparing the files, because such writes make no syscall.
 
-        All stores found by one call get the same timestamp.
+        All writes that are found together get the same timestamp.
         """
         first, now = len(self.log), time.monotonic()
         for identity, path in self._mapped.items():
@@ -429,7 +448,7 @@ class Recorder(Tracker):
         return None if identity is None else (identity, name)
 
     def _adopt(self, path: str, status: os.stat_result, entry: Entry | None, *, external: bool) -> int:
-        """Log the creation of a file that is not known yet, and its content."""
+        """Start to track a file that is not in the log yet. Log its creation and its content, and return its new id."""
         identity = self._register(path, status)
         kind = {stat.S_IFREG: "create", stat.S_IFDIR: "mkdir", stat.S_IFLNK: "symlink"}[stat.S_IFMT(status.st_mode)]
         data = os.readlink(os.fsencode(path)) if kind == "symlink" else b""

@@ -25,5 +25,5 @@ def image() -> bytes:
 
 @cache
 def unused() -> int:
-    """Return the offset from which the vDSO is unused."""
+    """Return the offset at which the unused space at the end of the vDSO begins."""
     return (len(image().rstrip(b"\0")) + 127) // 64 * 64

@@ -39,9 +39,9 @@ def unavailable() -> str | None:
 
 
 class Network:
-    """The namespaces of one cluster's nodes and the links between them. It implements `cluster.LinkControl`.
+    """The network namespaces of one cluster's nodes, and the links between them. It implements `cluster.LinkControl`.
 
-    `clients` holds the proxies through which clients reach the nodes, if there are any.
+    `clients` controls the proxies between clients and nodes. It is None if clients connect directly.
     """
 
     def __init__(self, processes: Processes, logs: Path, seed: int) -> None:
@@ -95,7 +95,10 @@ class Network:
     async def applied(
         self, kind: str, attributes: Mapping[str, int | float], links: Sequence[Link]
     ) -> AsyncIterator[LinkFault]:
-        """Apply a fault to all packets on these links. On exit, remove it and collect its evidence."""
+        """Apply a fault to all packets on these links during the block.
+
+        The yielded `LinkFault` receives the fault's packet counters on exit.
+        """
         if self.clients is not None and any(CLIENTS in link for link in links):
             async with self.clients.applied(kind, attributes, links) as fault:
                 yield fault

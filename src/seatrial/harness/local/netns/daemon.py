@@ -60,7 +60,7 @@ def _tried() -> int:
 
 
 class _Network:
-    """All namespaces of one cluster. Raises OSError."""
+    """The network namespaces of one cluster, with their packet relay and port forwarder. Creation can raise OSError."""
 
     def __init__(self, parent: int, seed: int) -> None:
         self._user = own_network()
@@ -104,7 +104,11 @@ class _Network:
         return True
 
     def _obey(self, request: dict[str, Any], entrances: Sequence[int], given: list[int]) -> dict[str, Any]:
-        """Execute a request. Descriptors to send with the response are added to `given`."""
+        """Execute a request from the harness and return the response.
+
+        `entrances` are the descriptors that came with the request: the sockets on which clients will connect to a new
+        node. Descriptors to send with the response are appended to `given`.
+        """
         match request:
             case {"add": node, "address": address}:
                 namespace = new_network()

@@ -51,9 +51,10 @@ class Netlink:
         self._ask(_NEW_LINK, _CREATE, _link(up=True) + _text(3, name) + _attribute(18, _text(1, "bridge")))
 
     def add_pair(self, name: str, peer: str, *, bridge: int, peer_mac: bytes, namespace: int | None = None) -> None:
-        """Create a veth pair, with one end on the bridge and the peer here or in the given namespace.
+        """Create a veth pair. The end `name` is attached to the bridge, and the end `peer` is moved to `namespace`.
 
-        The peer sends wire-sized packets, without segmentation offload.
+        If `namespace` is None, both ends stay in this socket's namespace. Segmentation offload is disabled on `peer`,
+        so it sends packets of the size that a real network carries.
         """
         other = _link() + _text(3, peer) + _attribute(1, peer_mac) + _number(40, 1)
         if namespace is not None:
@@ -81,7 +82,7 @@ class Netlink:
         self._ask(_NEW_NEIGHBOUR, _CREATE | _REPLACE, body)
 
     def set_port(self, interface: int, mac: bytes) -> None:
-        """Assign a MAC address to a bridge port, which then receives nothing else, not even broadcast or multicast."""
+        """Make a bridge port receive only the frames addressed to `mac`, and no broadcast or multicast frames."""
         floods = b"".join(_attribute(kind, b"\0") for kind in _FLOODS)
         port = struct.pack("=BxHiII", _BRIDGE, 0, interface, 0, 0) + _attribute(_NESTED | 12, floods)
         self._ask(_SET_LINK, 0, port)

@@ -44,7 +44,7 @@ def _packet_socket(interface: str, protocol: int) -> socket.socket:
 
 
 class _End(NamedTuple):
-    """A node's end of the network."""
+    """The address and interface of one node, and the sockets through which the relay configures and reaches it."""
 
     address: str
     interface: int
@@ -71,7 +71,10 @@ class PacketRelay:
         self._numbers = itertools.count()
 
     def add_node(self, node: int, address: str, namespace: int, netlink: Netlink) -> None:
-        """Connect a new namespace, in which `netlink` was created. Call this from the relay's namespace."""
+        """Connect a new node's network namespace to the bridge, and assign `address` to the node.
+
+        `netlink` must have been created inside that namespace. Call this method from the relay's namespace.
+        """
         name = f"node{node}"
         self._netlink.add_pair(name, "eth0", bridge=self._bridge, peer_mac=mac_of(node), namespace=namespace)
         self._netlink.set_port(self._netlink.index_of(name), mac_of(node))
@@ -86,7 +89,10 @@ class PacketRelay:
     # -- faults
 
     def apply(self, fault: int, kind: str, attributes: Mapping[str, float], links: Sequence[Link]) -> None:
-        """Apply a fault to these links until `undo`. Raises ValueError for an unknown kind."""
+        """Start a packet fault on these links. `fault` is an id, which `undo` takes to end the fault.
+
+        Raises ValueError if `kind` is unknown.
+        """
         if kind not in RULES:
             raise ValueError(f"unknown packet fault {kind!r}")
         made = [(link, RULES[kind](attributes, self._rng.child(f"{fault}/{link[0]}-{link[1]}"))) for link in links]
@@ -103,7 +109,7 @@ class PacketRelay:
         return {f"{source}->{target}": dict(rule.counted) for (source, target), rule in made}
 
     def clean(self) -> None:
-        """Remove all faults. `undo` can still return their counters."""
+        """End all faults. Their counters are kept, so a later call to `undo` still returns them."""
         for made in self._faults.values():
             for link, rule in made:
                 self._end(link, rule)

@@ -36,7 +36,7 @@ class Segment(NamedTuple):
 
     @property
     def connection(self) -> tuple[bytes, int, bytes, int]:
-        """An identity of the connection that is the same for both directions."""
+        """A key that identifies the TCP connection. Packets in both directions have the same key."""
         ends = sorted([(self.source, self.sent), (self.target, self.to)])
         return (*ends[0], *ends[1])
 
@@ -95,15 +95,25 @@ class Rule:
         self._rng = rng
 
     def times(self, packet: bytes, at: float) -> Sequence[float]:
-        """Return the times at which a packet that arrives at `at` is forwarded, which may be none or several."""
+        """Return the times at which to forward a packet that arrived at the time `at`.
+
+        An empty result means that the packet is not forwarded, and several times mean that it is duplicated.
+        """
         return (at,)
 
     def answers(self, packet: bytes) -> Sequence[bytes]:
-        """Return the packets to send immediately in response, regardless of other rules."""
+        """Return any replies to this packet, such as TCP resets.
+
+        They are sent at once, and no other rule affects them.
+        """
         return ()
 
     def end(self) -> tuple[Sequence[bytes], Sequence[bytes]]:
-        """Return the held packets to release, and the extra packets to send because others were dropped."""
+        """End the fault, and return two lists of packets to send.
+
+        The first has the packets that the rule held back. The second has new packets, such as resets for the
+        connections that lost data.
+        """
         return (), ()
 
     def _count(self, what: str, packet: bytes) -> None:
@@ -112,7 +122,7 @@ class Rule:
 
 
 class Hold(Rule):
-    """A rule that holds everything until it ends."""
+    """A rule that holds back all packets, and delivers them when the fault ends."""
 
     def __init__(self, attributes: Mapping[str, float], rng: Rng) -> None:
         super().__init__(attributes, rng)
@@ -129,7 +139,7 @@ class Hold(Rule):
 
 
 class BlackHole(Rule):
-    """A rule that drops everything, and resets the affected connections when it ends."""
+    """A rule that drops all packets. When the fault ends, it resets the connections that lost packets."""
 
     def __init__(self, attributes: Mapping[str, float], rng: Rng) -> None:
         super().__init__(attributes, rng)

@@ -29,7 +29,11 @@ Ready = Callable[[int], None]  # receives the epoll events
 
 
 class _Room:
-    """A node's network namespace, and the sockets outside it on which clients connect, by port."""
+    """The forwarding state of one node.
+
+    `namespace` is the node's network namespace. `entrances` maps each port to the socket outside that namespace on
+    which clients connect.
+    """
 
     def __init__(self, namespace: int, listeners: Listeners, entrances: dict[int, socket.socket]) -> None:
         self.namespace = namespace
@@ -49,7 +53,11 @@ class PortForwarder:
         self._rooms: list[_Room] = []
 
     def add(self, namespace: int, listeners: Listeners, entrances: Sequence[socket.socket]) -> None:
-        """Add a namespace. `entrances` are outside sockets bound to the addresses on which its node will listen."""
+        """Start to forward connections into a node's network namespace.
+
+        `listeners` reports the ports on which the node listens. `entrances` are the sockets on which clients will
+        connect. They were created outside the namespace, and are bound to the node's addresses.
+        """
         self._rooms.append(_Room(namespace, listeners, {entrance.getsockname()[1]: entrance for entrance in entrances}))
 
     def follow(self, file: socket.socket | int, mask: int, ready: Ready) -> None:
@@ -77,7 +85,7 @@ class PortForwarder:
                 room.look_at = now + room.pause
 
     def _sync_ports(self, room: _Room) -> None:
-        """Listen on exactly those outside ports on which the node listens."""
+        """Open and close the forwarded ports, so that each accepts connections only while the node listens on it."""
         wanted = room.listeners.ports() & room.entrances.keys()
         room.pause = LOOK_S if wanted != room.open else min(room.pause * LOOK_GROWTH, LOOK_S_MAX)
         for port in wanted - room.open:
@@ -114,7 +122,7 @@ class PortForwarder:
 
 
 class _End:
-    """One side of a relay."""
+    """One of the two sockets of a forwarded connection, with its unsent data and its EOF state."""
 
     def __init__(self, file: socket.socket) -> None:
         self.file = file
