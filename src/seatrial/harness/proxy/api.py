@@ -205,7 +205,7 @@ class Api:
         return answer(200, {"last": last, "segments": segments})
 
     async def _follow(self, request: Request, names: list[str]) -> Response:
-        """Set the proxies whose traffic is logged, starting with their next connection."""
+        """Select the proxies whose traffic is logged. The change applies only to new connections."""
         wanted = read_json(request)
         if not isinstance(wanted, list) or not all(isinstance(name, str) for name in wanted):
             raise bad_request_body('expected a list of proxy names, such as ["1-2"]')

@@ -54,9 +54,10 @@ class Callers:
     def identify(
         self, client: tuple[str, int], local: tuple[str, int], holders: Mapping[str, str] | None = None
     ) -> str | None:
-        """Return the caller that owns the socket `client` -> `local` (numeric addresses), or None.
+        """Return the name of the caller, such as a node, whose process opened this connection, or None if unknown.
 
-        For many lookups, pass a recent result of `holders()` as `holders`.
+        `client` and `local` are the numeric addresses of the connection's client end and proxy end. To speed up many
+        lookups, pass a recent result of `holders()` as `holders`.
         """
         inode = self._inode(client, local)
         if not inode:
@@ -74,7 +75,10 @@ class Callers:
         return bool(self._inode(address, ("0.0.0.0", 0)))
 
     def holders(self) -> dict[str, str]:
-        """Map each open file, as /proc names it, to the caller that holds it. This costs as much as one lookup."""
+        """Map each file that a registered process has open, such as "socket:[INODE]", to the name of its owner.
+
+        Building the whole map takes about as long as one call to `identify`.
+        """
         found: dict[str, str] = {}
         for name, pid in self._processes():
             for file in _open_files(pid):
@@ -82,7 +86,7 @@ class Callers:
         return found
 
     def _processes(self) -> Iterator[tuple[str, int]]:
-        """Yield the callers' processes and then their descendants.
+        """Yield (name, pid) for each registered process, and then for each of their descendants.
 
         Some systems connect from a child of the started process, for example under a launcher or from a forked worker.
         """

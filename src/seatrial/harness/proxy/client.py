@@ -1,8 +1,8 @@
-"""An asyncio client for the Toxiproxy API, for both the built-in proxy and a real Toxiproxy.
+"""An asyncio client for the Toxiproxy API. It works with both the built-in proxy and a real Toxiproxy.
 
-Every request has a deadline, and a rejection raises `ProxyError` with the server's message. A `cut` uses `hold` if the
-server supports it, and otherwise `timeout` 0. The client needs only the standard library, because programs that must
-start quickly import it.
+Every request has a deadline, and a rejected request raises `ProxyError` with the server's message. To cut a link, the
+client uses the built-in proxy's `hold` toxic, or on a real Toxiproxy a `timeout` toxic of 0 ms. The client needs only
+the standard library, because programs that must start quickly import it.
 """
 
 from __future__ import annotations
@@ -123,10 +123,10 @@ class ProxyClient:
         toxicity: float = 1.0,
         caller: str | None = None,
     ) -> dict[str, Any]:
-        """Add a toxic and return the server's view of it, including its `name`.
+        """Add a toxic, and return it as the server reports it, including its `name`.
 
-        Raises ProxyError if the server accepted it but ignored an attribute or the caller, which would be the wrong
-        fault.
+        `caller` restricts the toxic to the connections that one node has opened. If the server ignores `caller` or an
+        attribute, the fault would differ from the requested one. The toxic is then removed and ProxyError is raised.
         """
         wanted: dict[str, Any] = dict(attributes or {})
         body: dict[str, Any] = {"type": type, "stream": stream, "attributes": wanted, "toxicity": toxicity}
@@ -166,18 +166,25 @@ class ProxyClient:
         return await self.add_toxic(proxy, type_name, stream, attributes, name=name, caller=caller)
 
     async def reset_connections(self, proxy: str, *, caller: str | None = None) -> int:
-        """Reset the live connections of one caller or of all, and return their number. Built-in proxy only."""
+        """Reset a proxy's open connections, and return how many were reset. Built-in proxy only.
+
+        If `caller` is given, reset only the connections that the node of that name has opened.
+        """
         body = {} if caller is None else {"caller": caller}
         return int((await self._object("POST", _path(proxy, "reset_connections"), body))["reset"])
 
     async def set_refusing(self, proxy: str, refusing: bool) -> None:
-        """Refuse new connections until the upstream is back, or accept them again. Toxiproxy does not support this."""
+        """Make a proxy refuse new connections, or accept them again. Built-in proxy only.
+
+        The proxy also accepts them again as soon as its upstream is listening.
+        """
         await self._ask("POST", _path(proxy, "refuse" if refusing else "accept"))
 
     async def set_callers(self, pids: Mapping[str, Iterable[int]]) -> int:
-        """Set the process IDs of all callers. Call it again after every restart. Built-in proxy only.
+        """Register the pids of all nodes by name, so that the proxy can identify the node that opened a connection.
 
-        Returns the number of live connections whose caller changed.
+        Call this again after every restart of a node. Returns the number of open connections that are now attributed to
+        a different node. Built-in proxy only.
         """
         body = {name: list(those) for name, those in pids.items()}
         return int((await self._object("PUT", "/callers", body))["found"])
@@ -192,7 +199,10 @@ class ProxyClient:
         await self._exchange("PUT", "/segments", list(proxies))
 
     async def segments(self, *, since: int = 0) -> tuple[int, list[list[Any]]]:
-        """Return the last sequence number and the traffic logged after `since`. Built-in proxy only."""
+        """Return the traffic log's latest sequence number, and its entries after the sequence number `since`.
+
+        Each entry records when a chunk of data arrived at a proxy and when it left. Built-in proxy only.
+        """
         told = await self._object("GET", f"/segments?since={since}")
         return int(told["last"]), told["segments"]
 

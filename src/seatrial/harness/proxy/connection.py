@@ -57,7 +57,10 @@ class Keeper(Protocol):
 
 
 class Endpoint(asyncio.Protocol):
-    """One of the connection's two sockets. Its data goes to the link `outgoing`, and `incoming` writes to it."""
+    """One of the two sockets of a proxied connection.
+
+    Data received on this socket is passed to `outgoing`. Data to send on it comes from `incoming`.
+    """
 
     def __init__(self, connection: Connection, outgoing: Link, incoming: Link) -> None:
         self.connection = connection
@@ -165,7 +168,10 @@ class Connection:
         self.connect_if_allowed()
 
     def sync(self, toxics: Sequence[Toxic]) -> None:
-        """Update the stages of both directions to the toxics that apply to this connection, by caller and toxicity."""
+        """Apply the proxy's current list of toxics to both directions of this connection.
+
+        A toxic is omitted if it is restricted to another node, or if its `toxicity` does not select this connection.
+        """
         acting = [t for t in toxics if t.acts_on(rng=self.proxy.rng, connection=self.number, caller=self.caller)]
         for link in (self.upstream, self.downstream):
             if self.over:
@@ -246,7 +252,7 @@ class Connection:
                 self.discard(endpoint.transport)
 
     def discard(self, transport: asyncio.Transport) -> None:
-        """Abort a socket of a finished connection, with an RST if the connection was reset."""
+        """Abort a socket of a connection that has already ended. Send an RST if the connection ended with a reset."""
         if self._by_reset:
             opened = transport.get_extra_info("socket")
             opened.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, LINGER_ZERO)

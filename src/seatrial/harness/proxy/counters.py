@@ -22,10 +22,11 @@ class StreamCounters:
 
 @dataclass(slots=True)
 class ToxicCounters:
-    """The counters of the toxics with one name on one proxy.
+    """The counters of one toxic. Toxics that reuse a name on the same proxy share their counters.
 
-    `connections_matched` counts the connections that the toxic applied to, given its toxicity and caller.
-    `connections_affected` counts those on which it then held, delayed, dropped, changed or closed something.
+    `connections_matched` counts the connections that the toxic was applied to, after its `toxicity` and `caller`
+    settings were considered. `connections_affected` counts those on which it actually held, delayed, dropped, changed
+    or closed something.
     """
 
     connections_matched: int = 0

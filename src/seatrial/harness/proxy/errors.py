@@ -34,7 +34,7 @@ def invalid_stream() -> ApiError:
 
 
 def invalid_toxic_type(given: str, known: Iterable[str]) -> ApiError:
-    """Return Toxiproxy's error, followed by the valid names."""
+    """Return the error for an unknown toxic type. Its message is Toxiproxy's, followed by the valid types."""
     return ApiError(f"invalid toxic type: {unknown_name_message('toxic', given, known)}", 400)
 
 

@@ -1,8 +1,9 @@
-"""One direction of a connection: source -> stages -> sink, with backpressure from the sink to the source.
+"""One direction of a proxied connection.
 
-Without toxics, a chunk costs one call from the source's transport to the target's.
+Data flows from the source socket through one stage for each toxic to the target socket. Backpressure is applied in the
+opposite direction. Without toxics, forwarding a chunk takes a single call.
 
-Invariant: the chain can change on a live link, and byte order survives every change.
+Invariant: stages can be added and removed while data is flowing, and the order of the bytes never changes.
 """
 
 from __future__ import annotations
@@ -25,15 +26,15 @@ class Owner(Protocol):
     def reset(self, cause: str) -> None: ...
 
     def link_ended(self, link: Link, how: End) -> None:
-        """Handle the end of the stream after it has left the last stage."""
+        """Called when the end of the stream, such as a FIN or an RST, has passed through all toxics of `link`."""
 
     def connect_if_allowed(self) -> None: ...
 
 
 class Link:
-    """One direction of a connection. It hosts the stages, and writes their output to the target socket.
+    """One direction of a proxied connection. It passes data through the toxics and writes it to the target socket.
 
-    `source` and `target` are transports. Either is None if it is not yet connected or was lost.
+    `source` and `target` are the transports of the two sockets. Each is None while its socket is not connected.
     """
 
     def __init__(self, *, owner: Owner, stream: str, counters: StreamCounters, timers: Timers) -> None:
@@ -127,7 +128,10 @@ class Link:
             self.source.pause_reading()
 
     def sync(self, toxics: Sequence[Toxic], make: Callable[[Toxic], Stage]) -> None:
-        """Add and remove stages so that there is one per toxic, in order. The remaining stages keep their state."""
+        """Update the pipeline to have one stage for each of `toxics`, in that order.
+
+        `make` creates the stage for a new toxic. The stages of the toxics that remain keep their state.
+        """
         if list(toxics) == self._toxics:
             return
         # Remove stages starting at the sink, so that data released by one removed stage does not enter another.
@@ -161,7 +165,7 @@ class Link:
                 stage.updated()
 
     def holding(self) -> Stage | None:
-        """Return the stage that keeps new connections from reaching the server, if any."""
+        """Return the stage of a toxic, such as `hold`, that delays connecting to the server, or else None."""
         return next((stage for stage in self.stages if stage.holds_connects), None)
 
     def kept_bytes(self) -> int:

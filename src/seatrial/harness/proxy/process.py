@@ -108,7 +108,10 @@ def main(arguments: Sequence[str]) -> int:
 
 
 def loop_factory(wanted: str) -> Callable[[], asyncio.AbstractEventLoop] | None:
-    """Return uvloop's factory if it is installed and asyncio's is not requested. It uses less CPU on small messages."""
+    """Return uvloop's event loop factory, because uvloop uses less CPU on small messages.
+
+    Return None, which selects the default loop, if `wanted` is "asyncio" or uvloop is not installed.
+    """
     if wanted == "asyncio":
         return None
     try:
@@ -175,7 +178,10 @@ async def populate(registry: Registry, path: Path) -> None:
 
 
 def watch_parent(options: argparse.Namespace, stopped: asyncio.Event) -> list[int]:
-    """Set `stopped` when the parent exits, and return the watched descriptors."""
+    """Arrange for the event `stopped` to be set when the parent process exits.
+
+    Return the descriptors that were registered with the event loop for this.
+    """
     loop = asyncio.get_running_loop()
     watched = []
     if options.parent_pid is not None:

@@ -180,7 +180,7 @@ class Proxy:
         return toxic
 
     def put_toxic(self, wanted: Toxic) -> None:
-        """Add the toxic, or update the existing one with its name."""
+        """Add the toxic. If the proxy already has a toxic of that name, update or replace that one."""
         there = next((toxic for toxic in self.toxics if toxic.name == wanted.name), None)
         if there is not None and there.as_json() == wanted.as_json():
             return
@@ -206,10 +206,11 @@ class Proxy:
         return len(those)
 
     def identify_again(self, holders: Mapping[str, str]) -> int:
-        """Look up the caller of each live connection again, and return how many changed.
+        """Determine again which node opened each live connection, and return how many connections changed owner.
 
-        A node can connect before the harness registers its process ID, and a caller's child can become a caller itself.
-        `holders` is the result of `Callers.holders`, computed once for all proxies.
+        The first result can be outdated. A node can connect before the harness has registered its pid, and a node's
+        child process can later be registered under its own name. `holders` maps open sockets to their owners. It comes
+        from `Callers.holders`, and is computed once for all proxies.
         """
         changed = 0
         for connection in list(self._connections.values()):

@@ -71,10 +71,10 @@ class Registry:
         return proxy
 
     async def update(self, name: str, body: object) -> Proxy:
-        """Change `listen`, `upstream` or `enabled`.
+        """Change a proxy's `listen`, `upstream` or `enabled` field, and add any new toxics in the request.
 
-        Clients send back the whole proxy as they last saw it. So toxics that the proxy has or once had are ignored, and
-        only new ones are added.
+        Toxiproxy clients send back the whole proxy as they last saw it, including its toxics. A toxic is therefore
+        ignored if the proxy has, or once had, one of that name.
         """
         proxy = self.get(name)
         fields = fields_of(body, FIELDS)
@@ -96,10 +96,11 @@ class Registry:
         return proxy
 
     async def populate(self, body: object) -> tuple[list[Proxy], ApiError | None]:
-        """Create or replace a list of proxies. Stop at the first error and return it with the completed ones.
+        """Create or replace the proxies in a JSON list, stopping at the first error.
 
-        An existing proxy with the same address and upstream keeps its connections and toxics. The toxics listed for it
-        are added or updated.
+        Return the proxies that were completed, and the error or None. An existing proxy keeps its connections and
+        toxics if its listen address and upstream are unchanged. The toxics that the request lists for it are added or
+        updated.
         """
         if not isinstance(body, list):
             return [], bad_request_body(f"expected a JSON list of proxies, not {describe(body)}")
@@ -199,7 +200,11 @@ class Registry:
 
 
 def each_of(bodies: list[object], read: Callable[[object], T], placed: str) -> list[T]:
-    """Apply `read` to every element. Raises ApiError, formatted by `placed` with the message and the position."""
+    """Parse each element of a JSON list with `read`, and return the results.
+
+    If `read` raises ApiError, the element's position is added to the message. `placed` is the format string for that,
+    and takes the original message and the position.
+    """
     done: list[T] = []
     for number, body in enumerate(bodies, 1):
         try:

@@ -24,7 +24,7 @@ BUFFERED_BYTES_MAX = 4 * 1024 * 1024
 
 
 class End(Enum):
-    """The way a stream ends. It travels along the chain after the stream's last byte."""
+    """The way in which a stream ends. It passes through the toxics like data, after the stream's last byte."""
 
     FIN = auto()  # the source stops sending; the other direction continues
     RST = auto()  # the source was reset, and the other side will be too
@@ -74,7 +74,7 @@ class Host(Protocol):
 
 
 class Settings(Protocol):
-    """The settings of the toxic that a stage belongs to. All its stages share them, and they can change at any time."""
+    """The settings of a toxic. They are shared by all connections that it applies to, and can change at any time."""
 
     @property
     def name(self) -> str: ...
@@ -106,7 +106,7 @@ class Stage:
         self.counters.connections_matched += 1
 
     def start(self) -> None:
-        """Start the stage after it was linked into its chain and `next` is set."""
+        """Called once the stage has been inserted into a connection's pipeline and its successor `next` is set."""
 
     def receive(self, data: bytes) -> None:
         self.counters.bytes_seen += len(data)
@@ -149,7 +149,7 @@ _NOWHERE = _Nowhere()
 
 
 class Item:
-    """A buffered piece of the stream. For the stream's end, `data` is None and `how` applies."""
+    """A buffered chunk of data, or the end of the stream. For the end, `data` is None and `how` is the kind of end."""
 
     __slots__ = ("arrived", "data", "draw", "due", "how")
 
@@ -183,7 +183,10 @@ class QueueStage(Stage):
         self._left = -math.inf
 
     def due(self, item: Item, previous: float) -> float:
-        """Return the time at which to forward `item`, given that of the previous piece. A past time means now."""
+        """Return the time at which to forward `item`. A time in the past means immediately.
+
+        `previous` is the time at which the preceding item is forwarded.
+        """
         raise NotImplementedError
 
     def pieces(self, data: bytes) -> Iterable[bytes]:

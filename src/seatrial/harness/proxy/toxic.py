@@ -1,7 +1,8 @@
 """The catalog of toxic types, the settings of one toxic, and their JSON parsing.
 
-JSON shapes and defaults are Toxiproxy's. `caller` and the types marked `ours` are extensions, which Toxiproxy clients
-see only if they use them. An unknown attribute is rejected, whereas Toxiproxy ignores it and reports success.
+The JSON formats and defaults are Toxiproxy's. There are two extensions: additional toxic types, and the field `caller`,
+which restricts a toxic to the connections of one node. Toxiproxy clients see them only if they use them. An unknown
+attribute is rejected, whereas Toxiproxy ignores it and reports success.
 """
 
 from __future__ import annotations
@@ -46,7 +47,11 @@ TYPES: Mapping[str, ToxicType] = {
 
 
 class Toxic:
-    """One toxic of one proxy. `ordinal` numbers the proxy's toxics, so a re-added one gets new random choices."""
+    """One toxic of one proxy.
+
+    `ordinal` is a serial number that is part of the toxic's random seed. A toxic that is removed and added again gets a
+    new number, and so makes different random choices.
+    """
 
     def __init__(
         self,
@@ -70,9 +75,10 @@ class Toxic:
         self.counters = ToxicCounters()
 
     def acts_on(self, *, rng: Rng, connection: int, caller: str | None) -> bool:
-        """Return whether the toxic applies to this connection.
+        """Return whether the toxic applies to this connection, which the node `caller` has opened.
 
-        The random number is seeded per connection, so it stays the same when the toxicity is updated.
+        It applies if a random number is below its `toxicity`. That number is fixed for each connection, so an update of
+        the toxicity does not draw it again.
         """
         if self.caller is not None and self.caller != caller:
             return False
@@ -138,7 +144,10 @@ def toxic_from_json(body: object) -> Toxic:
 
 
 def toxic_fields(type_name: str, body: object) -> dict[str, Any]:
-    """Return the fields of a toxic's JSON object. Attributes may also appear next to `attributes`."""
+    """Return the fields of a toxic's JSON object.
+
+    The toxic's attributes are accepted at the top level of the object, as well as inside its `attributes` field.
+    """
     return fields_of(body, (*FIELDS, *TYPES[type_name].defaults), f"a {type_name} toxic")
 
 
@@ -154,7 +163,7 @@ def read_toxicity(fields: Mapping[str, Any], default: float) -> float:
 def read_attributes(
     type_name: str, fields: Mapping[str, Any], current: Mapping[str, int | float]
 ) -> dict[str, int | float]:
-    """Return `current` updated with the attributes in a toxic's fields."""
+    """Return a copy of the attributes `current`, updated with the values in the toxic's JSON `fields`."""
     attributes, defaults = dict(current), TYPES[type_name].defaults
     given = {key: value for key, value in fields.items() if key in defaults}
     given |= fields_of(fields.get("attributes"), defaults, f"attributes of {type_name}")

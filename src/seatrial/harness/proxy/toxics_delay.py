@@ -30,7 +30,7 @@ class Bandwidth(QueueStage):
     buffered_max = 64 * 1024
 
     def pieces(self, data: bytes) -> Iterator[bytes]:
-        """Yield pieces of a tenth of a second each, so that bytes trickle at a low rate."""
+        """Split `data` into chunks that each take 0.1 s at the configured rate, so that data flows steadily."""
         size = max(1, int(self.toxic.attributes["rate"] * 100))
         if size == 1 or len(data) <= size:
             yield data
@@ -77,9 +77,10 @@ class Slicer(QueueStage):
 
 
 class Hold(QueueStage):
-    """A cut that buffers all bytes and the EOF until it is removed, as TCP does during a partition.
+    """A toxic that buffers all data and the EOF until it is removed, as TCP does during a network partition.
 
-    Connections are still accepted. With a hold on the upstream stream, they reach the server only after it ends.
+    The proxy still accepts new connections. If the toxic is on the upstream direction, the proxy connects them to the
+    server only after the toxic is removed.
     """
 
     counter = "bytes_held"
@@ -105,9 +106,10 @@ class Clog(QueueStage):
 
 
 class Stall(QueueStage):
-    """Packet loss as seen above TCP: each 1,448-byte segment stalls the stream for `duration` with `probability`.
+    """A toxic that simulates packet loss as an application sees it: the stream stalls until a retransmission.
 
-    Later bytes wait, and none are lost. 200 ms is Linux's minimum retransmission timeout.
+    Each 1,448-byte segment is delayed by `duration` with the given `probability`. Later bytes wait behind it, and none
+    are lost. The default duration of 200 ms is Linux's minimum retransmission timeout.
     """
 
     SEGMENT_BYTES = 1448
