@@ -42,7 +42,7 @@ class KafkaLogin:
 
     @property
     def protocol(self) -> str:
-        """The security protocol under Kafka's name."""
+        """The value of Kafka's `security.protocol` setting, such as "SASL_SSL"."""
         return ("SASL_" if self.mechanism else "") + ("SSL" if self.authority else "PLAINTEXT")
 
 
@@ -81,9 +81,10 @@ class Node:
         return self.ports[port]
 
     def peer(self, other: int, port: str = "peer") -> Address:
-        """Return the address at which this node reaches a node's port, or that it advertises for its own.
+        """Return the address that this node must use to connect to a port of the node `other`.
 
-        The address leads through a proxy, on which network faults act.
+        If `other` is this node, return the address that it should advertise. The address leads through a proxy, on
+        which network faults act.
 
         Args:
             other: The id of the node to reach, which may be this node's own.
