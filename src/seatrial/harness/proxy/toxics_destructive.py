@@ -52,11 +52,13 @@ class Timeout(Stage):
 
 
 class ResetPeer(Hold):
-    """A stage that holds all bytes and resets both ends `timeout` ms after it was applied, even if they are idle.
+    """A stage that holds all bytes, then resets the connections to the client and to the server, even if they are idle.
 
-    A new connection reaches the server before it is reset. With the toxic on the upstream stream, the reset then waits
-    for the client's first byte or for `SILENT_SECONDS`. On the downstream stream, it happens at once. Toxiproxy
-    differs: it leaves idle connections alone, and sends a FIN on connections that predate the toxic.
+    The reset happens `timeout` ms after the toxic was applied. A new connection always reaches the server first. If the
+    toxic is on the upstream stream, the reset of a new connection also waits until the client sends a byte or
+    `SILENT_SECONDS` have passed. On the downstream stream there is no such wait.
+
+    Toxiproxy differs: it leaves idle connections alone, and sends a FIN on connections that predate the toxic.
     """
 
     holds_connects = False
@@ -179,7 +181,7 @@ class Corrupt(Stage):
 class HalfOpen(Stage):
     """A stage that holds back a FIN or RST, so that the other side does not notice that its peer is gone.
 
-    Bytes sent to the lost peer are dropped. The end is delivered when the toxic is removed.
+    Bytes sent to the lost peer are dropped. The FIN or RST is delivered when the toxic is removed.
     """
 
     def __init__(self, toxic: Settings, host: Host, rng: Rng) -> None:

@@ -1,6 +1,6 @@
-"""Logs when pieces of a stream reached a proxy and when they left, for diagrams of messages between nodes.
+"""Logs when each chunk of data reached a proxy and when it left, for diagrams of the messages between nodes.
 
-The log is bounded. Only the proxies that were requested are logged, and the others have no overhead.
+The log has a bounded size. Logging is enabled per proxy, and a proxy that is not logged has no overhead.
 """
 
 from __future__ import annotations
@@ -20,9 +20,10 @@ OnSegment = Callable[[int, int | None, int], None]  # came_us, went_us, bytes
 
 
 class Segments:
-    """One server's log of [proxy, stream, caller, came_us, went_us, bytes].
+    """A bounded log of the chunks of data ("segments") that passed through the proxies of one proxy server.
 
-    Times are monotonic microseconds. `went_us` is None for data that was never delivered.
+    Each entry is [proxy name, direction, connecting node, arrival time, delivery time, size in bytes]. Times are
+    monotonic microseconds. The delivery time is None for data that was never delivered.
     """
 
     def __init__(self, clock: Clock, *, segments_max: int = SEGMENTS_MAX) -> None:
@@ -42,13 +43,17 @@ class Segments:
         self._segments.append(segment)
 
     def since(self, sequence: int) -> tuple[int, list[list[Any]]]:
-        """Return the last sequence number and all segments after `sequence`."""
+        """Return the newest entry's sequence number, and the entries whose numbers are greater than `sequence`."""
         oldest = self._sequence - len(self._segments)
         return self._sequence, list(islice(self._segments, max(0, sequence - oldest), None))
 
 
 class FollowedLink(Link):
-    """A link that reports each piece when it is delivered or dropped."""
+    """One direction of a proxied connection that reports the timing of its traffic.
+
+    For each chunk of data, it calls `passed` with the arrival time, the delivery time and the size. The delivery time
+    is None if the chunk was dropped.
+    """
 
     def __init__(self, *, passed: OnSegment, now_us: Callable[[], int], **named: Any) -> None:
         super().__init__(**named)
