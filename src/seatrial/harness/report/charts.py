@@ -117,7 +117,10 @@ def percentile(ordered: Sequence[float], share: float) -> float | None:
 
 
 def group_of(key: str | None) -> str:
-    """Return a key's workload or topic: "log" for "log/3", "kv" for "kv.17", "a.b" for "a.b/0", otherwise ""."""
+    """Return the workload or topic that a key belongs to, or "" if the key has no such prefix.
+
+    For example, "log/3" gives "log", "kv.17" gives "kv", and "a.b/0" gives "a.b".
+    """
     if key is None:
         return ""
     cut = key.rfind("/") if "/" in key else key.find(".")
@@ -125,7 +128,10 @@ def group_of(key: str | None) -> str:
 
 
 def _strip_name(bins: Bins, key: str | None, kind: str, count: int) -> str:
-    """Return the name of the operation's strip, and create the strip if it is new."""
+    """Return the name of the strip (a small throughput chart) that counts operations of this key and kind.
+
+    A missing strip is created with `count` bins. Once there are STRIPS_MAX strips, new names share the strip "other".
+    """
     name = f"{group_of(key)} {kind}".strip()
     if name not in bins.strips and len(bins.strips) >= STRIPS_MAX:
         name = "other"
@@ -144,7 +150,11 @@ def nice_ceiling(value: float) -> float:
 
 @dataclass(frozen=True, slots=True)
 class Drawing:
-    """A chart's paths by CSS class, and its labelled horizontal lines as (label, fraction from the top)."""
+    """The geometry of one chart.
+
+    `paths` holds (CSS class, SVG path) pairs. `ticks` holds the horizontal grid lines as (label, distance from the top
+    as a fraction of the height).
+    """
 
     paths: tuple[tuple[str, str], ...]
     ticks: tuple[tuple[str, float], ...]
@@ -165,7 +175,7 @@ def draw_throughput(counts: Counts, bins: Bins, end_ns: int, height: float) -> D
 
 
 def draw_strip(counts: Counts, bins: Bins, end_ns: int, height: float) -> Drawing:
-    """Draw a throughput chart without labels, scaled to its own highest bin."""
+    """Draw a small throughput chart without axis labels. Its vertical scale is fitted to its highest bin."""
     drawing = draw_throughput(counts, bins, end_ns, height)
     return Drawing(drawing.paths, ())
 

@@ -34,7 +34,10 @@ class Arrow:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CycleGraph:
-    """One cycle. `condition` is the order of writes that the cycle assumes, if it assumes one."""
+    """The graph of one dependency cycle between transactions.
+
+    If the cycle exists only under an assumed order of writes, `condition` describes that order. Otherwise it is "".
+    """
 
     condition: str
     nodes: Mapping[str, Point]
@@ -43,7 +46,10 @@ class CycleGraph:
 
 
 def cycle_graphs(anomaly: AnomalySummary) -> list[CycleGraph]:
-    """Return a graph for each cycle of the anomaly, which has one per assumed write order. There may be none."""
+    """Return a graph for each dependency cycle of the anomaly, or [] if it has no cycle.
+
+    If the order of some writes is unknown, the anomaly has one cycle for each possible order.
+    """
     cases = _objects(anomaly.detail.get("cases")) or [anomaly.detail]
     found = [(str(case.get("if") or ""), _objects(case.get("edges"))) for case in cases]
     return [_graph(condition, edges) for condition, edges in found if edges and all(map(_is_edge, edges))]

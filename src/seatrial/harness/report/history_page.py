@@ -18,7 +18,10 @@ from seatrial.history import Op
 
 
 def render_history(stored: StoredHistory | None, verdict: Verdict, page: Path) -> None:
-    """Write the page. `stored` is None if a limit was reached before the history was read. Raises OSError."""
+    """Write the HTML report on a checked history to the file `page`. Raises OSError.
+
+    `stored` is the history. It is None if the check hit its time or memory limit before the history was read.
+    """
     origin_ns = min((op.time_ns for op in stored.history), default=0) if stored is not None else 0
     operations = [] if stored is None else _operations(stored, origin_ns)
     checker = msgspec.to_builtins(asdict(verdict), enc_hook=str) | {"validity": verdict.validity.name}
@@ -40,7 +43,11 @@ def render_history(stored: StoredHistory | None, verdict: Verdict, page: Path) -
 
 
 def _operations(stored: StoredHistory, origin_ns: int) -> list[Operation]:
-    """Return the operations with the file's own event numbers, which the verdict uses, and with times from zero."""
+    """Return the operations of a history file for the report.
+
+    Each event is numbered as in the file, because the verdict refers to those numbers. Times are relative to
+    `origin_ns`.
+    """
 
     def renumbered(op: Op) -> Op:
         return Op(

@@ -69,9 +69,10 @@ MESSAGES_NS, MESSAGES_BEFORE_NS = 1_000_000_000, 250_000_000
 
 
 def render(run: RunDirectory, verdict: Mapping[str, Json] | None = None, *, to: Path | None = None) -> Path:
-    """Write the page to report.html, or to `to`, and return its path. `verdict` replaces verdict.json.
+    """Write the run's HTML report and return its path.
 
-    Raises FileNotFoundError, MalformedRecord, MalformedVerdict.
+    The path is `to`, or report.html in the run directory by default. If `verdict` is given, it is shown instead of the
+    content of verdict.json. Raises FileNotFoundError, MalformedRecord or MalformedVerdict.
     """
     records = load_run(run)
     if verdict is not None:
@@ -252,7 +253,10 @@ def _anomalies(
 
 
 def _messages(records: RunRecords, faults: Sequence[FaultRow]) -> list[tuple[FaultRow, dict[str, Any]]]:
-    """Return the first faults, each with a diagram of the messages around its start."""
+    """Return the first MESSAGES_OF_FAULTS injected faults, each with a diagram of the traffic between the nodes.
+
+    A diagram covers the second around the fault's start. A fault without traffic in that second is omitted.
+    """
     shown = []
     first = [fault for fault in faults if not fault.skipped][:MESSAGES_OF_FAULTS]
     until_ns = max((fault.begin_ns + MESSAGES_NS for fault in first), default=0)

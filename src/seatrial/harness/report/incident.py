@@ -46,7 +46,7 @@ class LogLine:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Incident:
-    """The context of the first anomaly."""
+    """The first anomaly's time, the faults that preceded it, and the nodes' log lines around it."""
 
     time_ns: int
     faults: Sequence[FaultRow]  # the most recent first
@@ -54,7 +54,10 @@ class Incident:
 
 
 def first_incident(records: RunRecords, faults: Sequence[FaultRow]) -> Incident | None:
-    """Return the context of the earliest anomaly, or None if no anomaly has a time."""
+    """Return the faults that preceded the earliest anomaly, and the log lines around it.
+
+    Returns None if no anomaly has a timestamp or there is no run directory.
+    """
     first = next((anomaly for _, anomaly in records.summary.anomalies), None)
     if records.run is None or first is None or first.time_ns is None:
         return None
@@ -85,7 +88,11 @@ def _log_lines(run: RunDirectory, time_ns: int) -> list[LogLine]:
 
 
 def _lines_between(path: Path, sizes: Sequence[LogSize], begin_ns: int, end_ns: int) -> list[LogLine]:
-    """Return the lines written in this interval, each with the time of the first size sample that covers it."""
+    """Return the lines that were written to a log file between `begin_ns` and `end_ns`.
+
+    `sizes` holds samples of the file's size over time. A line gets the time of the first sample at which the file
+    contained it.
+    """
     lines: list[LogLine] = []
     offset, partial = 0, b""
     with path.open("rb") as file:

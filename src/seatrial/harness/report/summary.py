@@ -78,7 +78,7 @@ class FaultCounts(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Reaction(msgspec.Struct, frozen=True, kw_only=True):
-    """The elections and the failed operations while one fault was active."""
+    """The system's reaction to one fault: the numbers of elections and client errors during it or shortly after it."""
 
     id: int
     fault: str
@@ -109,7 +109,10 @@ class Reached(msgspec.Struct, frozen=True, kw_only=True):
         return ", ".join(parts)
 
     def describe_reactions(self) -> str:
-        """Format how many injections of each kind of fault caused a reaction, as in "kill 2/3"."""
+        """Format, for each kind of fault, how many of its injections caused an election or a client error.
+
+        For example, "kill 2/3" means that two of three kills did.
+        """
         reacted = Counter(one.fault for one in self.reactions if one.describe())
         injected = Counter(one.fault for one in self.reactions)
         return ", ".join(f"{kind} {count}/{injected[kind]}" for kind, count in reacted.items()) or "none"

@@ -44,7 +44,7 @@ class Bar:
 
 @dataclass(frozen=True, slots=True)
 class Moment:
-    """A labelled position on the window's axis."""
+    """A time label on the axis of an anomaly's diagram. `left` is its horizontal position."""
 
     left: float
     time_ns: int
@@ -52,7 +52,7 @@ class Moment:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Window:
-    """The drawing of one anomaly."""
+    """The diagram of one anomaly, which shows each operation involved as a bar on a time axis."""
 
     bars: tuple[Bar, ...]
     moments: tuple[Moment, ...]
@@ -63,7 +63,10 @@ class Window:
 
 
 class OperationsByEvent:
-    """Finds an operation by the index of either of its events. If `events` is given, only those can be found."""
+    """An index that finds an operation by the history index of its invocation or of its completion.
+
+    If `events` is given, only those history indexes are included.
+    """
 
     def __init__(self, operations: Iterable[Operation], events: Container[int] | None = None) -> None:
         self._by_event: dict[int, Operation] = {}
@@ -111,7 +114,10 @@ def window_of(anomaly: AnomalySummary, operations: OperationsByEvent, faults: Se
 
 
 def _offender(anomaly: AnomalySummary, named: Sequence[Operation]) -> Operation | None:
-    """Return the operation that cannot be linearized, which is the one that completed at the anomaly's time."""
+    """Return the operation that cannot be linearized, or None if the anomaly does not identify exactly one.
+
+    It is the operation in `named` that completed at the time of the anomaly.
+    """
     if anomaly.name != "nonlinearizable":
         return None
     found = [o for o in named if o.completed is not None and o.completed.time_ns == anomaly.time_ns]
@@ -182,6 +188,9 @@ def _is_transaction(value: Json) -> bool:
 
 
 def _show(value: Json) -> str:
-    """Format a value. A huge one keeps both ends, because the end of a list determines its dependencies."""
+    """Format a value, omitting the middle of a very long one.
+
+    The end is kept because the last elements of a list show which writes a transaction has read.
+    """
     text = "nothing" if value is None else str(value)
     return text if len(text) <= VALUE_MAX else f"{text[: VALUE_MAX // 2]} … {text[-VALUE_MAX // 2 :]}"
