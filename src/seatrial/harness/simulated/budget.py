@@ -1,8 +1,8 @@
-"""Limits the faults of a case to what the protocol claims to survive.
+"""Defines the fault budget: the faults that a simulated test case may contain and the protocol claims to survive.
 
-A fixed majority of the initial members keep intact data and stay members while anything else is damaged. Clock drift
-stays within what leases allow. Timeouts exceed the network and disk delays, so a healed cluster must elect a leader and
-catch up.
+A fixed majority of the initial members keep their data and their membership. Only the other nodes may be damaged. Clock
+drift stays within what leases allow. Timeouts exceed the network and disk delays, so a healed cluster must elect a
+leader and catch up.
 
 Invariant: within the budget, a violation is always a bug.
 """
@@ -28,7 +28,7 @@ LEAVING: Final = frozenset({"remove", "replace", "joint-explicit"})
 
 
 def malformed(case: Case) -> str | None:
-    """Return what is invalid in a handwritten case at its level, or None."""
+    """Return an error message if a handwritten test case has an invalid size, duration or fault, or else None."""
     if not 1 <= case.nodes <= 9 or not 0 <= case.spares <= 4:
         return f"nodes = {case.nodes}, spares = {case.spares}: a case must have 1 to 9 nodes and at most 4 spares"
     if case.duration_us <= 0:
@@ -64,7 +64,10 @@ def _malformed_fault(case: Case, fault: FaultSpec) -> str | None:
 
 
 def over_budget(case: Case) -> str | None:
-    """Return why a violation in this case might not be a bug, or None if it would be one."""
+    """Return how the test case exceeds the faults that the protocol claims to survive, or None if it does not.
+
+    A violation in a case that exceeds them might not be a bug.
+    """
     return _lies(case) or _damage(case) or _leases(case) or _timing(case) or _base_network(case)
 
 
@@ -107,7 +110,7 @@ def _leases(case: Case) -> str | None:
 
 
 def round_us(case: Case) -> int:
-    """Return the maximum time for a request, its syncs and its response without faults."""
+    """Return the longest possible round trip without faults, in µs: two network delays and two disk syncs."""
     return 2 * case.network.delay_us[1] + 2 * case.disk.sync_us[1]
 
 
@@ -139,9 +142,9 @@ def _base_network(case: Case) -> str | None:
 
 
 def replication(case: Case) -> int:
-    """Return the replication factor: three, or all nodes if the case damages disks.
+    """Return the replication factor for a test case: three, or the number of nodes if the case damages disks.
 
-    Otherwise a damaged minority of the nodes could be a majority of one group's three replicas.
+    With only three replicas, damage to a minority of the nodes could destroy a majority of one Raft group.
     """
     damaging = any(KINDS[fault.kind].damaging for fault in case.faults)
     return case.nodes if damaging else min(3, case.nodes)

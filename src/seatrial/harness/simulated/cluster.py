@@ -60,7 +60,7 @@ class SimulatedCluster(Cluster):
 
     @property
     def clock(self) -> Clock:
-        """The harness's clock, which follows the world's time."""
+        """The clock of the harness's simulated host, which advances with the simulation's virtual time."""
         return self._hosts.harness.clock
 
     async def sent_messages(self) -> list[Message]:
@@ -68,7 +68,7 @@ class SimulatedCluster(Cluster):
         return [message for segment in segments if (message := message_of(*segment)) is not None]
 
     def _follow(self) -> None:
-        """Record the traffic between nodes on the harness's clock."""
+        """Start recording the traffic between nodes, with timestamps from the harness's clock."""
         names = {f"{host_name(a)}>{host_name(b)}": f"{a}-{b}" for a, b in self.all_links()}
         world, ahead_us = self._hosts.world, self.clock.now_us() - self._hosts.world.now_us
 

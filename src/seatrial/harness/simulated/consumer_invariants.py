@@ -12,7 +12,7 @@ from seatrial.server.state.groups import GroupsMachine, StoredGroup
 
 
 class ConsumerPromises:
-    """The invariant checker for one incarnation of one replica."""
+    """A checker of the consumer group invariants on one replica. It is replaced when the replica restarts."""
 
     def __init__(self) -> None:
         self._epochs: dict[tuple[str, str], int] = {}  # by (group, member); "" is the group itself

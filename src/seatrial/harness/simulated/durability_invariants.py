@@ -25,7 +25,7 @@ Place = tuple[int, GroupId]  # node, group
 
 
 class Recovered(Protocol):
-    """The part of a replica's storage that the invariants concern."""
+    """The state that a replica recovered from disk after a restart: its term, its vote and its last log index."""
 
     @property
     def hard_state(self) -> Any: ...
@@ -43,7 +43,7 @@ class Promises:
         self._snapshot_bytes: dict[tuple[int, GroupId, int], int] = {}  # by sender, group and last index
 
     def leave(self, node_id: int, group: GroupId, messages: Sequence[Message]) -> None:
-        """Record the messages that a node sends."""
+        """Record the votes and acknowledgements in the Raft messages that a node sends."""
         for message in messages:
             if isinstance(message, AppendEntriesResponse):
                 if message.success:
@@ -70,7 +70,10 @@ class Promises:
         self._acknowledged.pop((node_id, group), None)
 
     def broken(self, node_id: int, group: GroupId, storage: Recovered) -> str | None:
-        """Describe how the recovered storage contradicts what the node acknowledged, or return None."""
+        """Check a restarted replica's storage against the votes and acknowledgements that it sent earlier.
+
+        Returns a description of what the replica has lost, or None if it has lost nothing.
+        """
         state = storage.hard_state
         term, candidate = self._votes.get((node_id, group), (0, 0))
         if term and (state.term < term or (state.term == term and state.voted_for != candidate)):

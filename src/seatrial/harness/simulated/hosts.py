@@ -27,7 +27,10 @@ SECONDS_BESIDE_FAULTS: Final = 300  # for setup, waiting for consensus and final
 
 
 class TrialServer(ServerHost):
-    """A node with a trial's options. `serving` is true once it has started and handles requests."""
+    """A simulated host whose server is configured with the trial's options.
+
+    `serving` is true once the server has started and handles requests.
+    """
 
     def __init__(self, network: SimNetwork, case: Case, node_id: int, observer: Observer, options: Mapping[str, Any]):
         self.serving = False
@@ -48,7 +51,7 @@ class TrialServer(ServerHost):
         self.serving = self.node is not None and self.host.is_up
 
     def call(self, function: Callable[[Node], T], done: Callable[[T | Exception], None]) -> bool:
-        """Run a function on the node and pass its result or exception to `done`. Return False if it is down."""
+        """Call `function` on the node, and pass its result or exception to `done`. Return whether the node was up."""
 
         def run(node: Node) -> None:
             try:
@@ -61,7 +64,11 @@ class TrialServer(ServerHost):
 
 
 class TrialHosts:
-    """The hosts of one trial. `servers` holds the stopped nodes by ID, and everything else runs on `harness`."""
+    """The simulated hosts of one trial.
+
+    `servers` maps each node ID to its host, which is initially stopped. The clients and the rest of the harness run on
+    the host `harness`.
+    """
 
     def __init__(self, *, seed: int, nodes: int, duration_s: float, options: Mapping[str, str]) -> None:
         values = read_options(options)

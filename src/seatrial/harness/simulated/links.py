@@ -1,7 +1,7 @@
-"""Link faults of a simulated cluster, under the names of the proxy's toxics.
+"""Network faults on the links of a simulated cluster. They have the same names as the toxics of the real proxy.
 
-    hold        blocks the link; the bytes arrive when it ends, as with TCP across a healed partition
-    timeout     blocks the link; the connections are reset when it ends, and the bytes are lost
+    hold        blocks the link; the bytes arrive when the fault ends, as with TCP after a partition
+    timeout     blocks the link; the connections are reset when the fault ends, and the bytes are lost
     reset_peer  resets every existing and new connection
     latency     delays everything; with jitter, the delay is chosen again periodically
     bandwidth   limits the link to a rate in kilobytes per second
@@ -76,7 +76,10 @@ class SimulatedLinks:
     async def _imposed(
         self, kind: str, attributes: Mapping[str, int | float], links: Sequence[Link], rng: Rng
     ) -> AsyncIterator[None]:
-        """Apply a fault, repeat it periodically if necessary, and remove it on exit."""
+        """Apply a fault to these links for the duration of the `async with` block.
+
+        Two kinds act periodically: `reset_peer` resets the connections, and `latency` with jitter picks a new delay.
+        """
         undo: list[Callable[[], None]] = []
 
         def impose(what: str, value: float = 0) -> None:

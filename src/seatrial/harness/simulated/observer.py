@@ -4,8 +4,8 @@ It checks at every step that each term has one leader (Raft §5.2), a new leader
 replicas apply the same entry at each index (§5.4.3), entries are applied without gaps, and votes survive a restart
 (figure 2). It keeps the first violation of each invariant. The checkers examine its status samples after the run.
 
-Invariant: the observer does not change a node's behavior. It only applies those settings of the case for which the
-server has no option, for Raft and for the producer table.
+Invariant: the observer does not change a node's behavior. The one exception is that it applies the test case's
+settings for Raft and for the producer table, where the server has no option for them.
 """
 
 from __future__ import annotations
@@ -76,9 +76,10 @@ class ObservedMachine:
 
 
 class Applied:
-    """The first entry that any replica applied at each index of one group, and the latest of these entries.
+    """The entries that the replicas of one Raft group have applied, kept to compare the replicas with each other.
 
-    `starts` holds a partition's log start offset after each index.
+    `entries` maps each index to the entry of the first replica that applied it. `last` is the latest of these entries.
+    For a Kafka partition, `starts` maps each index to the log start offset after that entry.
     """
 
     __slots__ = ("entries", "last", "starts")
@@ -90,7 +91,7 @@ class Applied:
 
 
 class Observer:
-    """The collector of one run's violations and samples.
+    """The collector of one simulation's invariant violations and replica status samples.
 
     Attributes:
         damaged: The nodes whose disks were deliberately damaged, which may refuse to serve.
@@ -98,7 +99,7 @@ class Observer:
         exits: The times at which nodes exited by themselves, with the node and the reason.
         trace: Receives a trace line for each role change.
         remark: If set, receives a trace line for each message.
-        stops_at_first: Whether to halt the world at the first violation.
+        stops_at_first: Whether to stop the simulation at the first violation.
     """
 
     def __init__(self, world: World, case: Case) -> None:
@@ -131,7 +132,11 @@ class Observer:
     # ---- node lifecycle --------------------------------------------------------------------------------------------
 
     def attach(self, node_id: int, node: Node, at_point: Callable[[str], bool]) -> None:
-        """Instrument a new incarnation before it opens its groups. `at_point` is called at each named crash point."""
+        """Install the observer's hooks in a newly started node, before the node opens its Raft groups.
+
+        `at_point` is called with the name of each crash point that the node reaches, such as "before-send". It returns
+        whether the node crashed there.
+        """
         multiraft, raft = node.multiraft, self._case.raft
         opened, role_changed = multiraft.open, multiraft.role_changed
         multiraft._raft = self._with_settings(multiraft._raft)
@@ -177,7 +182,7 @@ class Observer:
         multiraft.role_changed = role_changed_observed  # type: ignore[method-assign]
 
     def _leave(self, node_id: int, group: GroupId, messages: Sequence[Message]) -> None:
-        """Record outgoing messages. Every later incarnation must remember what they acknowledge."""
+        """Record the votes and acknowledgements in outgoing messages, which the node must honor after any restart."""
         for message in messages:
             if self.remark is not None:
                 self.remark(f"group {group} {describe_message(message)}")
@@ -259,7 +264,10 @@ class Observer:
         return ObservedMachine(machine, show, applied_and_started, skip)
 
     def _started(self, node_id: int, group: str, known: Applied, machine: PartitionLog) -> None:
-        """Check that the log start offset is not lower than on another replica, even after a restore."""
+        """Report a violation if this replica's log start offset is lower than another's at the same applied index.
+
+        The check also applies after the replica has restored a snapshot.
+        """
         index, start = machine.applied_index, machine.log_start_offset
         first = known.starts.setdefault(index, start)
         if start < first:
@@ -313,10 +321,10 @@ class Observer:
             )
 
     def exited(self, node_id: int, error: StartError) -> None:
-        """Record that a node exited.
+        """Record that a node exited by itself, and report a violation if it had no valid reason.
 
-        An exit after a failed write is correct. A crash is a violation, and so is rejecting a disk that no fault
-        damaged.
+        Exiting after a failed disk write is correct. An internal error is a violation. So is refusing to use a disk
+        that no fault has damaged.
         """
         self.exits.append((self._world.now_us, node_id, str(error)))
         if error.status == 1:
@@ -345,12 +353,15 @@ class Observer:
 
 
 def _is_saving_its_state(replica: Replica) -> bool:
-    """Return whether the replica is persisting its state. A crash may still undo its new term, so it is not sampled."""
+    """Return whether the replica may have Raft state that is not on disk yet.
+
+    Its status is not sampled in that case, because a crash could still undo its new term.
+    """
     return replica.node.has_ready() or any(ready.hard_state is not None for ready in replica.saves)
 
 
 def sample_of(node_id: int, replica: Replica, time_ns: int, incarnation: int) -> StatusSample:
-    """Return one replica's status in the form that the checkers take."""
+    """Return one replica's current Raft status as a `StatusSample` for the checkers."""
     node = replica.node
     return StatusSample(
         time_ns=time_ns,

@@ -3,8 +3,8 @@
 It also compiles the server's codecs for the Kafka message versions that those clients use. An import during a
 simulation would open files, and its allocations would depend on whether the bytecode was cached.
 
-The work happens when this module is imported. It is therefore done once, in the zygote process from which all cases are
-forked, instead of costing a tenth of a second per case.
+The work happens when this module is imported. It is therefore done once, in the parent process from which all test
+cases are forked, instead of costing a tenth of a second per case.
 """
 
 from __future__ import annotations
@@ -41,13 +41,16 @@ CONSUMERS_SAY: Final = (0, 1)  # versions of the consumer protocol metadata that
 
 
 def _spoken() -> Iterator[tuple[str, int, int]]:
-    """Yield (module, key, version) for every request that the imported clients may send."""
+    """Yield (Python module, Kafka API key, API version) for every request that the imported clients may send."""
     for request in RequestStruct.__subclasses__():
         yield request.__module__, int(request.API_KEY), int(request.API_VERSION)
 
 
 def _prepare_codecs() -> None:
-    """Compile each request's codec for the newest version that both sides support, which is the one negotiated."""
+    """Precompile the server's codec for each Kafka request that the clients send, and for its response.
+
+    Only the newest version that both client and server support is compiled, because they negotiate that version.
+    """
     newest: dict[tuple[str, int], int] = {}
     for module, key, version in _spoken():
         if key in APIS and APIS[key].serves(version):
@@ -67,5 +70,5 @@ _prepare_codecs()
 
 
 def warm() -> None:
-    """Disable bytecode files before a run, in case something is still imported late."""
+    """Stop Python from writing .pyc files, in case a module is still imported during the simulation."""
     sys.dont_write_bytecode = True

@@ -46,15 +46,16 @@ def host_name(node: int) -> str:
 
 
 class ServerHost:
-    """A host with its disk and its incarnations.
+    """A simulated host with a disk, on which the server process is started and restarted.
 
     Attributes:
         slot: The host's number, from 1.
         node_id: The server's ID, which changes only when its disk is wiped.
-        join: None for an initial member, which is any node but a spare. Otherwise as in `ServerConfig`.
+        join: The URLs through which the node joins the cluster. It is None for an initial member, and empty for a node
+            that waits to be added.
         exits: The time in µs and the error of each incarnation that exited by itself.
-        holds: The process stays down while this is not zero.
-        born: Callbacks for each new incarnation, called before it opens its groups.
+        holds: The number of `hold` calls not yet released. The process stays down while this is not zero.
+        born: Callbacks that receive the node at each start, before it opens its Raft groups.
     """
 
     def __init__(
@@ -91,7 +92,10 @@ class ServerHost:
     # ---- incarnations ----------------------------------------------------------------------------------------------
 
     def start(self) -> None:
-        """Boot the host unless it is up or held down."""
+        """Boot the host and start the server.
+
+        Does nothing if the host is already running, is kept down by `hold`, or is an unused spare.
+        """
         if self.holds or self.host.is_up or not self.enabled:
             return
         self.host.boot()
@@ -100,7 +104,10 @@ class ServerHost:
         self.host.spawn(self._serve(), name="serve")
 
     def crash(self, *, power: bool) -> bool:
-        """Crash the node and return whether it was up. With `power`, the host and unsynced data are lost too."""
+        """Kill the server process, and return whether it was running.
+
+        With `power`, simulate a power failure, which also loses unsynced data.
+        """
         was_up = self.host.is_up
         if was_up:
             self.host.crash(power=power)
@@ -128,13 +135,19 @@ class ServerHost:
         }
 
     def bring_in(self, join: tuple[str, ...]) -> None:
-        """Start a spare that was never started. It joins through these URLs, or waits to be added."""
+        """Start a spare node for the first time. Do nothing if it has been started before.
+
+        The node joins the cluster through the URLs in `join`. If `join` is empty, it waits to be added.
+        """
         if not self.enabled:
             self.enabled, self.join = True, join
             self.start()
 
     def lose_disk(self, join: tuple[str, ...]) -> int:
-        """Wipe the disk so that the host restarts as a new node, and return the old ID."""
+        """Cut the power and wipe the disk, so that the host restarts with a new node ID. Return the old ID.
+
+        The new node joins the cluster through the URLs in `join`.
+        """
         self.crash(power=True)
         self.disk.wipe()
         lost, self.node_id = self.node_id, self.node_id + NEXT_LIFE
@@ -161,14 +174,17 @@ class ServerHost:
             self.host.arm()
 
     def arm(self, point: str, reached: Callable[[], None]) -> None:
-        """Cut the power the next time the node reaches the named point, and then call `reached`."""
+        """Cut the power the next time the node reaches the crash point `point`, such as "before-send".
+
+        `reached` is called after the power has been cut.
+        """
         self._armed[point] = reached
 
     def disarm(self, point: str) -> None:
         self._armed.pop(point, None)
 
     def at_point(self, point: str) -> bool:
-        """Handle reaching a named point, and return whether the node crashed there."""
+        """Cut the power if `arm` requested a crash at this point in the code. Return whether the node crashed."""
         reached = self._armed.pop(point, None)
         if reached is None:
             return False

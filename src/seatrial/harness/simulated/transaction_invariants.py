@@ -21,7 +21,7 @@ Broken: TypeAlias = Iterator[tuple[str, str]]
 
 
 class TransactionPromises:
-    """The invariant checker for all Raft groups of a run."""
+    """A checker of the Kafka transaction invariants, which follows the applied entries of all Raft groups."""
 
     def __init__(self) -> None:
         self._commits: dict[Key, bool] = {}  # the outcome of every decided transaction
@@ -29,7 +29,10 @@ class TransactionPromises:
         self._open: dict[str, list[Key]] = {}  # Raft group -> its open transactions
 
     def broken(self, name: str, machine: object, entry: Entry) -> Broken:
-        """Yield the name and a description of each invariant that is violated after this entry of a Raft group."""
+        """Check the invariants after `entry` was applied to `machine`, the state machine of the Raft group `name`.
+
+        Yields (invariant name, description) for each violation.
+        """
         if entry.kind != COMMAND:
             return
         if isinstance(machine, transactions.TransactionsMachine):
