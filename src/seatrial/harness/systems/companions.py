@@ -30,7 +30,11 @@ class Companion(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 def attach(driver: Any, resolve: Callable[[Any, str | None, Mapping[str, Any]], Driver]) -> None:
-    """Create the drivers of `driver.declared_companions`, and add their ports to its own. Raises ValueError."""
+    """Create a driver for each companion service that `driver` declares, and add the services' ports to `driver`.
+
+    A companion is a service that runs beside each node. `resolve` creates a driver from a system name, a version and
+    options. Raises ValueError.
+    """
     companions: dict[str, Driver] = {}
     for name, declared in getattr(driver, "declared_companions", {}).items():
         try:
@@ -59,7 +63,10 @@ def _add_ports(driver: Any, name: str, companion: Driver) -> None:
 
 
 def member_place(name: str, companion: Driver, host: NodePlace) -> NodePlace:
-    """Return the addresses of the companion process that runs beside this node, keyed by the companion's port names."""
+    """Return the addresses of the process of the companion service `name` that runs beside the node `host`.
+
+    The ports have the names that the service's own driver uses, without the service's prefix.
+    """
     reached = {port: host.others[companion_port(name, port)] for port in companion.linked_ports}
     listen = {port: host.listen[companion_port(name, port)] for port in companion.ports}
     return replace(host, listen=listen, peers=reached.pop("peer"), others=reached, clients={})

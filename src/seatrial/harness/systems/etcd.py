@@ -171,11 +171,12 @@ class EtcdDriver:
         )
 
     async def _digest(self, place: NodePlace, http: httpx.AsyncClient, applied: int) -> str | None:
-        """Return the revision and key hash of the state at `applied`, or None if more was committed meanwhile.
+        """Return a digest of the member's keys at the Raft index `applied`, or None if later entries are committed.
 
-        This calls HashKV on the peer address, as etcd's members do to compare their states. The JSON gateway offers
-        only a hash of the whole database file, which changes during a compaction. The commit index is checked
-        afterwards, because an entry changes the state before etcd reports it as applied.
+        The digest is the revision and the result of HashKV, which is called on the peer address, as etcd's members do
+        to compare their states. The JSON gateway offers only a hash of the whole database file, which changes during a
+        compaction. The commit index is checked afterwards, because an entry changes the state before etcd reports it as
+        applied.
         """
         url = f"http://{place.listen['peer']}/members/hashkv"
         answer = await get_json(http, url, {"revision": 0})  # Revision 0 means the latest.

@@ -67,7 +67,10 @@ def unavailable(packages: Packages) -> str | None:
 
 
 def environment(packages: Packages, say: Log) -> dict[str, str]:
-    """Install the missing packages, and return the environment variables needed to use them. Raises CannotInstall."""
+    """Install the missing packages, and return the environment variables needed to use them.
+
+    `say` receives progress messages. Raises CannotInstall.
+    """
     first: dict[str, list[Path]] = {"PATH": [], "PYTHONPATH": [], "LD_LIBRARY_PATH": [], "CLASSPATH": []}
     last: dict[str, list[Path]] = {}
     if packages.pip:
@@ -97,7 +100,11 @@ def environment(packages: Packages, say: Log) -> dict[str, str]:
 
 
 def install_pip(requirements: Sequence[str], say: Log, check: Callable[[Path], None] | None = None) -> Path:
-    """Install these Python packages into the cache and return their directory. Raises CannotInstall."""
+    """Install these Python packages into the cache and return their directory.
+
+    `say` receives progress messages. `check` is called with the directory and raises if the installation is unusable.
+    Raises CannotInstall.
+    """
     return _install("pip", requirements, partial(managers.fetch_pip, requirements), say, check)
 
 
@@ -108,9 +115,10 @@ def cached_pip(requirements: Sequence[str]) -> Path | None:
 
 
 def _missing(programs: Mapping[str, str]) -> dict[str, str]:
-    """Select the packages to install: those with a pinned version, and those whose program is not on the PATH.
+    """Return the packages that must be installed, from a mapping of package names to their programs.
 
-    Programs in the active virtual environment do not count.
+    A package is needed if its name specifies a version (`name=1.2`) or if its program is not on the PATH. Programs in
+    the active virtual environment are ignored.
     """
     scripts = Path(sys.prefix, "bin") if sys.prefix != sys.base_prefix else None
     path = os.pathsep.join(directory for directory in os.get_exec_path() if Path(directory) != scripts)
@@ -167,7 +175,10 @@ def _install(
 
 
 def _damage(place: Path, check: Callable[[Path], None] | None = None) -> str | None:
-    """Describe why a cache directory cannot be used, or return None."""
+    """Return why the cache directory `place` is damaged, or None if it is intact.
+
+    File sizes are compared with the directory's manifest. `check` is an additional test that raises on failure.
+    """
     try:
         for name, size in msgspec.json.decode((place / MANIFEST).read_bytes(), type=dict[str, int]).items():
             if (place / name).lstat().st_size != size:

@@ -145,7 +145,10 @@ class OwnDriver:
         await get_json(http, f"http://{place.listen['http']}/api/v1/raft/info")
 
     async def maintain(self, operation: str, place: NodePlace, http: httpx.AsyncClient) -> None:
-        """Take a snapshot of every group. The logs are trimmed too, except those that hold a partition's records."""
+        """Make the node take a snapshot of each of its Raft groups.
+
+        This also truncates the Raft logs, except for the logs of Kafka partitions, which store the records.
+        """
         for status in await self.status(place, http, digest=False):
             url = f"http://{place.listen['http']}/api/v1/raft/groups/{status.group}/snapshot"
             await post(http, url if "/" in status.group else f"{url}?keep=0")

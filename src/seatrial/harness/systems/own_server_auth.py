@@ -35,9 +35,10 @@ class OwnClients:
     """
 
     def __init__(self, options: dict[str, Any]) -> None:
-        """Edit `options` in place: remove `tls` and the HTTP token, and add the options that `users_file` implies.
+        """Read the security options, and edit `options` in place so that they can be passed to the server.
 
-        Raises ValueError.
+        `tls` and the HTTP token options are removed. If `users_file` is set, SASL is enabled by default. Raises
+        ValueError if the options are inconsistent.
         """
         tls = options.pop("tls", False)
         self.is_mutual = tls == MUTUAL

@@ -86,10 +86,11 @@ def fetch_debian(names: Sequence[str], place: Path) -> None:
 
 
 def _base_system(wanted: Sequence[str]) -> str:
-    """Return a dpkg status file that lists only the host's required packages and its C library.
+    """Return the text of a dpkg status file that lists only the host's priority "required" packages and its C library.
 
-    apt then fetches every other dependency, even one that is installed, because links between packages are relative.
-    The C library has to be the host's, since it must match the dynamic loader.
+    Given this file, apt downloads every other dependency, even one that is already installed. That is necessary because
+    packages refer to each other's files by relative symbolic links. The C library has to be the host's, since it must
+    match the dynamic loader.
     """
     fields = ("Package", "Status", "Version", "Architecture", "Multi-Arch", "Provides")
     columns = "\t".join(f"${{{field}}}" for field in ("Priority", "source:Package", *fields))
@@ -115,7 +116,10 @@ def conda_program() -> str | None:
 
 
 def fetch_conda(names: Sequence[str], place: Path) -> None:
-    """Create an environment from conda-forge in `place / "usr"`, which is where Debian's programs would be."""
+    """Install these packages from conda-forge into a new environment at `place / "usr"`.
+
+    Their programs end up in `usr/bin`, like those of unpacked Debian packages.
+    """
     program = conda_program() or "micromamba"
     create = ["create", "--yes", "--quiet", "--prefix", str(place / "usr"), "--override-channels", "-c", "conda-forge"]
     _run([program, *create, *names], f"{Path(program).name} create {shlex.join(names)}")
@@ -135,7 +139,11 @@ def fetch_maven(coordinates: Sequence[str], place: Path) -> None:
 
 
 def fetch_go(programs: Mapping[str, str], place: Path) -> None:
-    """Build each package or module directory. `go install` would reject a module with a `replace` directive."""
+    """Build Go programs into the directory `place`.
+
+    `programs` maps a Go package or a local module directory to the name of its executable. This uses `go build`,
+    because `go install` rejects a module that has a `replace` directive.
+    """
     for name, program in programs.items():
         if Path(name).is_dir():
             _run(["go", "build", "-buildvcs=false", "-o", str(place / program), "."], f"go build {name}", Path(name))

@@ -100,7 +100,10 @@ class SystemEntry:
 
 
 def by_name(system: str, version: str | None, options: Mapping[str, Any]) -> Driver:
-    """Return the driver for a name, a TOML file or `file.py:Name`. Raises ValueError that lists the known names."""
+    """Return the driver for `system`, which is a built-in system's name, a TOML file or `file.py:Name`.
+
+    Raises ValueError. For an unknown name, the message lists the known ones.
+    """
     driver = _create(system, version, options)
     companions.attach(driver, _create)
     return driver

@@ -134,7 +134,11 @@ class TemplateDriver:
         self.critical_processes = tuple(self._description.get("critical_processes", ()))
 
     def _linked_ports(self) -> tuple[str, ...]:
-        """Return the ports that nodes use to reach each other. With per-destination links, these are all ports."""
+        """Return the names of the ports that nodes use to reach each other.
+
+        With `links = "per_link"`, these are `peer` and every port whose `{PORT_peers}` placeholder is used. With
+        `links = "per_destination"`, all ports are included.
+        """
         others = [port for port in self.ports if port != "peer"]
         if self.link_style is LinkStyle.PER_LINK:
             written = repr(self._description) + "".join(map(self._content, self._description.get("files", {}).values()))
@@ -185,14 +189,21 @@ class TemplateDriver:
         yield from self._arguments(template[1:], words)
 
     def _program(self, template: str, words: Mapping[str, str]) -> str:
-        """Return the program, as a full path if it is beside the TOML file, because nodes run in another directory."""
+        """Return the program to run, with its placeholders replaced by the values in `words`.
+
+        A program beside the TOML file is returned as an absolute path, because nodes run in another directory.
+        """
         program = str(Path(self._fill(template, words)).expanduser())
         beside = self._here() / program
         is_ours = "/" in program or shutil.which(program) is None
         return str(beside) if is_ours and beside.is_file() else program
 
     def _arguments(self, template: Sequence[str], words: Mapping[str, str]) -> Iterator[str]:
-        """Fill in the arguments, and resolve `./settings.conf` and an interpreter's script like the program."""
+        """Yield the command's arguments with their placeholders replaced by the values in `words`.
+
+        A path such as `./settings.conf`, or the script in `python node.py`, becomes absolute if that file exists
+        relative to the TOML file.
+        """
         filled = [self._fill(word, words) for word in template]
         script = next((word for word in filled if not word.startswith("-")), "")
         for word in filled:
@@ -285,7 +296,11 @@ class TemplateDriver:
         return None
 
     def _peers(self, place: NodePlace, port: str, reached: Mapping[int, str]) -> str:
-        """Format the nodes' addresses for this port as `[peers]` specifies."""
+        """Return the text for a placeholder such as `{peers}`: the list of the nodes' addresses on `port`.
+
+        The TOML file's `[peers]` table sets the format. `reached` maps each node ID to the address at which this node
+        reaches it.
+        """
         style = self._description.get("peers", {})
         peers = {**reached}
         if self.link_style is LinkStyle.PER_LINK:

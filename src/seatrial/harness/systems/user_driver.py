@@ -122,10 +122,11 @@ class Driver:
         return None
 
     def packages(self) -> Mapping[str, Any]:
-        """Return the required packages by package manager, as in `[packages]` of a known bug.
+        """Return the packages that the system requires, keyed by package manager: pip, debian, conda, maven or go.
 
-        Missing packages are installed into the cache before the first start, and added to the nodes' PATH and
-        CLASSPATH.
+        An example is `{"debian": {"redis-server": "redis-server"}}`, which maps a package to its program. The format is
+        that of the `[packages]` table in a known bug's TOML file. Missing packages are installed into the cache before
+        the first start, and added to the nodes' PATH and CLASSPATH.
         """
         return {}
 
@@ -213,15 +214,25 @@ class Driver:
         raise NotImplementedError
 
     async def remove_member(self, node: Node, leader: Node) -> None:
-        """Remove a node from the cluster, for the fault `replace-node`. It is called again after an exception."""
+        """Remove a node from the cluster, for the fault `replace-node`.
+
+        If this method raises an exception, the harness calls it again.
+        """
         raise NotImplementedError
 
     async def add_member(self, node: Node, leader: Node) -> None:
-        """Add a removed node, which is then started with an empty directory. It is called again after an exception."""
+        """Add a previously removed node back to the cluster. The harness then starts it with an empty directory.
+
+        If this method raises an exception, the harness calls it again.
+        """
         raise NotImplementedError
 
     def documented(self, anomaly: str, faults: Collection[str]) -> str | None:
-        """Return the statement in the system's manual that allows this anomaly under these faults and `options`."""
+        """Return the statement in the system's manual that permits an anomaly, or None if there is no such statement.
+
+        `anomaly` is the anomaly's name, and `faults` holds the kinds of faults that were injected. The result may also
+        depend on `self.options`.
+        """
         return None
 
 
@@ -346,7 +357,10 @@ class UserDriver:
         )
 
     async def _status(self, place: NodePlace) -> Status:
-        """Return the node's validated status, from `status` or `leader`, whichever the nearest subclass defines."""
+        """Query the user's driver for a node's status, and validate the result.
+
+        This calls the driver's `status` or `leader` method, whichever is defined by the most derived class.
+        """
         kind = type(self._brought)
         name = next(name for base in kind.__mro__ for name in ("status", "leader") if name in vars(base))
         result = await self._ask(getattr(self._brought, name), place.as_node())

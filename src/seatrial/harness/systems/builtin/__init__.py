@@ -1,1 +1,4 @@
-"""The drivers of the built-in systems. They use only `seatrial.api`, so `examples/` links to them as models to copy."""
+"""The drivers of the built-in systems.
+
+They use only the public `seatrial.api`, so users can copy them as templates. `examples/` links to them for that reason.
+"""

@@ -127,7 +127,7 @@ class MoveLeaders(Fault):
             admin.close()
 
     def prefer(self, admin: Any, order: list[int]) -> None:
-        """Reorder the replicas of each partition, and elect the first one as its leader."""
+        """Set every partition's replicas to the broker IDs in `order`, and elect the first broker as the leader."""
         topics = [topic for topic in admin.describe_topics() if not topic["is_internal"]]
         partitions = [
             TopicPartition(topic["name"], one["partition_index"]) for topic in topics for one in topic["partitions"]

@@ -1,4 +1,4 @@
-"""Registers on the Go library hashicorp/raft. The program hashicorp-raft/main.go is built with go.
+"""A key-value store on the Go library hashicorp/raft. The driver compiles it from hashicorp-raft/main.go.
 
 seatrial run --system hashicorp-raft --faults kill,partition
 """

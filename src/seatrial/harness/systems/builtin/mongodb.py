@@ -86,7 +86,7 @@ class Connection(Client):
 
 
 class Registers(Connection):
-    """The client for `kv` and `set`. After any error, a write may have been applied."""
+    """The client for the workloads `kv` and `set`. A write that raises any error may still have been applied."""
 
     async def read(self, key: str) -> Any:
         return await self.find("registers", key)

@@ -77,7 +77,11 @@ class Queue(Stream):
         return taken
 
     async def next_message(self, *, wait_for_redelivery: bool = False) -> Any:
-        """Return a message, or None if the server confirms that none is waiting. A timeout alone proves nothing."""
+        """Return the next message, or None if the server confirms that the queue is empty.
+
+        A fetch that times out is retried, because a timeout does not prove that the queue is empty. With
+        `wait_for_redelivery`, unacknowledged messages also count as queued.
+        """
         while True:
             with suppress(FetchTimeout):
                 return (await self.jobs.fetch(1, timeout=0.5))[0]

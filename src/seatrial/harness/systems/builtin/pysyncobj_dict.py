@@ -85,10 +85,13 @@ async def command(node: Node, name: str) -> Any:
 
 
 def serve(options: str, data: str, address: str, bound: str, known_as: str, *others: str) -> None:
-    """Serve requests of one line each.
+    """Run one node, and serve clients that send one JSON request per line.
 
     A request is `[key]` (a read), `[key, value]` (a write) or the name of a command. Reads and writes are committed
     through Raft before the response is sent.
+
+    `options` is a JSON object, and `data` is the path prefix of the node's files. The node listens for clients on
+    `address` and for peers on `bound`. Its peers reach it at `known_as`, and it reaches them at `others`.
     """
     registers = ReplDict()
     settings = {name: json.loads(str(value).lower()) for name, value in json.loads(options).items()}
