@@ -153,7 +153,11 @@ def _scoped_checkers(run: RunDirectory, allow_code: bool) -> list[ScopedChecker]
 def _as_in_run(
     run: RunDirectory, stored: StoredHistory, checker: Checker, allow_code: bool
 ) -> tuple[list[StoredHistory], str | None]:
-    """Return the history of each workload that the run checked with `checker`, and the run's consistency level."""
+    """Split a stored history by workload, so that `checker` sees the same operations as it did during the run.
+
+    Returns the histories and the consistency level that the run used. If the run did not use `checker`, the history is
+    returned whole.
+    """
     same = [one for one in _scoped_checkers(run, allow_code) if one.checker.name == checker.name]
     level = next((one.checker.consistency for one in same if isinstance(one.checker, Transactional)), None)
 
@@ -186,7 +190,10 @@ def _require_level(consistency: str, checker: Checker | None) -> None:
 
 
 def _initial_value(text: str, checker: Checker) -> Json:
-    """Parse `--initial` as JSON, or else take it as a string. Raises BadTrial if the checker cannot start with it."""
+    """Parse the value of `--initial` as JSON, falling back to a plain string.
+
+    Raises BadTrial if the checker does not accept it as an initial value.
+    """
     try:
         value = None if text == "nil" else json_library.loads(text)
     except (ValueError, RecursionError):

@@ -48,9 +48,10 @@ def judge(
     more: Sequence[Verdict],
     unfinished: Sequence[str],
 ) -> dict[str, Json]:
-    """Return the JSON object of verdict.json.
+    """Run all checkers on a run's records, and return the content of verdict.json.
 
-    `more` holds verdicts that are already known, and `unfinished` the reasons why the run is incomplete.
+    `started` is the run's start time. `more` holds additional verdicts to include. `unfinished` lists the reasons why
+    the run is incomplete, if it is.
     """
     checkers: list[Checker] = [checker for workload in workloads for checker in workload.checkers()]
     checkers += [by_model(name) for name in trial.checkers]
@@ -73,7 +74,10 @@ def _host() -> str:
 
 
 def cluster_checkers(trial: Trial, driver: Driver | None, statuses: Sequence[StatusSample]) -> list[Checker]:
-    """Return the checkers that apply to every workload. Those that read the nodes' status require the driver."""
+    """Return the checkers of the cluster as a whole, such as availability, which run with every workload.
+
+    If `driver` is None, the checkers that examine node statuses are omitted.
+    """
     checkers: list[Checker] = []
     if driver is not None:
         has_indexes = driver.status_is_atomic or any(sample.last_applied is not None for sample in statuses)
@@ -126,7 +130,10 @@ def workloads_of(trial: Trial, driver: Driver) -> tuple[Workload, ...]:
 
 
 def verdict_of_exits(exits: Sequence[NodeExited]) -> Verdict:
-    """Report each unexpected process exit as a violation, unless the host caused it."""
+    """Return a verdict in which each unexpected process exit is a violation.
+
+    An exit that the host caused, for example through a full disk, gives UNKNOWN instead.
+    """
     causes = [_cause_outside(exit) for exit in exits]
     anomalies = tuple(
         Anomaly(name="process-crashed", message=exit.summary, detail={"log_tail": exit.log_tail})

@@ -1,7 +1,7 @@
 """Reacts to unexpected exits during a run on real processes.
 
-Every exit is reported at once. An exit that no fault excuses is a crash, which is stored in the run directory, so that
-it is part of the verdict even if the run is cut short.
+Every exit is reported at once. An exit counts as a crash unless an injected fault explains it. Crashes are stored in
+the run directory, so that they are part of the verdict even if the run is cut short.
 """
 
 from __future__ import annotations
@@ -55,7 +55,11 @@ class CrashWatch:
         self._seen = 0
 
     async def run(self, give_up: Callable[[str], None]) -> None:
-        """Watch until cancelled, and call `give_up` with a reason once the run cannot usefully continue."""
+        """Poll for unexpected exits until cancelled.
+
+        `give_up` is called once, with the reason, if a node cannot be restarted or the remaining nodes are not a
+        majority.
+        """
         while (reason := self._hopeless()) is None:
             await asyncio.sleep(POLL_S)
             self.scan()

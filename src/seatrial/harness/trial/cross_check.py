@@ -1,4 +1,7 @@
-"""Compares the evidence of the faults with the history and with the findings of the checkers."""
+"""Cross-checks what the faults reported about their effects against the history and the checkers' verdicts.
+
+This detects faults that did not work as intended, so that they do not lead to a wrong verdict.
+"""
 
 from __future__ import annotations
 
@@ -14,11 +17,11 @@ WRITES = frozenset({"write", "cas", "append", "add", "enqueue"})
 
 
 def find_contradictions(evidence: Evidence) -> list[str]:
-    """Describe each fault during which a supposedly dead or paused node completed operations.
+    """Return a message for each fault during which a supposedly killed or paused node completed operations.
 
-    The node recorded in the history proves nothing by itself, because a client may follow a redirect or fail over. So
-    an operation is reported only if all nodes were halted, or if a server was seen listening at the halted node's
-    address.
+    The history records which node a client addressed, but a client may follow a redirect or fail over to another node.
+    An operation is therefore reported only if all nodes were halted, or if a server was still listening at the halted
+    node's address.
     """
     found = []
     injected = {event.id: event.time_ns for event in evidence.faults if event.type == "inject"}
@@ -61,7 +64,11 @@ def _describe(heal: FaultEvent, completed: Sequence[Op], nodes: Sequence[int]) -
 
 
 def discount_distorted_deadlines(verdicts: Sequence[Verdict], evidence: Evidence) -> list[Verdict]:
-    """Turn an availability violation into UNKNOWN if the clock patch made a node wait for too long."""
+    """Return the verdicts, with an availability violation changed to UNKNOWN if the harness may have caused it.
+
+    That can happen during a clock fault. A node may compute a deadline from its skewed clock and pass it to the kernel,
+    whose clock is not skewed. The node then waits too long.
+    """
     distorted = [event for event in evidence.faults if (event.evidence or {}).get("deadlines_distorted")]
     if not distorted:
         return list(verdicts)

@@ -35,9 +35,10 @@ class NoWorkers(OSError):
 def on_workers(
     scheduler: str, function: Callable[[Item], Result], items: Iterable[Item], *, ahead: int = AHEAD
 ) -> Iterator[tuple[Item, Result]]:
-    """Yield each item with its result, in order of completion.
+    """Call `function` on each item on a Dask cluster, and yield (item, result) in order of completion.
 
-    Workers that join later get a share. Raises NoWorkers.
+    At most `ahead` items per worker thread are submitted at a time, so workers that join later also get work. Raises
+    NoWorkers.
     """
     try:
         dask: Any = import_module("distributed")
@@ -72,9 +73,10 @@ def on_workers(
 
 
 def _threads(client: Any, scheduler: str) -> Iterator[int]:
-    """Yield the current number of worker threads forever, or the last nonzero number while there are none.
+    """Yield the Dask cluster's current number of worker threads, indefinitely.
 
-    Raises NoWorkers if the scheduler is lost or has no workers for too long.
+    While the cluster has no workers, the last nonzero number is repeated. Raises NoWorkers if the connection to the
+    scheduler is lost, or if there are no workers for too long.
     """
     threads, counted, seen = 0, -math.inf, -math.inf
     while True:
@@ -91,7 +93,10 @@ def _threads(client: Any, scheduler: str) -> Iterator[int]:
 
 
 def _call(asked: bytes, theirs: str) -> Any:
-    """Run a pickled call on a worker. Raises NoWorkers if the worker's source code differs."""
+    """Run a call on a worker. `asked` is the pickled (function, argument) pair.
+
+    `theirs` is the hash of the client's source code. Raises NoWorkers if the worker's source code differs.
+    """
     if sources() != theirs:
         raise NoWorkers("a worker has a different version of Seatrial; install the same version on all hosts")
     function, item = pickle.loads(asked)

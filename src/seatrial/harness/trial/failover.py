@@ -7,7 +7,7 @@ from seatrial.harness.faults.registry import FAULTS
 
 
 def untested_failover(evidence: Evidence) -> str | None:
-    """Return a remark if outages hit a leader and every group kept the leader that it started with."""
+    """Return a warning if faults took down a leader but leadership never moved to another node, or else None."""
     leaders: dict[str, int] = {}
     for sample in evidence.statuses:
         if sample.role == "leader" and leaders.setdefault(sample.group, sample.node) != sample.node:

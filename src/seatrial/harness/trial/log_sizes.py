@@ -43,7 +43,11 @@ class LogSizes:
 
 @asynccontextmanager
 async def sampling_logs(run: RunDirectory) -> AsyncIterator[Callable[[Callable[[], int]], None]]:
-    """Yield a function that takes the history's clock and starts the sampling, which ends with the context."""
+    """Sample the sizes of the nodes' log files in the background until the `async with` block ends.
+
+    Sampling starts when the yielded function is called. Its argument is a function that returns the current time on the
+    history's clock, in nanoseconds.
+    """
     tasks: list[asyncio.Task[None]] = []
 
     async def sample(now_ns: Callable[[], int]) -> None:

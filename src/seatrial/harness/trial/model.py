@@ -72,7 +72,7 @@ def words(text: str) -> tuple[str, ...]:
 
 
 def _as_typed(table: dict[str, Any]) -> dict[str, Any]:
-    """Convert the values of a trial file that use the command-line syntax."""
+    """Convert the values in a parsed trial file that are written as on the command line, such as "30s" or "log,kv"."""
     for key in ("duration_s", "unavailability_max_s"):
         if isinstance(table.get(key), str):
             table[key] = seconds(table[key])
@@ -186,7 +186,10 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         return trial.renamed(found)
 
     def renamed(self, name: Callable[[str], str]) -> Self:
-        """Return a copy with `name` applied to every name that may refer to a user's file."""
+        """Return a copy of the trial with the function `name` applied to each name that may refer to a user's file.
+
+        These are the names of the system, the workloads, the client, the faults and the checkers.
+        """
         return msgspec.structs.replace(
             self,
             system=name(self.system),
@@ -198,9 +201,10 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         )
 
     def keep(self, directory: Path) -> None:
-        """Write trial.toml to `directory`, with the Python files that it names and the local files that they import.
+        """Save the trial as trial.toml in `directory`, so that it can be replayed on another host.
 
-        The directory can then be replayed on another host. A system's TOML file stays beside the programs it names.
+        The Python files that the trial refers to are copied there too, along with the local files that they import. A
+        system's TOML file is not copied, because it must stay beside the programs that it refers to.
         """
 
         def kept(name: str) -> str:
@@ -225,7 +229,11 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         path.write_bytes(msgspec.toml.encode(fields))
 
     def command(self, stored: Path) -> str:
-        """Return the shell command that repeats this trial. A trial with a `plan` is run from its file, `stored`."""
+        """Return the shell command that repeats this trial.
+
+        A handwritten fault plan cannot be expressed as options, so for such a trial the command names the trial file
+        `stored`.
+        """
         if self.plan:
             return shlex.join(["seatrial", "run", str(stored)])
         command = ["seatrial", "run", "--system", self.system]

@@ -39,9 +39,9 @@ NICENESS: Final = 10
 
 @contextlib.asynccontextmanager
 async def looked_for(run: RunDirectory) -> AsyncIterator[asyncio.Future[str]]:
-    """Start the checking process, and yield a future for the first violation.
+    """Check the run for violations in a separate process until the `async with` block ends.
 
-    The result is "" if that process fails.
+    Yields a future that resolves to a description of the first violation, or to "" if the checking process fails.
     """
     with run.client_log.open("ab") as log:
         process = await asyncio.create_subprocess_exec(
@@ -70,7 +70,10 @@ class Watch:
     """Checks the most recent records of a run in progress."""
 
     def __init__(self, trial: Trial, kept: int = KEPT) -> None:
-        """Keep `kept` events per checker. Raises ValueError if the trial contains an unknown name."""
+        """Create the trial's checkers. Each one examines only the most recent `kept` events.
+
+        Raises ValueError if the trial names an unknown system or workload.
+        """
         driver = systems.by_name(trial.system, trial.version, trial.options)
         self.watched = [
             (one, recent)
@@ -86,7 +89,10 @@ class Watch:
     def add_records(
         self, ops: Sequence[Op], statuses: Sequence[StatusSample], faults: Sequence[FaultEvent] = ()
     ) -> str:
-        """Add these records, and return the first violation that they reveal, or "" if there is none."""
+        """Check newly recorded operations, node statuses and fault events.
+
+        Returns a description of the first violation found, or "" if there is no violation.
+        """
         for checker, recent in self.watched:
             for op in ops:
                 if (op.key or "").startswith(checker.prefix):

@@ -88,7 +88,7 @@ class Sinks:
 
 @contextmanager
 def files_of(run: RunDirectory) -> Iterator[Sinks]:
-    """Yield sinks that write to the run directory, and close the files afterwards."""
+    """Open the run's record files and yield callbacks that append to them. The files are closed on exit."""
     with ExitStack() as stack:
         writers = [RecordWriter(path) for path in (run.history, run.faults, run.status, run.messages)]
         for writer in writers:
@@ -150,7 +150,7 @@ def endpoints_of(cluster: Cluster) -> list[Endpoint]:
 
 
 def _for_clients(found: NodeAddresses) -> NodeAddresses:
-    """Replace the addresses with those of the client proxies, if there are any."""
+    """Return a node's addresses as clients should use them: a port that has a proxy gets the proxy's address."""
     if not found.clients or found.at is None:
         return found
     listen = {name: str(address) for name, address in found.at.ports.items()}
@@ -181,10 +181,11 @@ async def carry_out(
     violation: Awaitable[str] | None = None,
     watch: CrashWatch | None = None,
 ) -> Collected:
-    """Run everything from the first operation to the last final read. Raises CannotRecord.
+    """Run a trial on a started cluster, from the first operation to the last final read, and return its records.
 
-    `begun` receives the result object at the start, in case the run never finishes. When `violation` completes, the
-    faults and the load end.
+    `sinks` receive each record as it is produced, and `audience` receives the progress. `begun` is called at the start
+    with the object that collects the records, so that the caller has them even if the run never finishes. If the
+    awaitable `violation` completes, the faults and the load end early. Raises CannotRecord.
     """
     async with AsyncExitStack() as stack:
         recorder = Recorder(clock, sinks.history, keep=not sinks.are_only_copy)
@@ -258,9 +259,10 @@ async def _until(
     load: Sequence[asyncio.Future[None]],
     collected: Collected,
 ) -> None:
-    """Run the faults and the load for the trial's duration, then heal. On a slow host, the last faults are omitted.
+    """Run `nemesis`, which injects the faults, until the trial's time is up and the faults are healed.
 
-    An exception from a client is a harness bug, and ends this phase early.
+    On a slow host, the last faults of the plan are skipped. `load` holds the workloads' tasks. If one of them raises an
+    exception, which is a bug in the harness, the event `enough` is set and this phase ends early.
     """
     faults = asyncio.ensure_future(nemesis)
     calm = asyncio.ensure_future(enough.wait())
@@ -281,10 +283,10 @@ async def _until(
 
 
 async def _time_is_up(trial: Trial, faults: asyncio.Future[None], enough: asyncio.Event, collected: Collected) -> None:
-    """Set `enough` when the trial's duration has passed.
+    """Set the event `enough` when the trial's duration has passed.
 
-    The trial is extended, up to a limit, while a requested kind of fault has not taken effect, a fault of a handwritten
-    plan has not started, or a handwritten plan of ordered faults is still running.
+    The trial is extended, up to a limit, in three cases. A requested kind of fault has not taken effect yet. A fault of
+    a handwritten plan has not started yet. Or a handwritten plan whose faults must run in order is still running.
     """
     await asyncio.sleep(trial.duration_s)
     kinds = {by_name(choice.kind).name for choice in parse_kinds(",".join(trial.faults))}
@@ -315,7 +317,10 @@ async def _end_early(violation: Awaitable[str], enough: asyncio.Event, collected
 
 
 def _broken(tasks: Sequence[asyncio.Future[None]]) -> list[str]:
-    """Describe each failed task of the harness, since it leaves the run incomplete. Raises CannotRecord."""
+    """Return an error message for each task that ended with an exception, because that leaves the run incomplete.
+
+    A CannotRecord exception is re-raised instead.
+    """
     errors = [task.exception() for task in tasks if task.done() and not task.cancelled()]
     for error in errors:
         if isinstance(error, CannotRecord):
@@ -337,9 +342,10 @@ async def _heal_result(faults: asyncio.Future[None], collected: Collected) -> No
 
 
 async def _unless_node_lost(finish: Coroutine[Any, Any, None], collected: Collected) -> None:
-    """Run the final phase.
+    """Await `finish`, the final phase of the trial.
 
-    Cut it short if a node has crashed permanently, because the phase would wait for that node.
+    If a node has crashed and stays down, the phase is cancelled after a grace period, because it would keep waiting for
+    that node.
     """
     if collected.watch is None:
         await finish
@@ -367,7 +373,10 @@ async def _finish(
     rng: Rng,
     audience: Audience,
 ) -> None:
-    """After the last heal, wait for consensus, run the final reads, and collect every replica's digest."""
+    """Run the last phase of a trial, after all faults are healed.
+
+    Wait for the replicas to converge, perform the final reads, and collect a digest of each replica's state.
+    """
     audience.phase("waiting for consensus")
     overdue = cluster.overdue_nodes()
     timeout = OVERDUE_NODE_S if overdue else max(CONSENSUS_TIMEOUT_S, cluster.driver.start_timeout or 0)
@@ -402,9 +411,10 @@ async def _finish(
 
 
 async def _look_last(cluster: Cluster, poll: StatusPoll, timeout: float) -> None:
-    """Collect every replica's digest at the same index. Retries if a node writes meanwhile, as during compaction.
+    """Collect a digest of every replica's state, all at the same applied index.
 
-    If the replicas report no index, their digests are collected until they are equal or the timeout has passed.
+    This is retried if the indexes differ, which happens if a node writes in the meantime, for example to compact. If
+    the replicas report no index, their digests are polled until they are equal or the timeout has passed.
     """
     loop = asyncio.get_running_loop()
     deadline, attempts = loop.time() + timeout, 0
@@ -457,9 +467,9 @@ async def _note_standstills(collected: Collected, sink: Callable[[Standstill], N
 
 
 async def _write_messages(cluster: Cluster, recorder: Recorder, sink: Callable[[MessageSeen], None]) -> None:
-    """Record the messages between nodes.
+    """Periodically fetch the times and sizes of the messages between nodes, and pass each to `sink`.
 
-    Only the report's message diagram uses them, so an unresponsive proxy is simply retried later.
+    Only a diagram in the report uses them, so if the proxy does not respond, the error is ignored until the next poll.
     """
     while True:
         with suppress(ClusterError):

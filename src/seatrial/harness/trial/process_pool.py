@@ -1,7 +1,9 @@
-"""Maps a function over many items, in batches, in a pool of forked processes. A dead process loses only one item.
+"""Maps a function over many items, in batches, in a pool of forked processes.
 
-The function must leave its process unchanged (otherwise use `zygote`). This module forks the real process.
-Invariant: no process outlives the caller, even if the caller is interrupted or killed.
+If a worker process dies, only the item that killed it is lost. Workers are reused, so the function must not change its
+process's state. If it does, use `sim.zygote` instead. The workers are real forks of the calling process.
+
+Invariant: no worker outlives the caller, even if the caller is interrupted or killed.
 """
 
 from __future__ import annotations
@@ -26,9 +28,11 @@ AHEAD: Final = 3  # batches in flight per process
 def in_batches(
     items: Iterable[Item], function: Callable[[Item], Result], jobs: int, *, batch: int = BATCH, ahead: int = AHEAD
 ) -> Iterator[tuple[Item, Result | str]]:
-    """Yield each item with its result, or with a description of how its process died, in order of completion.
+    """Call `function` on each item in `jobs` processes, and yield (item, result) in order of completion.
 
-    The function and its results must be picklable. Its exceptions are raised here.
+    If an item kills its process, its result is a string that describes how the process died. Items are sent in batches
+    of `batch`, with `ahead` batches in flight per process. The function and its results must be picklable. An exception
+    that it raises is re-raised in the caller.
     """
     waiting = iter(items)
     suspects: list[Item] = []

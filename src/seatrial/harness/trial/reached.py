@@ -18,7 +18,10 @@ REACTION_NS: Final = 500_000_000  # An event this soon after a fault was healed 
 
 
 def reached(evidence: Evidence, verdicts: Sequence[Verdict]) -> dict[str, Json]:
-    """Return the object `reached` of verdict.json. `count_log_lines` provides the number of installed snapshots."""
+    """Summarize what the run exercised, such as elections and restarts, for the field `reached` of verdict.json.
+
+    `snapshots_installed` is left as None. The caller fills it in from the nodes' logs.
+    """
     elections = election_times(evidence.statuses)
     incarnations: dict[int, set[int]] = {}
     for sample in evidence.statuses:
@@ -35,10 +38,10 @@ def reached(evidence: Evidence, verdicts: Sequence[Verdict]) -> dict[str, Json]:
 
 
 def election_times(statuses: Sequence[StatusSample]) -> list[int]:
-    """Return the times at which a group got a new leader, except for its first one.
+    """Return the times at which a group got a new leader. A group's first leader is not counted.
 
-    If the system reports terms, a leader with a new term is new. Otherwise a leader is new if it did not lead in its
-    previous status and is not the group's last known leader. A deposed leader that still claims to lead is therefore
+    If the system reports terms, each new (leader, term) pair counts. Otherwise a node counts when its role changes to
+    leader, unless it was already the group's last known leader. A deposed leader that still claims to lead is therefore
     not counted again.
     """
     times: list[int] = []
@@ -65,7 +68,11 @@ def election_times(statuses: Sequence[StatusSample]) -> list[int]:
 
 
 def _reactions(evidence: Evidence, elections: Sequence[int]) -> list[dict[str, Json]]:
-    """Return, for each injected fault, the elections and client errors from its injection until after its end."""
+    """Count the elections and client errors that accompanied each injected fault.
+
+    The interval extends from the injection to the heal, plus up to REACTION_NS on each side. `elections` holds the
+    sorted times of all elections.
+    """
     injected = [event for event in evidence.faults if event.type == "inject"]
     healed_ns = {event.id: event.time_ns for event in evidence.faults if event.type == "heal"}
     errors = [

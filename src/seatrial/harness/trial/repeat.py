@@ -45,7 +45,11 @@ Files = dict[str, bytes]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Repeats:
-    """The limits of a repeated run, and where it runs: in `jobs` local processes, or `on` a Dask scheduler."""
+    """The settings for running a trial repeatedly with consecutive seeds.
+
+    `runs` limits the number of runs, and `budget_s` the time in which new runs are started. The runs use `jobs` local
+    processes, or the Dask scheduler at the address `on`.
+    """
 
     runs: int | None = None
     budget_s: float | None = None
@@ -74,9 +78,10 @@ def repeat_command(
     junit_file: Path | None,
     then: Callable[[RunDirectory, Mapping[str, Any]], None] | None,
 ) -> int:
-    """Run all seeds, print the failures, and return the exit status.
+    """Run the trial with each seed, print the failures, and return the exit status.
 
-    `then` is called with the first INVALID run. Raises BadTrial.
+    `then` is called at the end with the directory and the verdict of the first INVALID run, if there is one. Raises
+    BadTrial.
     """
     plan_of(trial)
     require_place_for_junit(junit_file)
@@ -161,7 +166,10 @@ def _run(root: Path, options: list[str], seed: int) -> Verdict:
 
 
 def _run_elsewhere(sent: Files, options: list[str], seed: int) -> tuple[Verdict, Files]:
-    """Run one seed on a worker, and return the verdict and the run's files, except the nodes' data."""
+    """Run one seed on a Dask worker. `sent` holds the trial's files.
+
+    Returns the verdict and the files of the run directory, without the nodes' data directories.
+    """
     with tempfile.TemporaryDirectory(prefix="seatrial-repeat-") as directory:
         root = Path(directory)
         _unpack(sent, root)
@@ -194,7 +202,7 @@ def _at_home(trial: Trial, seed: int, root: Path, verdict: Verdict, files: Files
 
 
 def _in_short(verdict: Verdict) -> Verdict:
-    """Return the summary of one run for `--json`."""
+    """Reduce one run's verdict to the fields that `--json` prints for each seed."""
     checkers = verdict.get("checkers", ())
     reasons = [checker["reason"] for checker in checkers if checker["validity"] == "UNKNOWN"]
     anomalies = [anomaly for checker in checkers for anomaly in checker["anomalies"][:1]]

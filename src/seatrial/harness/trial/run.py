@@ -100,7 +100,10 @@ async def _on_processes(
 
 
 async def _prepared(cluster: ProcessCluster, workloads: Sequence[Workload], console: Console) -> list[Endpoint]:
-    """Prepare the workloads. Raises CouldNotRun, at once if a process exits."""
+    """Set up the workloads and return the nodes' endpoints.
+
+    Raises CouldNotRun if the setup fails. If a process exits meanwhile, it is raised without waiting for a timeout.
+    """
     try:
         return await cluster.unless_exited(prepare(cluster, workloads, console))
     except NodeExited as error:
@@ -147,7 +150,10 @@ def plan_of(
 
 
 def lacks(trial: Trial, need: str) -> str | None:
-    """Return why the trial cannot provide what a fault needs, or None if it can."""
+    """Return why the trial's system or environment lacks a capability that a fault requires, or None if it has it.
+
+    `need` names the capability, such as "packets" or "logs".
+    """
     if need == "clients" and trial.environment == "sim":
         return "clients reach simulated nodes directly: run it on processes (--env local)"
     if need == "clients" and not client_ports(systems.by_name(trial.system, trial.version, trial.options)):
@@ -168,7 +174,11 @@ def lacks(trial: Trial, need: str) -> str | None:
 
 
 def options_of(trial: Trial, plan: FaultPlan) -> dict[str, str]:
-    """Return the system's options and tunables, with test hooks if the built-in server needs them for the plan."""
+    """Return the options to start the system with: the user's options, plus those that the seed picked.
+
+    If the plan has faults on individual messages, `test_hooks` is enabled on the built-in server, which needs it for
+    them.
+    """
     needed = trial.system == "own" and any(by_name(fault.kind).needs == "messages" for fault in plan.faults)
     return {**({"test_hooks": "true"} if needed else {}), **(trial.tunables or {}), **trial.options}
 
@@ -200,7 +210,10 @@ def conclude(
     *,
     more: Sequence[Verdict] = (),
 ) -> dict[str, Json]:
-    """Check the records, and write verdict.json and the report. `more` holds the environment's own verdicts."""
+    """Check a finished run, write verdict.json and the report, and return the content of verdict.json.
+
+    `started` is the run's start time. `more` holds additional verdicts, such as that of the simulator's own checks.
+    """
     history: History = collected.recorder.history
     statuses: Sequence[StatusSample] = collected.statuses
     if collected.in_files:

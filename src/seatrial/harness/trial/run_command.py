@@ -48,8 +48,8 @@ def run_command(
 ) -> int:
     """Run the trial, print the verdict, and return the exit status.
 
-    `page` serves a live view of the run and yields its URL. `then` is called after an INVALID verdict. Raises BadTrial
-    for invalid input.
+    `page` returns a context manager that serves a live view of the run and yields its URL. If the verdict is INVALID,
+    `then` is called with the run directory and the verdict. Raises BadTrial for invalid input.
     """
     run = RunDirectory(out if out is not None else fresh_directory(trial))
     if run.history.exists():
@@ -91,7 +91,10 @@ def run_command(
 
 
 def asked_trial(base: Trial | None, changes: dict[str, Json]) -> Trial:
-    """Combine a trial file with the options that override it, generating a seed if neither has one. Raises BadTrial."""
+    """Return the trial to run, given an optional trial file (`base`) and the command-line options (`changes`).
+
+    The options override the file. A seed is generated if there is neither a file nor a seed option. Raises BadTrial.
+    """
     trial = build_trial(base, changes if base is not None else {"seed": fresh_seed()} | changes)
     # A stored trial keeps its original plan, and its tunables belong to its seed and system.
     is_same = base is not None and (base.seed, base.system) == (trial.seed, trial.system)
@@ -142,9 +145,9 @@ def _without_verdict(trial: Trial, run: RunDirectory, reason: str, *, json: bool
 
 
 def build_trial(base: Trial | None, changes: dict[str, Json]) -> Trial:
-    """Return a trial with some fields replaced. The default workload and the meaning of "all" depend on the system.
+    """Return `base`, or the default trial, with the fields in `changes` replaced.
 
-    Raises BadTrial.
+    The default workloads and the expansion of `--faults all` depend on the system. Raises BadTrial.
     """
     if base is None and "workloads" not in changes:
         changes = changes | {"workloads": _natural_workloads(changes)}

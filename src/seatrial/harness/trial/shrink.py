@@ -1,9 +1,12 @@
 """`seatrial run --shrink`: minimizes the faults, durations and load of an INVALID trial.
 
-Each candidate is a separate run. On real processes, a plan may fail in one run and pass in the next, so a candidate is
-discarded only after three runs, and the smallest plan is rerun at the end to report a rate such as "4 of 5". In the
-simulator, one run is enough. Candidates are first run without the gaps left by removed faults, which is much faster.
-Invariant: a candidate counts only if the same checker finds the same anomaly.
+Each candidate, a smaller version of the trial, is tested by running it. On real processes, the same plan may fail in
+one run and pass in the next. A candidate is therefore discarded only after three passing runs, and the smallest plan is
+rerun at the end to report a failure rate such as "4 of 5". In the simulator, one run is enough.
+
+Removing faults leaves idle gaps in a plan. Candidates are first run with those gaps shortened, which is much faster.
+
+Invariant: a candidate counts as failing only if the same checker finds the same anomaly as in the original run.
 """
 
 from __future__ import annotations
@@ -45,7 +48,11 @@ def found_in(verdict: Mapping[str, Any]) -> set[tuple[str, str]]:
 
 
 def smaller_trials(trial: Trial, attempt: Attempt) -> Iterator[Trial]:
-    """Yield successively smaller failing trials until no candidate fails. All faults must be in the trial's `plan`."""
+    """Yield ever smaller versions of the trial that still fail, until no smaller one does.
+
+    `attempt` runs a trial once and returns None if it did not fail. The trial must list all of its faults explicitly in
+    `plan`, instead of generating them from its seed.
+    """
     tried: list[Trial] = []
     tries = TRIES[trial.environment]
 
@@ -66,10 +73,11 @@ def smaller_trials(trial: Trial, attempt: Attempt) -> Iterator[Trial]:
 
 
 def most_useful(steps: Sequence[Trial], attempt: Attempt, runs: int) -> tuple[Trial, int]:
-    """Return the smallest of `steps` that fails in a majority of `runs`, and the number of runs in which it failed.
+    """Choose the smallest trial that fails reliably, and return it with its number of failed runs.
 
-    The smallest step may have failed only by chance, so larger ones are tried too. If none of the last few fails in a
-    majority, return the one that failed most often.
+    `steps` holds the trials from largest to smallest. Starting with the smallest, each is run `runs` times through
+    `attempt`, until one fails in a majority of its runs. This guards against a small trial that failed only by chance.
+    If none of the smallest few reaches a majority, the one that failed most often is chosen.
     """
     best = steps[-1], 0
     for back, trial in enumerate(reversed(steps)):
@@ -82,9 +90,10 @@ def most_useful(steps: Sequence[Trial], attempt: Attempt, runs: int) -> tuple[Tr
 
 
 def _candidates(trial: Trial) -> Iterator[Trial]:
-    """Yield smaller trials, the most promising and cheapest first.
+    """Yield smaller versions of the trial, the most promising and cheapest first.
 
-    A run ends at its violation, so its last faults are the first suspects.
+    The first ones keep only the last few faults. A run stops at its first violation, so those faults are the most
+    likely cause.
     """
     plan = trial.plan
     for count in (count for count in (1, 2, 3) if count < len(plan)):
@@ -115,7 +124,7 @@ def _without_pauses(plan: Plan) -> tuple[dict[str, Any], ...]:
 
 
 def _end_us(fault: Mapping[str, Any]) -> int:
-    """Return the latest time at which a fault is planned to end, which is later if it waits for an event."""
+    """Return the latest time at which a planned fault can end, including any time that it may wait for its trigger."""
     when = Trigger.from_data(fault["when"]) if "when" in fault else None
     return int(fault["at_us"] + fault["duration_us"] + (when.within_us + when.delay_us if when else 0))
 
@@ -126,9 +135,10 @@ def _ending_soon(trial: Trial) -> Trial:
 
 
 def _as_it_went(plan: Plan, run: RunDirectory) -> tuple[dict[str, Any], ...]:
-    """Return the plan up to the last fault that started, with random targets fixed to the nodes that were hit.
+    """Return the fault plan as it was actually executed in `run`.
 
-    A random target depends on the fault's number, which changes when other faults are removed.
+    Faults after the last one that started are dropped. A random target is replaced by the node that was hit, because
+    the random choice depends on the fault's position in the plan, which changes when other faults are removed.
     """
     hit = {event.id: list(event.targets) for event in run.load_faults() if event.type == "inject"}
     return tuple(
@@ -138,7 +148,10 @@ def _as_it_went(plan: Plan, run: RunDirectory) -> tuple[dict[str, Any], ...]:
 
 
 class _Runs:
-    """A callable that implements `Attempt`. It runs each trial in the same directory and prints the result."""
+    """A callable that runs a candidate trial in a scratch directory and prints the outcome.
+
+    It returns the number of faults that started if the original anomaly recurs, and None otherwise.
+    """
 
     def __init__(self, place: RunDirectory, verdict: Mapping[str, Any]) -> None:
         self._place = place
@@ -164,7 +177,10 @@ class _Runs:
 
 
 def shrink_run(run: RunDirectory, verdict: Mapping[str, Any], *, out: TextIO) -> None:
-    """Shrink the trial, writing smallest.toml to the run directory after each step, and print the result."""
+    """Minimize the trial of an INVALID run, and print the result to `out`.
+
+    The smallest failing trial so far is saved as smallest.toml in the run directory after each step.
+    """
     stored = Trial.load(run.trial)
     plan = plan_of(stored)[1].to_data()
     attempt = _Runs(RunDirectory(run.root / "shrinking"), verdict)

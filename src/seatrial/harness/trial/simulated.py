@@ -1,8 +1,11 @@
 """`seatrial run --env sim`: runs a trial in one process in virtual time, exactly reproducible from its seed.
 
-The simulation and its checks run in a process started for replay (`sim.launch`), so the same trial produces a
-byte-identical history.jsonl, regardless of what ran before and of whether progress is shown.
-The invariant of `run` applies here too. Files are opened before simulated code runs, because it may not open any.
+The simulation and its checks run in a fresh process that `sim.launch` sets up to be deterministic. The same trial
+therefore produces a byte-identical history.jsonl, regardless of what ran before and of whether progress is shown. Files
+are opened in advance, because simulated code may not open any.
+
+Invariant: as on real processes, the records so far are always in the run directory, and nothing is left running. An
+incomplete run is UNKNOWN, never VALID.
 """
 
 from __future__ import annotations
@@ -44,7 +47,7 @@ VIRTUAL_S_BESIDE_FAULTS = 600.0
 
 
 class Order(msgspec.Struct, frozen=True, kw_only=True):
-    """The request for the simulation process."""
+    """The arguments that are sent to the child process that runs the simulation. `root` is the run directory."""
 
     trial: Trial
     root: str
@@ -66,7 +69,10 @@ def run_simulated(trial: Trial, run: RunDirectory, *, quiet: bool) -> dict[str, 
 
 
 def named(trial: Trial) -> tuple[tuple[Workload, ...], FaultPlan]:
-    """Look up the trial's workloads and faults for the simulator. Raises BadTrial if one is not supported."""
+    """Return the workloads and the fault plan of a simulated trial.
+
+    Raises BadTrial if the simulator does not support the trial's system, workloads, faults or options.
+    """
     if trial.system != "own":
         raise BadTrial(
             f"system {trial.system!r} cannot be simulated, because it is an external program; use --env "
@@ -134,7 +140,7 @@ class ProgressLog:
         self.latest = progress
 
     def begun(self, collected: Collected) -> None:
-        """Keep the records being collected, so that they can be checked even if the run never finishes."""
+        """Keep a reference to the run's growing records, so that they can be checked even if the run never finishes."""
         self.collected = collected
 
     def show(self, console: Console) -> None:
@@ -153,7 +159,7 @@ async def _run_trial(
     sinks: Sinks,
     progress_log: ProgressLog,
 ) -> Collected:
-    """Run the trial on the harness's simulated host."""
+    """Start the cluster, run the trial, and return its records. This coroutine runs inside the simulation."""
     await cluster.start_all()
     audience: Audience = progress_log
     endpoints = await prepare(cluster, workloads, audience)
@@ -173,7 +179,10 @@ async def _run_trial(
 def _run_to_the_end(
     hosts: TrialHosts, task: Any, trial: Trial, progress_log: ProgressLog, console: Console
 ) -> list[str]:
-    """Advance virtual time until the task is done, and return any failures that prevented that."""
+    """Run the simulation until `task` is done or the limit on virtual time is reached.
+
+    Returns a list with an error message if the simulation itself failed, and otherwise an empty list.
+    """
     world = hosts.world
     until_us = int((trial.duration_s + VIRTUAL_S_BESIDE_FAULTS) * 1_000_000)
     try:
@@ -194,7 +203,7 @@ def _unfinished(task: Any) -> str:
 
 
 def _verdict_of(hosts: TrialHosts) -> Verdict:
-    """Return the verdict on the invariants of the nodes' internal state, which the simulator checks at every step."""
+    """Return a verdict with the invariant violations that the simulator found in the nodes' internal state."""
     anomalies = tuple(
         Anomaly(name=found.name, message=found.message, detail={"at_us": found.at_us, **found.detail})
         for found in hosts.observer.violations.values()

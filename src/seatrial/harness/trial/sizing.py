@@ -22,7 +22,11 @@ STEP_S = 10.0
 
 
 def generated_plan(trial: Trial, *, tells_leader: bool, snapshot_transfer: str = "") -> FaultPlan:
-    """Return the plan that the trial's seed generates for its `faults`. Raises ValueError."""
+    """Generate the fault plan from the trial's seed and its kinds of faults. Raises ValueError.
+
+    `tells_leader` is whether the system reports its leader. `snapshot_transfer` is a regular expression for the line
+    that a node logs when it receives a snapshot.
+    """
     choices, duration_us = parse_kinds(",".join(trial.faults)), int(trial.duration_s * SECOND_US)
     if trial.planner == 2:
         setting = _setting(trial, tells_leader, snapshot_transfer)
@@ -49,11 +53,13 @@ def _setting(trial: Trial, tells_leader: bool, snapshot_transfer: str = "") -> S
 
 
 def sized(trial: Trial, driver: Driver, *, may_grow: bool) -> Trial:
-    """Return the trial with episodes whose faults are long enough to cause a failover.
+    """Return the trial, adjusted so that its faults last long enough to cause a failover in this system.
+
+    The adjusted trial uses planner 2, which generates short sequences of related faults.
 
     Args:
-        may_grow: Whether the trial can be extended until every kind of fault fits. If it cannot, it keeps the default
-            short faults if the long ones do not fit, or if the short ones are long enough for the system.
+        may_grow: Whether the trial's duration may be extended until every kind of fault fits. If false, the trial
+            keeps the default short faults when long ones would not fit or the system does not need them.
 
     Raises:
         ValueError: The trial's faults are invalid for this system.
@@ -78,7 +84,10 @@ def sized(trial: Trial, driver: Driver, *, may_grow: bool) -> Trial:
 
 
 def tuned(trial: Trial, driver: Driver) -> Trial:
-    """Return the trial with the value that its seed picks for each of the driver's tunables that no option sets."""
+    """Return the trial with a value chosen from its seed for each of the driver's tunable options.
+
+    An option that the user has set is left alone.
+    """
     if trial.planner != 2:
         return trial
     rng = Rng(trial.seed).child("tunables")

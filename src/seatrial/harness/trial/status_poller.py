@@ -51,7 +51,10 @@ class StatusPoll:
             await asyncio.sleep(min(max(INTERVAL_S, 2 * (self._now_ns() - began_ns) / 1e9), ANSWER_TIMEOUT_S))
 
     async def ask(self, node: int, *, last: bool = False) -> Sequence[NodeStatus]:
-        """Poll one node once. With `last`, also request the digest of its state."""
+        """Poll one node once, and record and return its statuses.
+
+        `last` marks the final poll of a run, which also requests a digest of the node's state.
+        """
         answer_s = LAST_ANSWER_S if last else ANSWER_TIMEOUT_S
         async with self._asking[node]:
             statuses = await self._cluster.status(node, digest=last, timeout=answer_s)

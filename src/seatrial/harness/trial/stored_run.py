@@ -75,7 +75,10 @@ def check_run(run: RunDirectory, *, allow_code: bool = False, consistency: str |
 
 
 def checkers_of(run: RunDirectory, *, allow_code: bool = False) -> Sequence[Checker]:
-    """Return the history checkers of a stored run, except those whose code is unavailable."""
+    """Return the checkers that a stored run used on its history.
+
+    Checkers that cannot be loaded are omitted. User-defined ones are loaded only if `allow_code` is true.
+    """
     run.reject_outside_links()
     trial = Trial.load(run.trial)
     driver = _driver(trial, allow_code)
@@ -88,7 +91,7 @@ def _code(allowed: bool) -> AbstractContextManager[None]:
 
 
 def _read_evidence(run: RunDirectory, trial: Trial, recorded: RunSummary) -> tuple[Evidence, list[str]]:
-    """Return the records, and the reasons why they are incomplete."""
+    """Read a stored run's records. Return them with a list of the reasons why they are incomplete, if any."""
     history = read_records(run.history, Op)
     problems = [] if run.verdict.exists() else ["the run was interrupted or is still in progress"]
     gap = next((place for place, op in enumerate(history) if op.index != place), None)
@@ -113,7 +116,10 @@ def _read_evidence(run: RunDirectory, trial: Trial, recorded: RunSummary) -> tup
 
 
 def _driver(trial: Trial, allow_code: bool) -> Driver | None:
-    """Return the run's driver, or None if it is not allowed or cannot be loaded on this host."""
+    """Return the trial's driver, or None if it cannot be loaded on this host.
+
+    A user-defined driver can run arbitrary code, so it is loaded only if `allow_code` is true.
+    """
     if (trial.system.endswith(".toml") or plugins.is_reference(trial.system)) and not allow_code:
         return None
     try:
@@ -123,7 +129,10 @@ def _driver(trial: Trial, allow_code: bool) -> Driver | None:
 
 
 def _history_checkers(trial: Trial, driver: Driver | None) -> tuple[list[Checker], list[Verdict]]:
-    """Return the checkers that can be built, and an UNKNOWN verdict for each workload or checker that cannot."""
+    """Create the checkers of the trial's workloads, and the additional checkers that the trial names.
+
+    Returns them together with an UNKNOWN verdict for each workload or checker that could not be loaded.
+    """
     checkers: list[Checker] = []
     unavailable: list[Verdict] = []
     for name in trial.workloads:
@@ -154,7 +163,10 @@ def _workload_checkers(name: str, trial: Trial, driver: Driver | None) -> Sequen
 
 
 def _is_of_the_cluster(checker: CheckerSummary) -> bool:
-    """Return whether this is a cluster checker. A workload's checker is named "checker (workload)"."""
+    """Return whether a checker examines the whole cluster rather than one workload.
+
+    The name shows this: a workload's checker is named "checker (workload)".
+    """
     return not checker.checker.endswith(")")
 
 
@@ -165,7 +177,7 @@ def _copied(checker: CheckerSummary) -> Verdict:
 
 
 def as_check_result(verdict: dict[str, Json], run: RunDirectory) -> dict[str, Json]:
-    """Add the keys that `seatrial check --json` prints for a single history."""
+    """Return a run's verdict with the extra keys that `seatrial check --json` prints when it checks a history file."""
     checkers = verdict["checkers"]
     return verdict | {
         "checker": ", ".join(checker["checker"] for checker in checkers),

@@ -1,9 +1,10 @@
 """Builds the verdict of a run: the content of verdict.json and the output of `--json`.
 
-The merged verdict is the worst of the checkers' verdicts and the check of the harness's assumptions. A run in which
-nothing was acknowledged, or whose faults never took effect, proves nothing and is UNKNOWN. With many kinds of faults,
-as with `--faults all`, a few may have no effect (a slow sync cannot affect a system that never syncs). These are
-listed, and the others count.
+The overall verdict is the worst of the checkers' verdicts. It is at best UNKNOWN if the run proves nothing, because no
+operation was acknowledged or its faults never took effect.
+
+If a run has many kinds of faults, as with `--faults all`, a few kinds may have no effect. For example, a slow sync
+cannot affect a system that never syncs. Those kinds are listed in the verdict, but do not make it UNKNOWN.
 """
 
 from __future__ import annotations
