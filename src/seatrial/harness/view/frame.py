@@ -71,7 +71,10 @@ def faults_at(events: Sequence[FaultEvent], at_ns: int, nodes: Collection[int]) 
 
 
 def describe_fault(began: FaultEvent, nodes: Collection[int], healed: FaultEvent | None = None) -> dict[str, Any]:
-    """Describe a fault and the links that it acts on."""
+    """Return the page's JSON object for a fault, including the network links that it affects.
+
+    `began` and `healed` are the events that record the fault's injection and its end.
+    """
     told = {"fault": began.fault, "description": began.description, "targets": list(began.targets)}
     evidence = (healed.evidence if healed is not None else None) or {}
     links = [[int(node) for node in link.split("->")] for link in evidence.get("links", {})]
@@ -81,7 +84,10 @@ def describe_fault(began: FaultEvent, nodes: Collection[int], healed: FaultEvent
 def on_links(
     fault: str, targets: Collection[int], nodes: Collection[int], links: Sequence[Sequence[int]] = ()
 ) -> dict[str, Any]:
-    """Return a fault's links. Without `links`, assume all links between its targets and the other nodes."""
+    """Return the network links that a fault affects ("links"), and whether it only slows them down ("slows").
+
+    If `links` is empty, a network fault is assumed to affect all links between its targets and the other nodes.
+    """
     if (FAMILY.get(fault.split("-")[0]) != "network" or fault.endswith("-clients")) and not links:
         return {"links": [], "slows": False}
     others = [node for node in nodes if node not in targets] or nodes
@@ -91,7 +97,7 @@ def on_links(
 
 
 def events_at(events: Sequence[FaultEvent], at_ns: int) -> list[dict[str, Any]]:
-    """Return the most recent fault events at a time."""
+    """Return the last EVENTS_SHOWN fault events that happened at or before `at_ns`."""
     until = bisect_right(events, at_ns, key=lambda event: event.time_ns)
     return [
         {"time_ns": event.time_ns, "type": event.type, "description": event.description}
@@ -125,7 +131,10 @@ def commit_rates(totals: Sequence[tuple[int, int]], begin_ns: int, end_ns: int) 
 
 
 def rates(ended: Sequence[Ended], begin_ns: int, end_ns: int) -> dict[str, Any]:
-    """Return the operations per second by outcome, and the latencies of acknowledged ones."""
+    """Return chart data for a time range: operations per second by outcome, and p50 and p99 latencies.
+
+    The latencies are those of acknowledged operations.
+    """
     bin_ns = max(bin_width_ns(end_ns - begin_ns), 250_000_000)
     begin_ns -= begin_ns % bin_ns  # keeps the bins of a live page stable
     count = max(1, -(-(end_ns - begin_ns) // bin_ns))

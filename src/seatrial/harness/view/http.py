@@ -68,9 +68,10 @@ def refusal(request: Request, token: str) -> Response | None:
 
 
 def listen(address: str, token: str, option: str) -> socket.socket:
-    """Return a listening socket. If the port is in use, try the following ones.
+    """Return a socket that listens on `address`, or on the next free port if that port is in use.
 
-    Raises ValueError or OSError.
+    An address that other hosts can reach requires an access `token`. `option` is the command-line option to name in
+    error messages. Raises ValueError or OSError.
     """
     try:
         host, port = parse_address(address)

@@ -128,7 +128,10 @@ def shown(run: RunDirectory) -> Iterator[str]:
 
 
 async def until_stdin_ends(directory: str, number: int) -> None:
-    """Serve the page until standard input ends. This is the body of the page's process."""
+    """Serve a run's page until standard input is closed. This is the main function of the page's server process.
+
+    `number` is the file descriptor of the listening socket.
+    """
     listening = socket.socket(fileno=number)
     async with served(RunView(RunDirectory(Path(directory))).app, listening):
         await asyncio.to_thread(os.read, 0, 1)

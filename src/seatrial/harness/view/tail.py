@@ -14,7 +14,7 @@ from seatrial.history import FaultEvent, MessageSeen, Op, OpType, StatusSample
 
 
 class Growing:
-    """The records of a run that the page shows. `end_ns` is the time of the latest."""
+    """The records read so far from a run that may still be in progress. `end_ns` is the latest record's time."""
 
     def __init__(self, run: RunDirectory) -> None:
         self.statuses: list[StatusSample] = []
