@@ -30,16 +30,17 @@ class Endpoint:
     at: Node | None = None  # The node with all of its ports, if the environment provides them.
 
     def as_node(self) -> Node:
-        """Return the node in the form that user clients receive."""
+        """Return this endpoint as the `Node` object that is passed to user-defined clients."""
         return self.at or Node(id=self.node, http=self.http, kafka=self.kafka)
 
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """One operation to attempt. `node` pins it to a node.
+    """One operation for a client to attempt. If `node` is set, the operation must be sent to that node.
 
-    With `keys`, one request reads many keys at once, and its completion's value maps each key to its value. It is
-    recorded as one operation per key, each with its own client number and all over the same interval.
+    If `keys` is set, the request reads all of those keys at once, and its result maps each key to its value. The
+    history then records one operation per key. These operations have the same start and end, and different client
+    numbers.
     """
 
     f: str

@@ -73,7 +73,10 @@ async def compares_versions(endpoints: Sequence[Endpoint], key: str, *, timeout:
 
 
 async def _ask(http: httpx.AsyncClient, endpoint: Endpoint) -> tuple[Dialect | None, str]:
-    """Return the node's dialect, or None and a description of its response."""
+    """Probe which key-value protocol a node speaks.
+
+    Returns (protocol, description of the response). The protocol is None if the node is not ready or not recognized.
+    """
     try:
         version = await http.get(f"{endpoint.http}/version")
         if version.status_code == 200 and "etcdserver" in version.text:

@@ -24,12 +24,13 @@ class _Key:
 
 
 class RegisterGenerator:
-    """A mix of reads, writes and compare-and-sets over `active` keys, each replaced after `per_key` operations.
+    """Generates a mix of reads, writes and compare-and-sets on registers.
 
-    Bounding each key's history keeps checking near-linear for any run length. `reads` is the fraction of reads, and the
-    ratio of writes to compare-and-sets is constant.
+    `active` keys are in use at a time, and each is replaced by a new key after `per_key` operations. This keeps the
+    time to check a history nearly linear in its length. `reads` is the fraction of reads. The ratio of writes to
+    compare-and-sets is constant.
 
-    With `sets_aside`, the key of the last acknowledged write is no longer used after an outage. That write is the most
+    With `sets_aside`, an outage retires the key that received the last acknowledged write. That write is the most
     likely to be lost, and overwriting it would hide the loss from the final reads.
     """
 

@@ -1,7 +1,7 @@
 """Restricts a checker to one workload's operations, selected by key prefix.
 
-Invariant: ownership follows from the history alone, so a stored run can be checked again. Operations keep their indexes
-in the whole run.
+Invariant: the history alone determines which workload an operation belongs to, so a stored run can be checked again.
+The selected operations keep the indexes that they have in the whole history.
 """
 
 from __future__ import annotations
@@ -19,7 +19,8 @@ from seatrial.checkers.txn.checker import Transactional
 class ScopedChecker:
     """Wraps a checker so that it sees only one workload's operations, whose keys begin with `prefix`.
 
-    The verdict on registers or transactions also reports the acknowledged writes that the final reads miss.
+    For a linearizability or transaction checker, the verdict also lists the acknowledged writes that are missing from
+    the final reads.
     """
 
     checker: Checker

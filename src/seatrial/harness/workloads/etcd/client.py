@@ -31,11 +31,13 @@ MISSING = "missing"  # The result of reading a key that setup wrote but that no 
 
 
 class EtcdClient:
-    """One logical client.
+    """A register client for etcd.
 
-    `filled` is the range (first key, end) that setup filled with FILLED. Writes are then transactions that first
-    compare the VERSION of every key in the range, and FILLED reads as None. Without `filled`, writes are plain puts and
-    a missing key reads as None.
+    By default, writes are plain puts and a missing key reads as None.
+
+    `filled` is a key range (first key, end) whose keys were all set to the placeholder value FILLED during setup. If it
+    is given, each write is a transaction that first compares the VERSION of every key in the range. The placeholder
+    reads as None.
     """
 
     def __init__(

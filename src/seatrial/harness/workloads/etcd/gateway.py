@@ -96,9 +96,9 @@ async def transact(
 
 
 async def put_if_all_exist(http: httpx.AsyncClient, base: str, key: str, value: Json, first: str, end: str) -> bool:
-    """Put one key in a transaction if every key in [first, end) has a VERSION above 0.
+    """Put `key` if every key in the range [first, end) has a VERSION above 0, and return whether it was put.
 
-    The transaction repeats the comparison several times, to make it slow to apply.
+    This is one transaction. It repeats the comparison several times, so that etcd is slow to apply it.
     """
     compare = {
         "key": encode(first),

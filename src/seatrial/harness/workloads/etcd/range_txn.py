@@ -83,7 +83,7 @@ class TxnWorkload:
 
 
 async def _fill(http: httpx.AsyncClient, endpoints: Sequence[Endpoint], keys: Sequence[str], deadline: float) -> None:
-    """Write FILLED to the keys in one transaction, through any node that accepts it."""
+    """Set the keys to the placeholder value FILLED in one transaction, trying each node until one accepts it."""
     puts = [put_of(key, FILLED) for key in keys]
     last = "the time limit expired before the first attempt"
     loop = asyncio.get_running_loop()

@@ -37,7 +37,10 @@ AGAIN_SHARE = 0.3  # fraction of new watches that start from the beginning or fr
 
 
 class WatchGenerator:
-    """A generator of changes and compactions. Watchers track their own positions."""
+    """Generates key changes and compactions for the first `writers` clients, and `watch` requests for the others.
+
+    A `watch` request has no revision, because each watching client remembers where it left off.
+    """
 
     def __init__(self, rng: Rng, writers: int) -> None:
         self.compacted = 1  # The compacted revision. This is an upper bound, because a compaction may have failed.
@@ -94,7 +97,10 @@ class Stream:
 
 
 class WatchClient:
-    """A client that changes keys or watches all of them. A watcher stays on its node for a while unless it fails."""
+    """A client that either changes keys or watches all keys.
+
+    A watching client keeps its stream to one node for a while. After an error, it moves to another node.
+    """
 
     def __init__(self, nodes: NodeChoice, rng: Rng) -> None:
         self._nodes = nodes

@@ -70,7 +70,7 @@ class AsyncFinalReadClient:
         return Completion(type=OpType.OK, value=records, node=request.node)
 
     async def _read(self, client: AIOKafkaClient, place: TopicPartition, node: int | None) -> list[Json]:
-        """Return the value of the completion. Raises Incomplete or KafkaError."""
+        """Read a whole partition and return its [offset, value] pairs. Raises Incomplete or KafkaError."""
         return pairs_of(await read_partition(client, place, node))
 
     async def reconnect(self) -> None:
@@ -113,9 +113,9 @@ async def high_watermark(
 async def fetch(
     client: AIOKafkaClient, server: int, place: TopicPartition, position: int
 ) -> tuple[int, list[Any], int]:
-    """Fetch from one node and return (next position, records, the node's high watermark).
+    """Fetch the partition `place` from the broker `server`, starting at the offset `position`.
 
-    Raises Incomplete or KafkaError.
+    Returns (next offset, records, the broker's high watermark). Raises Incomplete or KafkaError.
     """
     topics = [(place.topic, [(place.partition, position, FETCH_BYTES)])]
     answer = await client.send(server, FetchRequest(FETCH_WAIT_MS, 1, FETCH_BYTES, 0, topics))
@@ -178,7 +178,10 @@ async def create_topic(
 
 
 async def _created(admin: AIOKafkaAdminClient, wanted: NewTopic) -> str:
-    """Try to create the topic. Return what is missing, or "" if all partitions have leaders. Raises SetupFailed."""
+    """Try once to create the topic. Return "" if all of its partitions have leaders, or else why it is not ready.
+
+    Raises SetupFailed if the broker rejects the topic permanently.
+    """
     topic, partitions = wanted.name, wanted.num_partitions
     answer = await admin.create_topics([wanted], timeout_ms=int(ATTEMPT_S * 1000))
     _, error_code, *_ = answer.topic_errors[0]

@@ -48,7 +48,11 @@ SCANS_ALIKE: Final = 5  # The most final scans of one node. They are repeated un
 
 
 class CompactedGenerator:
-    """Generates puts for the writers, aborted puts for one more client, and scans for the last client."""
+    """Generates the requests of the `compacted` workload.
+
+    The first `writers` clients put and delete keys. The next client puts keys in transactions that it aborts. The last
+    client scans partitions.
+    """
 
     def __init__(self, rng: Rng, *, writers: int, partitions: int) -> None:
         self._rng = rng
@@ -108,7 +112,11 @@ class CompactedWorkload:
         return ScanClient(servers, f"scan-{number}")
 
     def final(self, endpoints: Sequence[Endpoint]) -> Sequence[Request]:
-        """Scan every partition on every node that has a rack, or on the leaders if no node has one."""
+        """Return requests that scan every partition on every node.
+
+        A client selects a node by its rack, so nodes without a rack are skipped. If no node has one, the leaders are
+        scanned.
+        """
         nodes: list[int | None] = [e.node for e in endpoints if e.kafka is not None and e.rack is not None]
         return [
             Request(f="final-scan", key=f"{TOPIC}/{partition}", node=node)
@@ -128,7 +136,10 @@ def _record(request: Request) -> tuple[bytes, bytes | None]:
 
 
 class PutClient(AsyncAppendClient):
-    """A client for `put`, with the value {"key", "value"} and the result [offset, {"key", "value"}]."""
+    """A client for the operation `put`, which appends one keyed record.
+
+    The request's value is the object {"key", "value"}. The result is [offset, that object].
+    """
 
     def _record(self, request: Request) -> tuple[bytes | None, bytes | None]:
         return _record(request)
@@ -176,10 +187,17 @@ class AbortingClient:
 
 
 class ScanClient(aiokafka_final_reads.AsyncFinalReadClient):
-    """A client for `scan` and `final-scan`, which return a node's or the leader's [[offset, key, value], …]."""
+    """A client for the operations `scan` and `final-scan`, which read a whole partition.
+
+    They read from the requested node, or from the leader by default, and return [[offset, key, value], …].
+    """
 
     async def _read(self, client: AIOKafkaClient, place: TopicPartition, node: int | None) -> list[Json]:
-        """Scan a node until two results are equal, because a replica that is catching up can mix several states."""
+        """Read a whole partition and return [offset, key, value] for each record.
+
+        If `node` is given, the read is repeated until two consecutive results are equal. A replica that is catching up
+        can change during a read, which then mixes old and new contents.
+        """
         found = _triples(await aiokafka_final_reads.read_partition(client, place, node))
         for _ in range(SCANS_ALIKE if node is not None else 0):
             before, found = found, _triples(await aiokafka_final_reads.read_partition(client, place, node))

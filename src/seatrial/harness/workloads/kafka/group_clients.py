@@ -61,7 +61,7 @@ def group_settings(servers: str, name: str, group: str) -> dict[str, Any]:
 
 
 class _Uncommitted(ConsumerRebalanceListener):  # type: ignore[misc]
-    """A member's uncommitted progress: the next offset of each partition that it still owns."""
+    """A rebalance listener that tracks a member's uncommitted offsets, and drops those of revoked partitions."""
 
     def __init__(self) -> None:
         self.offsets: dict[TopicPartition, int] = {}
@@ -75,7 +75,7 @@ class _Uncommitted(ConsumerRebalanceListener):  # type: ignore[misc]
 
 
 class _Left(NamedTuple):
-    """A member's generation, ID and uncommitted offsets at the time it left."""
+    """The generation, member ID and uncommitted offsets that a member had when it left the consumer group."""
 
     generation: int
     member_id: str

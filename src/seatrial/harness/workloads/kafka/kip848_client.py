@@ -1,7 +1,8 @@
-"""A group member that uses the consumer protocol (KIP-848), with the behavior of `GroupMemberClient`.
+"""A consumer group member that uses the new consumer protocol (KIP-848).
 
-aiokafka supports only the classic protocol, so this member sends its own heartbeats, during an operation whenever one
-is due. It releases revoked partitions before it acknowledges their revocation. The invariants of `group_clients` apply.
+It has the same operations and guarantees as `group_clients.GroupMemberClient`, which uses the classic protocol.
+aiokafka does not support KIP-848, so this client sends the heartbeats itself, as part of its operations. It stops using
+revoked partitions before it acknowledges their revocation.
 """
 
 from __future__ import annotations
@@ -41,14 +42,18 @@ FENCED_MEMBER_EPOCH: Final = 110
 
 
 class _Left(NamedTuple):
-    """A member's epoch and uncommitted offsets at the time it left."""
+    """The epoch and the uncommitted offsets that a member had when it left the consumer group."""
 
     epoch: int
     offsets: dict[int, int]
 
 
 class ConsumerMemberClient:
-    """A member with the `consume`, `offset-commit`, `rejoin` and `late-commit` of `GroupMemberClient`."""
+    """A consumer group member that uses the KIP-848 protocol.
+
+    Its operations are `consume`, `offset-commit`, `rejoin` and `late-commit`. The last commits the offsets that were
+    uncommitted when the member last left the group.
+    """
 
     def __init__(self, servers: str, name: str, *, group: str, topic: str) -> None:
         self._settings = shared_settings(servers, name) | {"retry_backoff_ms": BACKOFF_MS}
@@ -136,7 +141,10 @@ class ConsumerMemberClient:
                 self._take(assigned)
 
     def _take(self, assigned: Owned) -> None:
-        """Adopt an assignment and release the other partitions. An immediate heartbeat acknowledges it."""
+        """Switch to a new partition assignment, and forget the offsets of the partitions that are not in it.
+
+        The next heartbeat, which acknowledges the assignment, becomes due immediately.
+        """
         self._owned, self._due_s = assigned, 0.0
         mine = set().union(*assigned.values())
         for known in (self._positions, self._held):
@@ -152,7 +160,10 @@ class ConsumerMemberClient:
     # ---- reading ---------------------------------------------------------------------------------------------------
 
     async def _consume(self, client: AIOKafkaClient) -> Completion:
-        """Fetch from all owned partitions. Records that arrive too late are not delivered and are fetched again."""
+        """Fetch once from every assigned partition.
+
+        A fetch that takes longer than POLL_S_MAX is cancelled, and a later call fetches its records again.
+        """
         partitions = sorted(set().union(*self._owned.values()))
         reads = [asyncio.ensure_future(self._read(client, partition)) for partition in partitions]
         if not reads:
@@ -227,7 +238,7 @@ class ConsumerMemberClient:
         return Completion(type=OpType.OK, value={}) if outcome.type is OpType.FAIL else outcome
 
     async def _committed_as(self, client: AIOKafkaClient, member: _Left) -> Completion:
-        """Commit the offsets with the given epoch, in a single attempt."""
+        """Commit `member.offsets` under the member epoch `member.epoch`, without retrying."""
         value: Json = {str(partition): offset for partition, offset in sorted(member.offsets.items())}
         if not member.offsets:
             return Completion(type=OpType.OK, value=value)

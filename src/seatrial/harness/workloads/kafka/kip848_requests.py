@@ -60,7 +60,7 @@ _ASSIGNMENT: Final = Schema(("topic_partitions", _OWNED), ("tags", TaggedFields)
 
 
 class _Assignment(AbstractType[Any]):
-    """A nullable assignment."""
+    """The codec for the partition assignment in a heartbeat response, which may be null."""
 
     @classmethod
     def encode(cls, value: Any) -> bytes:
@@ -106,7 +106,11 @@ class HeartbeatStruct(Flexible, RequestStruct):
 
 
 class Heartbeat(Request[HeartbeatStruct]):
-    """A heartbeat request. `topics` and `owned` are None if unchanged. The timeout is sent with the topics."""
+    """A ConsumerGroupHeartbeat request.
+
+    `topics` is the subscription and `owned` is the member's current partitions. Each is None if it has not changed
+    since the last heartbeat. The rebalance timeout is sent only together with `topics`.
+    """
 
     API_KEY = 68
 

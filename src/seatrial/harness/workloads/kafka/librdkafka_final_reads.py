@@ -3,10 +3,10 @@
 Kafka clients fetch from the leader, but with KIP-392 the leader redirects a consumer to a replica in the consumer's
 rack. Each node of a test cluster has its own rack, so a rack selects a node.
 
-librdkafka names the broker that reported "end of partition". The reader first reads until the chosen node reports it.
-It then rewinds and reads everything again until the same node reports it at or beyond the leader's high watermark. The
-library's statistics, sampled every 50 ms, must not name another broker in between. Without this proof the read fails,
-whatever it returned.
+librdkafka's "end of partition" event names the broker that was being read. The reader first reads until this event
+comes from the chosen node. It then rewinds and reads everything again, until that node sends the event at or beyond the
+leader's high watermark. During the second pass, the library's statistics (sampled every 50 ms) must show no other
+broker serving the partition. If any of these checks fails, the read fails, whatever records it returned.
 """
 
 from __future__ import annotations
@@ -80,7 +80,11 @@ class FinalReadClient:
     def _read_proven(
         self, consumer: Consumer, place: TopicPartition, node: int | None, brokers: set[int]
     ) -> list[Json]:
-        """Return all records in the order served. Raises Unproven or KafkaException."""
+        """Read the whole partition, verify that `node` served it, and return the records in the order received.
+
+        `brokers` is filled during the read with the brokers that librdkafka fetched from. Raises Unproven or
+        KafkaException.
+        """
         began = time.monotonic()
         _, high_watermark = consumer.get_watermark_offsets(place, timeout=2.0)
         consumer.assign([place])

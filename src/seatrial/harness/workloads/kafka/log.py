@@ -31,9 +31,11 @@ ReadFrom = Literal["leader", "followers"]
 
 
 class LogGenerator:
-    """Generates appends to random partitions, and polls that move from partition to partition.
+    """Generates the requests of the `log` workload.
 
-    The remaining clients are session clients. Each appends to one partition and asks random `nodes` for its end offset.
+    The first `appenders` clients append to random partitions. The next `pollers` clients poll one partition after
+    another. Each remaining client appends to one partition, and asks a random node from `nodes` for that partition's
+    end offset.
     """
 
     def __init__(
@@ -177,12 +179,19 @@ class LogWorkload:
         return FinalReadClient(servers, f"final-{number}", {e.node: e.rack for e in endpoints if e.rack is not None})
 
     def _rack_of_poller(self, endpoints: Sequence[Endpoint], number: int) -> str | None:
-        """Return a poller's rack. The racks rotate so that each partition is read on all nodes."""
+        """Return the rack for the polling client `number`, or None unless reads go to followers.
+
+        Racks are assigned round-robin, so that each partition is read on all nodes.
+        """
         racks = [endpoint.rack for endpoint in endpoints if endpoint.rack is not None]
         return racks[number % len(racks)] if self._read_from == "followers" and racks else None
 
     def final(self, endpoints: Sequence[Endpoint]) -> Sequence[Request]:
-        """Read every partition from every node that has a rack, or from the leaders if no node has one."""
+        """Return requests that read every partition from every node.
+
+        A client selects a node by its rack, so nodes without a rack are skipped. If no node has one, the leaders are
+        read.
+        """
         nodes: list[int | None] = [e.node for e in endpoints if e.kafka is not None and e.rack is not None]
         return [
             Request(f="final-read", key=f"{self._topic}/{partition}", node=node)

@@ -35,7 +35,10 @@ ELSEWHERE: Final = 0.05  # fraction of requests that go to a random node first
 
 
 class RawConnections:
-    """A pool that gives each request its own connection. `unanswered` counts requests that may still take effect."""
+    """A pool of Kafka connections, each of which carries one request at a time.
+
+    `unanswered` counts the requests that timed out or got no response, and so may still take effect.
+    """
 
     def __init__(self, servers: Sequence[str], name: str, rng: Rng, *, answer_s: float) -> None:
         self.unanswered = 0
@@ -48,7 +51,11 @@ class RawConnections:
         self._served_by: dict[Place, int] = {}
 
     async def ask(self, place: Place, request: Any) -> Any:
-        """Retry the request until the response is not a retriable error. The caller sets the timeout."""
+        """Send a request and return the response, retrying after every retriable error.
+
+        `place` is the destination, such as a partition or a coordinator. Nodes are tried in turn until one serves it.
+        There is no overall timeout, so the caller must set one.
+        """
         kind, key = place
         if kind in (GROUP, TRANSACTION) and place not in self._served_by:
             # The first FindCoordinator makes the cluster create the coordinator.
@@ -71,7 +78,7 @@ class RawConnections:
             self._served_by[place] = (self._served_by[place] + 1) % len(self._servers)
 
     def served_by(self, place: Place) -> int | None:
-        """Return the server that the next request to this destination tries first."""
+        """Return the index of the server that is believed to serve `place` (a partition or coordinator), or None."""
         return self._served_by.get(place)
 
     async def ask_once(self, request: Any, server: int | None = None) -> Any:

@@ -1,10 +1,12 @@
 """A transactional producer that builds its own requests, to provoke races that libraries cause only by accident.
 
-It uses both transaction protocols, repeats requests as if their responses were lost, resends requests of earlier epochs
-like a zombie, has a batch in flight while it aborts, lets transactions time out, and restarts within them.
+It uses both versions of Kafka's transaction protocol. It repeats requests as if their responses were lost, and resends
+requests of earlier epochs like a zombie producer. It also aborts while a batch is in flight, lets transactions time
+out, and restarts in the middle of a transaction.
 
-Invariant: it sends only what the protocol can handle safely. Version 1 cannot distinguish a late request from one of
-the next transaction (KAFKA-17754), so in that version an unanswered request is followed by a new epoch.
+Invariant: it sends only what the protocol can handle safely. Version 1 cannot tell a delayed request from a request of
+the next transaction (KAFKA-17754). In that version, the producer therefore obtains a new epoch after any unanswered
+request.
 """
 
 from __future__ import annotations
@@ -80,11 +82,14 @@ def accepted(what: str, response: Any) -> Any:
 
 
 class RawProducer:
-    """A client for `transact` and `read-offset`, as defined in `checkers.kafka.atomic_commit`.
+    """A client that runs one transaction per `transact` operation. `read-offset` reads its group's committed offset.
+
+    `checkers.kafka.atomic_commit` defines the values of both operations.
 
     Args:
-        name: Its transactional ID and its group.
-        is_forgotten: Partitions may forget it between transactions, so it starts each one with a new epoch.
+        name: The transactional ID, which is also the name of the consumer group.
+        is_forgotten: Whether partitions may evict this producer's state between transactions. If so, it starts each
+            transaction with a new epoch.
     """
 
     def __init__(self, servers: Sequence[str], name: str, rng: Rng, *, is_forgotten: bool) -> None:
@@ -127,7 +132,10 @@ class RawProducer:
         return Completion(type=OpType.OK)
 
     async def _begin(self) -> None:
-        """Obtain an epoch without an open transaction."""
+        """Prepare for a new transaction, obtaining a new producer epoch when necessary and sometimes at random.
+
+        Afterwards, no earlier transaction is open.
+        """
         if self._own == NOBODY or self._rng.chance(RESTART):
             response = await self._restart()
         elif self._needs_epoch or self._rng.chance(NEW_EPOCH):
@@ -142,7 +150,7 @@ class RawProducer:
         self._version = self._rng.integer(1, 2)
 
     async def _restart(self) -> Any:
-        """Initialize like a new process, which knows no epoch."""
+        """Send InitProducerId without a producer ID or epoch, as a restarted process would, and return the response."""
         self._own, unanswered = NOBODY, self._connections.unanswered
         self._timeout_ms = SHORT_MS if self._rng.chance(SHORT) else LONG_MS
         try:
@@ -156,7 +164,7 @@ class RawProducer:
         self._sequences.clear()
 
     async def _write(self, plan: Json) -> None:
-        """Send all requests of a transaction except its end."""
+        """Produce a transaction's records and send its offset commit, if it has one. The transaction is left open."""
         name, own, number = self._name, self._own, plan["number"]
         for place, partition in enumerate(plan["writes"]):
             if self._version == 1 and partition not in plan["writes"][:place]:
@@ -181,7 +189,7 @@ class RawProducer:
         return protocol.produce(self._name, TOPIC, partition, batch, PRODUCE_MS)
 
     async def _meanwhile(self) -> None:
-        """During a transaction, sometimes resend a request of an earlier epoch or pause."""
+        """Disturb the open transaction at random, by resending a request from an earlier epoch or by pausing."""
         late = [(place, request) for own, place, request in self._sent if own != self._own]
         if late and self._rng.chance(ZOMBIE):
             place, request = self._rng.choice(late)
@@ -208,7 +216,10 @@ class RawProducer:
             self._renewed(await self._ask("EndTxn", self._coordinator, request))
 
     async def _abort_with_stray(self, text: str) -> None:
-        """Abort while one more batch is in flight, possibly to a partition that was never added."""
+        """Abort the transaction while a Produce request with the value `text` races with the abort.
+
+        The request goes to a random partition, which may not have been added to the transaction.
+        """
         partition = self._rng.integer(0, PARTITIONS - 1)
         request = self._produce(partition, text)
         behind_s = self._rng.choice((-EARLY_S, RACE_S)) * self._rng.random()
@@ -227,7 +238,11 @@ class RawProducer:
             stray.cancel()
 
     async def _ask(self, what: str, place: Place, request: Any) -> Any:
-        """Send a request, sometimes twice or racing a zombie's request, and return the response. Raises Refused."""
+        """Send a request to `place` and return the response. Raises Refused, naming the request as `what`.
+
+        At random, the request is sent twice, or a request from an earlier epoch is resent concurrently, as a zombie
+        producer would do.
+        """
         self._sent.append((self._own, place, request))
         late = [sent for own, to, sent in self._sent if own != self._own and to == place]
         async with asyncio.TaskGroup() as beside:

@@ -1,7 +1,9 @@
 """The simulator's `raw-transactions` workload: transactions with late and duplicate requests, read from any node.
 
-Producers perform `transact` and `read-offset` (see `raw_producer`). `read` is one `read_committed` fetch from any
-replica and offset. In `pass-by`, a new idempotent producer writes once. The run ends with `fence` and `final-read`.
+Producers run transactions (`transact`) and read their committed offsets (`read-offset`). Readers send single
+`read_committed` fetches to any replica, at any offset (`read`). One client repeatedly creates an idempotent producer
+that writes a single record (`pass-by`). At the end, every producer is fenced (`fence`) and every partition is read
+(`final-read`).
 """
 
 from __future__ import annotations
@@ -53,7 +55,10 @@ def _name(producer: int) -> str:
 
 
 class RawGenerator:
-    """Generates the requests of the producers, of the readers, and of the last client, which performs `pass-by`."""
+    """Generates transactions and offset reads for the producers, and fetches for the readers.
+
+    The last client gets `pass-by` requests, each of which writes one record as a new idempotent producer.
+    """
 
     def __init__(self, rng: Rng, producers: int) -> None:
         self._rng = rng
@@ -84,9 +89,10 @@ class RawTransactionsWorkload:
     """The `raw-transactions` workload.
 
     Args:
-        forgets: Partitions remember so few producers that those without an open transaction are soon evicted.
-        compacts: The topic is compacted. Readers must see no difference, because transactional records have unique
-            keys.
+        forgets: Whether the partitions' producer tables are so small that a producer without an open transaction is
+            soon evicted.
+        compacts: Whether the topic is compacted. Readers must see no difference, because transactional records have
+            unique keys.
     """
 
     name = TOPIC
@@ -117,7 +123,7 @@ class RawTransactionsWorkload:
         return Bystander(RawConnections(servers, _name(number), rng.child("connections"), answer_s=answer_s), rng)
 
     def final(self, endpoints: Sequence[Endpoint]) -> Sequence[Request]:
-        """Fence each producer and read its offset, then read each partition."""
+        """Return requests that fence each producer and read its committed offset, then read each partition."""
         fences = [Request(f="fence", key=_name(number)) for number in range(self._producers)]
         return [*fences, *(Request(f="final-read", key=f"{TOPIC}/{partition}") for partition in range(PARTITIONS))]
 
@@ -126,7 +132,11 @@ class RawTransactionsWorkload:
 
 
 class Bystander:
-    """A non-transactional client for `read`, `pass-by`, `fence` and `final-read`."""
+    """A client for the workload's non-transactional operations.
+
+    `read` fetches once, and `final-read` reads a whole partition. `pass-by` writes one record as a new idempotent
+    producer. `fence` fences a transactional producer and returns its committed offset.
+    """
 
     def __init__(self, connections: RawConnections, rng: Rng) -> None:
         self._connections = connections
@@ -145,7 +155,11 @@ class Bystander:
             return Completion(type=kind, error=self._connections.last_error or "no response in time")
 
     async def _read(self, partition: int) -> Json:
-        """Fetch once. Some fetches wait for more data than exists, and some allow only a few batches."""
+        """Send one `read_committed` fetch to a random node, and return the committed records.
+
+        The size limits are random. Some fetches wait for more data than exists, and some have room for only a few
+        batches.
+        """
         rng = self._rng
         offset = max(self._positions[partition] - rng.choice((0, rng.integer(1, BACK_MAX))), 0)
         least, most = rng.choice(((1, FETCH_BYTES), (1, 300), (FETCH_BYTES, FETCH_BYTES)))
@@ -161,7 +175,7 @@ class Bystander:
         return await self._append(partition, Pair(accepted("InitProducerId", response).producer_id, 0), 0)
 
     async def _append(self, partition: int, own: Pair, sequence: int) -> int:
-        """Append a non-transactional record and return its offset."""
+        """Append a non-transactional record and return its offset. `own` is the producer's ID and epoch."""
         request = protocol.produce(None, TOPIC, partition, batch_of("", own, sequence, transactional=False), LONG_MS)
         response = await self._connections.ask((PARTITION, str(partition)), request)
         return int(accepted("Produce", response).topics[0][1][0][2])
@@ -172,9 +186,10 @@ class Bystander:
         return await stable_offset(self._connections, name)
 
     async def _read_all(self, partition: int) -> Json:
-        """Append a marker record and read the partition up to it.
+        """Return all committed records of a partition.
 
-        This waits until all earlier transactions have ended.
+        This appends a sentinel record and reads up to it with `read_committed`, so it waits until all earlier
+        transactions have ended.
         """
         last = await self._append(partition, NOBODY, -1)
         records: list[Json] = []

@@ -29,7 +29,7 @@ LAST_RECORDS: Final = 1  # max_bytes, so that at most one batch is returned
 
 
 class SessionClient:
-    """One session. `append` works as in AsyncAppendClient, and `tail` queries the node that the request names."""
+    """A client that appends records (`append`) and asks a given node for a partition's end offset (`tail`)."""
 
     def __init__(self, servers: str, name: str, endpoints: dict[int, Endpoint], *, idempotent: bool) -> None:
         self._name = name

@@ -1,9 +1,10 @@
-"""Exactly-once clients on aiokafka, which read records, write their results and commit both atomically.
+"""Exactly-once clients on aiokafka, which consume records and atomically commit their results and input offsets.
 
-A transformer owns one input partition and its transactional ID. Initializing that ID fences any earlier owner, even one
-that is still running. The finisher processes the rest of every partition and reads the whole output.
+A `Transformer` processes one input partition under that partition's transactional ID. Initializing that ID fences any
+earlier owner, even one that is still running. At the end of a run, a `FinishClient` processes the remaining input and
+reads the whole output.
 
-Invariant: a transaction is `fail` only if its commit was never requested. The next owner then aborts it.
+Invariant: a transaction is `fail` only if its commit was never requested. The next owner of the ID then aborts it.
 """
 
 from __future__ import annotations
@@ -103,7 +104,10 @@ class Transformer:
         return position
 
     async def write(self, records: list[Any], name: str) -> None:
-        """Perform all of a transaction except its end."""
+        """Begin a transaction, produce the outputs for `records`, and add the consumed offset.
+
+        The transaction is left open. Each output is tagged with the transaction's `name`.
+        """
         producer = self._producer
         assert producer is not None, "not begun"
         await producer.begin_transaction()
@@ -134,7 +138,11 @@ class Transformer:
 
 
 class TransformClient:
-    """A client for `transform`. Its value is {"name", "commits"}, and every completion adds the inputs it took."""
+    """A client for the operation `transform`, which is one consume-transform-produce transaction.
+
+    The request's value holds the transaction's "name" and whether it "commits" or aborts. The completion adds "inputs",
+    the values that the transaction consumed.
+    """
 
     def __init__(self, transformer: Transformer) -> None:
         self._transformer = transformer
@@ -163,7 +171,7 @@ class TransformClient:
         return Completion(type=OpType.OK, value=value)
 
     async def reconnect(self) -> None:
-        """Drop the transformer's clients. The next ones use the same transactional ID."""
+        """Drop the producer and the consumer. Their replacements use the same transactional ID."""
         await self._transformer.leave()
 
     async def close(self) -> None:

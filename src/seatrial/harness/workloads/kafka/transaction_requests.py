@@ -114,7 +114,10 @@ class _OffsetCommit(Flexible, RequestStruct):
 
 
 def txn_offset_commit(transactional_id: str, own: Pair, *, group: str, topic: str, offset: int) -> Versioned:
-    """Return a request that commits an offset of partition 0 without a group member."""
+    """Return a TxnOffsetCommit request that commits `offset` for partition 0, without a member ID or generation.
+
+    `own` is the producer's ID and epoch.
+    """
     topics = [(topic, [(0, offset, -1, "", NO_TAGS)], NO_TAGS)]
     return Versioned(_OffsetCommit(transactional_id, group, *own, -1, "", None, topics, NO_TAGS))
 
@@ -156,7 +159,10 @@ def stable_offset_fetch(*, group: str, topic: str) -> Versioned:
 
 
 def error_code(response: Any) -> int:
-    """Return the error code of a response that covers at most one partition, from these or the library's requests."""
+    """Return the error code of a response that covers at most one partition.
+
+    This works for the requests defined in this module and for those of aiokafka.
+    """
     if isinstance(response, _OffsetFetchResponse):
         return int(response.error_code or response.topics[0][1][0][4])
     topics = getattr(response, "topics", None) or getattr(response, "errors", None)

@@ -27,7 +27,11 @@ ABORT_ONE_IN: Final = 5
 
 
 class TransactionsGenerator:
-    """Generates transactions for one transformer per partition, appends to the input, and polls of the output."""
+    """Generates the requests of the `transactions` workload.
+
+    The first `transformers` clients run transactions, each on its own input partition. The next `appenders` clients
+    append to the input topic. The remaining clients poll the output topic.
+    """
 
     def __init__(self, rng: Rng, *, transformers: int, appenders: int, outputs: int) -> None:
         self._rng = rng
