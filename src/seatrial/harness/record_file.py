@@ -97,7 +97,10 @@ class RecordFile(Sequence[Record]):
 
 
 class FileHistory(History):
-    """A run's history, or a selection of it, whose events stay in the file. A selection costs one byte per event."""
+    """A run's history that reads its events from the file instead of holding them in memory.
+
+    `selected` restricts it to a subset of the events. It is a mask with one byte per event.
+    """
 
     __slots__ = ("_file", "_length", "_selected")
 
@@ -147,7 +150,11 @@ class FileHistory(History):
 
 
 def stream_pairs(ops: Iterable[Op]) -> Iterator[tuple[Op, Op | None]]:
-    """Yield (invocation, completion) in invocation order, keeping only the events since the oldest open operation."""
+    """Yield an (invocation, completion) pair for each operation, in order of invocation.
+
+    The completion is None if the operation never completed. To save memory, only the events since the oldest pending
+    invocation are buffered.
+    """
     waiting: deque[list[Op]] = deque()
     by_client: dict[int, list[Op]] = {}
     invoke = OpType.INVOKE

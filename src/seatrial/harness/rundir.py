@@ -94,7 +94,10 @@ class RunDirectory:
         return path.is_file() and path.resolve().is_relative_to(self.root.resolve())
 
     def reject_outside_links(self) -> None:
-        """Raise PermissionError if a record is a link that leaves the directory, which may come from another user."""
+        """Raise PermissionError if one of the run's data files is a symbolic link to a file outside the directory.
+
+        The directory may come from another user, who must not be able to make the harness read arbitrary files.
+        """
         for path in (self.trial, self.verdict, self.history, self.faults, self.status, self.messages, self.standstills):
             if path.is_symlink() and not self.holds(path):
                 raise PermissionError(
