@@ -1,4 +1,4 @@
-"""The interface between one Raft node and its driver.
+"""The interface between one Raft node and its driver, the code that does the node's I/O and keeps its time.
 
     node.step(message, now_us) | tick | propose | forward | read_index | transfer_leadership | campaign
     while (ready := node.take_ready()) is not None:
@@ -8,8 +8,8 @@
 
 No method blocks, sends, saves or reads a clock. `now_us` must never decrease, and its origin is arbitrary.
 
-After an undocumented exception (from `stable`, or a failed assertion), the driver must not call the node again, because
-pending output such as a vote may have been lost.
+After an undocumented exception (a storage error or a failed assertion), the driver must not call the node again,
+because pending output such as a vote may have been lost.
 
 The algorithm is in `election`, `replication` and `follower`.
 """
@@ -100,7 +100,8 @@ class RaftNode:
     def tick(self, now_us: int, *, lateness_us: int = 0) -> None:
         """Fire any timers that are due. Call this at or after `next_deadline()`, or at a fixed interval.
 
-        `lateness_us` is the current delay of responses on this host. A leader adds it to its CheckQuorum timeout.
+        `lateness_us` estimates how far this host's event loop is running behind, which delays responses. A leader
+        extends its CheckQuorum timeout by that much.
         """
         core = self._core
         core.now_us, core.lateness_us = now_us, lateness_us
@@ -187,7 +188,8 @@ class RaftNode:
     def campaign(self, now_us: int) -> None:
         """Start an election now.
 
-        This has no effect on a leader, a learner or a removed node, or while a lease may depend on this node.
+        This has no effect on a leader, a learner or a removed node. With lease reads, it also has no effect while the
+        node has recently heard from a leader, because that leader's lease relies on no election taking place.
         """
         core = self._core
         core.now_us = now_us
@@ -207,10 +209,10 @@ class RaftNode:
         replication.mark_peer_alive(core, peer)
 
     def hold(self, peer: NodeId, probes: int) -> None:
-        """Limit the probes sent to a peer that cannot accept entries for lack of space.
+        """Limit the AppendEntries probes that a leader sends to a peer whose disk is full.
 
-        Once the peer has rejected entries, it is sent `probes` more messages and then none until the next call. A value
-        of -1, the initial state, removes the limit.
+        Once the peer has rejected entries, it is sent at most `probes` more messages until this method is called again.
+        Pass -1 to remove the limit. There is no limit initially.
         """
         replication.hold(self._core, peer, probes)
 
@@ -294,7 +296,8 @@ class RaftNode:
     def _unsaved_hard_state(self, something_is_saved: bool) -> HardState | None:
         """Return the hard state if it must be saved, otherwise None.
 
-        A changed term or vote forces a save. The commit index (volatile in figure 2) only accompanies other saves.
+        A changed term or vote must always be saved. The commit index is volatile in Raft (figure 2), so a change to it
+        alone is saved only if the Ready has other data to save (`something_is_saved`).
         """
         core, saved, commit_index = self._core, self._saved, self._core.log.commit_index
         unchanged = core.term == saved.term and core.voted_for == saved.voted_for
@@ -397,10 +400,10 @@ class RaftNode:
         return self._core.log.installing is not None
 
     def configuration_at(self, index: Index) -> Configuration:
-        """Return the configuration for a snapshot that ends at `index`.
+        """Return the configuration to store in a snapshot that ends at `index`.
 
-        Raises ValueError if `index` is before the newest snapshot, as the state machine's index is while
-        `is_installing`.
+        Raises ValueError if `index` is before the newest snapshot. While a leader's snapshot is being installed, the
+        state machine's applied index is such an index, so check `is_installing` first.
         """
         return self._core.log.configurations.at(index)
 

@@ -100,7 +100,11 @@ class Progress:
     # -- removal and re-adding ---------------------------------------------------------------------------------------
 
     def left_at(self, index: int, deadline_us: int) -> None:
-        """Mark the peer as removed by the configuration at `index`. It still gets messages but counts in no quorum."""
+        """Mark the peer as removed by the configuration entry at `index`.
+
+        The peer no longer counts towards a quorum. It still gets messages until it has learned of its removal, or at
+        most until `deadline_us`.
+        """
         self.left_index = index
         self.leave_deadline_us = deadline_us
 
@@ -108,14 +112,20 @@ class Progress:
         return self.left_index > 0
 
     def knows_that_it_left(self) -> bool:
-        """Return whether the peer has the entry that removed it and was sent a commit index that covers it."""
+        """Return whether a removed peer has been notified of its removal.
+
+        That requires the peer to have the configuration entry that removed it, and to have been sent a commit index
+        that covers this entry.
+        """
         return self.match_index >= self.left_index and self.commit_sent >= self.left_index
 
     def unproven(self, match_index: int) -> bool:
-        """Handle an acknowledgement below `proven_from`. Return False if it carries no new information.
+        """Handle a re-added peer's acknowledgement of an index from before it was added again.
 
-        Such an acknowledgement may come from the peer's previous incarnation, so it does not count towards a commit.
-        Probing continues from it, and if it was stale, the peer rejects the next append.
+        The acknowledgement may be a late message from the peer's previous incarnation, so it does not count towards a
+        commit. Probing continues from `match_index`. If the message was stale, the peer rejects the next append.
+
+        Return False if the acknowledgement carries no new information.
         """
         if self.state != PROBE or match_index < self.next_index:
             return False
@@ -178,9 +188,10 @@ class Progress:
         return True
 
     def refused(self, prev_log_index: int, agreed_at_most: int) -> bool:
-        """Handle a rejected append, and return False if the rejection is stale.
+        """Handle the peer's rejection of the AppendEntries that had this `prev_log_index`.
 
-        The next probe starts from `agreed_at_most`, the last index at which the logs may match.
+        Probing restarts from `agreed_at_most`, the last index at which the two logs may still match. Return False,
+        changing nothing, if the rejection is stale.
         """
         if self.state == SNAPSHOT or prev_log_index <= self.match_index or prev_log_index >= self.next_index:
             return False

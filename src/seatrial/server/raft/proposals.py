@@ -61,7 +61,11 @@ def on_forward_proposal(core: Core, message: ForwardProposal) -> None:
 
 
 def handed_out(leadership: Leadership, committed: list[Entry]) -> None:
-    """Subtract this leader's entries from the uncommitted bytes once they are handed to the state machine."""
+    """Reduce the leader's count of uncommitted bytes by the size of the `committed` entries.
+
+    Call this when the entries are handed to the state machine. Entries from earlier leaders were never counted, so they
+    are skipped.
+    """
     for entry in committed:
         if entry.index > leadership.first_index:
             leadership.uncommitted_bytes -= len(entry.data)

@@ -36,7 +36,10 @@ def begin_round_if_due(core: Core, leadership: Leadership) -> bool:
 
 
 def begin_round(core: Core, leadership: Leadership) -> None:
-    """Start a new heartbeat round, which all later heartbeats belong to."""
+    """Start a new round of heartbeats, which confirms leadership once a quorum has responded.
+
+    Heartbeats sent from now on carry the new round's number.
+    """
     leadership.round += 1
     leadership.own.acked_round = leadership.round
     leadership.lease.round_sent(leadership.round, core.now_us)
@@ -46,7 +49,10 @@ def begin_round(core: Core, leadership: Leadership) -> None:
 
 
 def round_answered(core: Core, leadership: Leadership) -> None:
-    """Extend the lease and complete the reads for the rounds that a quorum has acknowledged."""
+    """Handle the heartbeat rounds that a quorum has acknowledged.
+
+    This extends the leader's lease and completes the reads that were waiting for those rounds.
+    """
     if not (leadership.lease.is_on or len(leadership.reads)):
         return
     reached = leadership.quorum_round()

@@ -83,9 +83,10 @@ def _send_commit(core: Core, progress: Progress) -> None:
 
 
 def _send_empty(core: Core, progress: Progress) -> bool:
-    """Send an empty AppendEntries, which the peer rejects if any entry before `next_index` was lost.
+    """Send an empty AppendEntries to find out whether the peer has all the entries that it was sent.
 
-    Return False if the term of the entry before `next_index` is no longer known.
+    The peer rejects the message if any were lost. Return False, sending nothing, if the entry before `next_index` has
+    been compacted and its term is unknown.
     """
     prev_index = progress.next_index - 1
     prev_term = core.log.term(prev_index)
@@ -200,10 +201,10 @@ def beat(core: Core, leadership: Leadership) -> None:
 
 
 def _beat_where_needed(core: Core, leadership: Leadership) -> None:
-    """Send the periodic heartbeats when no read is waiting for this round.
+    """Send the periodic heartbeats, skipping peers that do not need one.
 
-    Only idle peers need a heartbeat (§5.2), and a response is requested only from peers that have not responded
-    recently.
+    This is used when no read is waiting for heartbeat responses. Only idle peers need a heartbeat (§5.2). A response is
+    requested only from peers that have not responded recently.
     """
     config, now_us = core.config, core.now_us
     # Request a response early, in case the next heartbeat is late or lost.
@@ -238,7 +239,7 @@ def broadcast_heartbeat(core: Core, leadership: Leadership) -> None:
 
 
 def _send_heartbeat(core: Core, progress: Progress, round_: int) -> None:
-    """Send a heartbeat for `round_`. Round 0 requests no response."""
+    """Send the peer a heartbeat with the round number that its response will echo. Round 0 requests no response."""
     # Beyond its match index a peer may still hold entries that conflict with the leader's.
     commit_index, match_index = core.log.commit_index, progress.match_index
     known = match_index if match_index < commit_index else commit_index
@@ -262,7 +263,10 @@ def on_heartbeat_response(core: Core, message: HeartbeatResponse) -> None:
 
 
 def _recover_lost(core: Core, leadership: Leadership, progress: Progress) -> None:
-    """Retransmit if the peer responds to heartbeats but has acknowledged nothing else since the previous one."""
+    """Retransmit entries or a snapshot chunk that the peer seems to have lost.
+
+    Loss is assumed if the peer responds to two heartbeats in a row without acknowledging any data in between.
+    """
     if progress.state == PROBE:
         progress.paused = False
         leadership.dirty = True
@@ -296,7 +300,10 @@ def mark_peer_alive(core: Core, peer: NodeId) -> None:
 
 
 def hold(core: Core, peer: NodeId, probes: int) -> None:
-    """Allow only `probes` more probes to the peer until the next call. A value of -1 removes the limit."""
+    """Allow the leader to send the peer at most `probes` more AppendEntries probes until this is called again.
+
+    This throttles replication to a peer whose disk is full. Pass -1 to remove the limit.
+    """
     if core.leadership is None:
         return
     progress = core.leadership.progress.get(peer)
