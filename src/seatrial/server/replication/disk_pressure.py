@@ -3,11 +3,11 @@
 A leader rejects records while its own disk is low, or while too few voters have space to form a majority. In the first
 case it transfers leadership to a peer with space.
 
-A follower with a full disk accepts and acknowledges only the part of an AppendEntries that needs no space, and the
-leader resends the rest. Heartbeats, votes, snapshots and groups without records are not affected.
+A follower with a full disk accepts and acknowledges an AppendEntries only up to the first entry with client records.
+The leader resends the rest. Heartbeats, votes, snapshots and groups without records are not affected.
 
-Nodes report their disk state in each peer greeting, so that leaders can withhold entries that would be dropped. A
-report expires after a few greetings.
+Nodes report their disk state in the greetings that they periodically send to their peers, so that leaders can withhold
+entries that would be dropped. A report expires after a few greetings.
 
 Invariant: only accepted entries are acknowledged. Records are accepted again as soon as there is space, without a
 restart.
@@ -81,10 +81,10 @@ class DiskPressure:
                 self._short_since_us = self._now_us()
 
     def on_peer_state(self, peer: NodeId, state: str) -> int | None:
-        """Record a peer's disk state, which is "" if it has enough space.
+        """Record a peer's reported disk state, which is "" if it has enough space.
 
-        Return the number of probes that each group may send to the peer until the peer's next report (see
-        `RaftNode.hold`), or None for no change.
+        Return how many AppendEntries probes each group may send to the peer before its next report. This is 0 or 1
+        while the peer is full, and -1 (no limit) when it stops being full. None means that the limit is unchanged.
         """
         now_us = self._greeted_us[peer] = self._now_us()
         if state in (DiskState.LOW, DiskState.FULL):
@@ -107,7 +107,10 @@ class DiskPressure:
     # ---- records from clients --------------------------------------------------------------------------------------
 
     def refusal(self, replica: Replica, size: int) -> str | None:
-        """Return an error message, with the remedy, if the group cannot accept `size` bytes of client data now."""
+        """Check whether the replica's group has disk space for `size` more bytes of client data.
+
+        Return None if it does, and otherwise an error message that includes the remedy.
+        """
         node = replica.node
         if node.is_leader:
             if self.disk is not None and (refusal := self.disk.refusal(size)) is not None:
@@ -126,12 +129,15 @@ class DiskPressure:
         return None
 
     def refuses(self, replica: Replica, command: bytes) -> bool:
-        """Return whether a forwarded command must be dropped for lack of space."""
+        """Return whether a command forwarded by a follower must be dropped because disks are nearly full."""
         needs_room = replica.options.needs_room
         return needs_room is not None and needs_room(command) and self.refusal(replica, len(command)) is not None
 
     def transferee(self, replica: Replica) -> NodeId | None:
-        """Return a peer with free space to take over, if this node leads the group and is short of space."""
+        """Return the peer that should take over the group's leadership because this node's disk is nearly full.
+
+        Return None if no transfer is needed now, or if no up-to-date voter has free space.
+        """
         node, now_us = replica.node, self._now_us()
         if not self.is_short or replica.options.needs_room is None or not node.is_leader:
             return None
@@ -156,7 +162,11 @@ class DiskPressure:
     # ---- records from leaders --------------------------------------------------------------------------------------
 
     def admitted(self, replica: Replica, message: AppendEntries) -> AppendEntries | None:
-        """Return the message truncated to the entries that can be stored, or None if it must be dropped."""
+        """Return the part of a leader's AppendEntries that this follower has disk space for.
+
+        On a full disk, the message is cut off before the first new entry with client data. Return None if no entries
+        remain.
+        """
         needs_room = replica.options.needs_room
         if self.disk is None or needs_room is None:
             return message

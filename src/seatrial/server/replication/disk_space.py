@@ -91,7 +91,7 @@ class DiskSpace:
             self._tell(was, {"free_bytes": free, "reserve_bytes": self.reserve_bytes})
 
     def _tell(self, was: DiskState, figures: dict[str, int]) -> None:
-        """Log a change of state."""
+        """Log the disk's change from state `was` to its current state, with `figures` as extra log fields."""
         if was is DiskState.OK:
             reached("records were refused because the disk was nearly full")
             self._logger.warning("disk_low", **figures, message="records from clients are rejected")

@@ -54,7 +54,11 @@ class ElectionLimiter:
             self.limit = min(self.limit + 1, CAMPAIGNS_MAX)
 
     def ran_out_of_time(self, group: GroupId, role: int) -> bool:
-        """Handle a group's election timeout. Return True if it was campaigning, in which case it loses its slot."""
+        """Handle a group's election timeout, and return whether the group was campaigning.
+
+        If it was, it stops counting towards the limit on concurrent elections. The timeout of a candidate may also
+        halve that limit.
+        """
         number = self._under_way.pop(group, None)
         if number is None:
             return False

@@ -32,10 +32,10 @@ class ReadIndexSource(Protocol):
 
 
 class Freshness:
-    """A bound on the staleness of one replica.
+    """A bound on how stale one replica's state is.
 
-    The replica has applied everything that was committed by `vouched_us` on the host's clock. That time is NEVER until
-    the leader's first confirmation.
+    The replica has applied every entry that was committed before the time `vouched_us`, measured on the local clock.
+    `vouched_us` is NEVER until the leader has confirmed a read index for the first time.
     """
 
     __slots__ = ("_pending_us", "_replica", "_retry", "_until_us", "_wanted_us", "vouched_us")
@@ -49,9 +49,10 @@ class Freshness:
         self._retry: asyncio.TimerHandle | None = None
 
     def want(self, since_us: int, until_us: int) -> None:
-        """Ask the leader to confirm that this replica has everything committed by `since_us`. Retry until `until_us`.
+        """Request a read index, so that this replica is known to have applied everything committed before `since_us`.
 
-        `since_us` must not be in the future. Waiters on `Replica.changed` are woken on confirmation.
+        `since_us` must not be in the future. Failed requests are retried until the time `until_us`. On success, tasks
+        that wait on `Replica.changed` are woken.
         """
         self._wanted_us = max(self._wanted_us, since_us)
         self._until_us = max(self._until_us, until_us)

@@ -13,9 +13,9 @@ SAMPLES_MAX: Final = 240
 
 
 class Sample(NamedTuple):
-    """One sample of the leader's position.
+    """One sample of a leader's commit index (`at`) and of the next record offset at that index (`offset`).
 
-    From `since_us` to `until_us`, and possibly longer, the commit index was `at` and the next offset was `offset`.
+    These values were first observed at `since_us` and last observed at `until_us`.
     """
 
     at: int  # Raft index
@@ -57,7 +57,10 @@ class LagMemory:
         self._samples.clear()
 
     def of(self, match_index: int, commit_index: int, high_watermark: int, now_us: int) -> Lag:
-        """Return the lag of a follower whose log matches up to `match_index`."""
+        """Estimate the lag of a follower whose log matches the leader's up to `match_index`.
+
+        `commit_index` and `high_watermark` are the leader's current values.
+        """
         if match_index >= commit_index:
             return Lag(0, 0.0)
         now = Sample(commit_index, high_watermark, now_us, now_us)

@@ -179,9 +179,10 @@ class MultiRaft:
         self._campaigns.record_role(replica.group, replica.node.role)
 
     def give_way(self, replica: Replica) -> None:
-        """Leave a new group's first election to its preferred leader, which campaigns as soon as it opens the group.
+        """Delay this replica's first campaign, so that the new group's preferred leader can win the first election.
 
-        With a thousand new groups, some nodes open the last ones seconds before others do.
+        The preferred leader campaigns as soon as it opens the group. With a thousand new groups, that can be seconds
+        after other nodes have opened it.
         """
         replica.patient_until_us = self.now_us() + GIVE_WAY_TIMEOUTS * self._raft.election_timeout_us
 
@@ -206,7 +207,7 @@ class MultiRaft:
         self._on_fatal(error)
 
     def greeted(self, peer: NodeId, disk: str) -> None:
-        """Handle a peer's disk report, throttling replication to it while it is full."""
+        """Handle a peer's report of its disk state, and throttle replication to the peer while its disk is full."""
         probes = self._room.on_peer_state(peer, disk)
         if probes is None:
             return
@@ -216,7 +217,10 @@ class MultiRaft:
                 self.mark_dirty(replica)
 
     def hand_over_for_room(self, now_s: float) -> None:
-        """Transfer leadership to nodes with free space if this one is short. Call this about once per second."""
+        """If this node's disk is nearly full, transfer leadership of its groups to nodes with free space.
+
+        Call this about once per second.
+        """
         for replica in self.replicas.values() if self._room.is_short else ():
             transferee = self._room.transferee(replica)
             if transferee is not None:
@@ -260,7 +264,11 @@ class MultiRaft:
             self.mark_dirty(replica)
 
     def _receive_apart(self, group: GroupId, message: Message) -> None:
-        """Handle a message that is not for an open group."""
+        """Handle a message whose group id is not that of an open Raft group.
+
+        Node-level heartbeats and messages with a registered listener are dispatched. Any other message is buffered, in
+        case its group opens soon.
+        """
         if group == HOST_GROUP:
             self._receive_from_host(message)
         elif group in self.listeners:
@@ -362,7 +370,10 @@ class MultiRaft:
                 self._tick_replica(replica, now_us)
 
     def _tick_replica(self, replica: Replica, now_us: int) -> None:
-        """Tick a group, unless the host heartbeat replaces its timers (see `quiescence`)."""
+        """Fire a group's Raft timers, unless the group is quiesced or its election has to be postponed.
+
+        A quiesced group needs no timers, because one node-level heartbeat replaces its own (see `quiescence`).
+        """
         quiet = self._quiet
         if replica.node.is_leader:
             rests = quiet.may_rest(replica)
@@ -402,7 +413,11 @@ class MultiRaft:
             self._postponed.append(replica.group)
 
     def _let_stand(self) -> None:
-        """Fire the election timers of as many postponed groups as may campaign now. Most will have a leader already."""
+        """Resume elections that were postponed by the limit on concurrent elections.
+
+        One randomly chosen group has its election timer fired for each free slot. Most groups will have found a leader
+        in the meantime.
+        """
         postponed = self._postponed
         if not postponed:
             return

@@ -35,10 +35,14 @@ class Waiter:
 
 
 class OpenProposals:
-    """The pending proposals: local ones in index order, and forwarded ones by request id.
+    """The proposals of one group that are waiting for an outcome.
 
-    `request_id` extracts the id that identifies a forwarded command. `once_id` extracts the id only if the sender never
-    retries the command, and otherwise returns None. Omit `once_id` if all commands may be retried.
+    Proposals appended on this node are kept in index order. Those forwarded to the leader are kept by request id.
+
+    Args:
+        request_id: Returns the request id of an encoded command.
+        once_id: Returns the request id of a command that its sender never retries, and None for other commands. It is
+            used to drop duplicated messages. Omit it if all commands may be retried.
     """
 
     __slots__ = ("_name", "_once_id", "_request_id", "_requests", "_taken", "waiters")
@@ -69,7 +73,10 @@ class OpenProposals:
         self.waiters.append(Waiter(term, index, future))
 
     def passed_on(self, request_id: bytes, future: asyncio.Future[Any]) -> None:
-        """Register `future` to wait for the command with this request id. Cancelling it removes the registration."""
+        """Register `future` to receive the result of a command that was forwarded to the leader.
+
+        The command is recognized by `request_id` when it is applied. Cancelling the future removes the registration.
+        """
         self._requests[request_id] = future
         future.add_done_callback(lambda ended: self._forget(request_id, ended))
 
@@ -78,10 +85,10 @@ class OpenProposals:
             del self._requests[request_id]
 
     def was_taken(self, data: bytes) -> bool:
-        """Return whether this forwarded, never-retried command has been seen before, and remember it.
+        """Return whether a forwarded command is a duplicate of one received earlier, and remember its id.
 
-        A duplicate can only reach the node that received the original. Forgetting ids on restart is safe, because they
-        arrived over connections that no longer exist.
+        Only commands that their sender never retries are tracked. The ids can be kept in this node's memory alone: a
+        duplicated message reaches the same node as the original, and its connection does not survive a restart.
         """
         name = None if self._once_id is None else self._once_id(data)
         if name is None:
@@ -130,7 +137,10 @@ class OpenProposals:
             fail(self.waiters.popleft().future, hidden)
 
     def give_up(self, term: Term) -> None:
-        """Fail the proposals up to `term` with OutcomeUnknown. This is called a while after leadership was lost."""
+        """Fail the pending proposals of `term` and earlier terms with OutcomeUnknown.
+
+        This is called when the grace period after a loss of leadership has expired.
+        """
         while self.waiters and self.waiters[0].term <= term:
             waiter = self.waiters.popleft()
             reached("a proposal's fate stayed unknown after the lead was lost")

@@ -1,4 +1,6 @@
-"""Quiesce idle groups by replacing their heartbeats with one host heartbeat that lists the groups a node leads.
+"""Quiesce idle groups by replacing their heartbeats with one node-level heartbeat.
+
+This *host heartbeat* lists the groups that the node leads.
 
 On the leader's host:
 - Every group that it leads is listed with its term, whether busy or idle, and is unlisted when leadership ends.
@@ -54,7 +56,11 @@ _UNLISTED: Final = 0  # as the term in a change: the group was removed from the 
 
 
 class PeerBeat:
-    """The state of another host's heartbeats: the listed groups, the last arrival and the usual interval."""
+    """The information received in another node's node-level heartbeats.
+
+    This consists of the groups that the node leads, with their terms, the time of its last heartbeat, and the usual
+    interval between its messages.
+    """
 
     __slots__ = ("at_us", "came_us", "epoch", "pauses", "terms")
 
@@ -67,7 +73,15 @@ class PeerBeat:
 
 
 class QuietGroups:
-    """The leader and follower sides of quiescence for one host. Simulations lower `groups_min` and `idle_beats`."""
+    """Quiescence for all Raft groups on one node, as leader and as follower.
+
+    Idle groups stop sending their own heartbeats. Instead, the node sends each peer one node-level heartbeat (the *host
+    heartbeat*), which lists the groups that it leads.
+
+    Attributes:
+        groups_min: The number of groups that a node must have before it uses quiescence. Simulations lower it.
+        idle_beats: The number of idle heartbeat intervals after which a group quiesces. Simulations lower it.
+    """
 
     def __init__(
         self,
@@ -121,11 +135,14 @@ class QuietGroups:
 
     @property
     def names_any(self) -> bool:
-        """Whether any groups are listed, so that host heartbeats are needed."""
+        """Whether this node has any leaderships to announce, and so must send node-level heartbeats."""
         return bool(self._led)
 
     def name(self, replica: Replica) -> bool:
-        """Add a group to the host heartbeat's list. Return False if the node has too few groups to use quiescence."""
+        """Start announcing in node-level heartbeats that this node leads the replica's group.
+
+        Return False, doing nothing, if the node has too few groups to use quiescence.
+        """
         if len(self._replicas) < self.groups_min:
             return False
         if replica.group not in self._led:
@@ -134,12 +151,15 @@ class QuietGroups:
         return True
 
     def role_changed(self, replica: Replica) -> None:
-        """Remove a group from the host heartbeat's list, because its term or leader has changed."""
+        """Stop announcing this node as the group's leader, because the group's term or leader has changed."""
         if replica.group in self._led:
             self.closed(replica.group)
 
     def may_rest(self, replica: Replica) -> bool:
-        """Add a group to the host heartbeat's list, and quiesce it if it is idle. Return whether it quiesced."""
+        """Quiesce a group that this node leads if it is idle and fully replicated. Return whether it quiesced.
+
+        Even if the group is busy, node-level heartbeats announce from now on that this node leads it.
+        """
         if not self.name(replica) or replica.idle_beats < self.idle_beats:
             return False
         node = replica.node
@@ -157,7 +177,11 @@ class QuietGroups:
         self._changed[group] = None
 
     def wake(self, replica: Replica, now_us: int) -> None:
-        """Wake a quiesced group, and credit it with a heartbeat response from each peer whose host is responding."""
+        """Wake a quiesced leader.
+
+        The leader received no heartbeat responses while quiesced. So that it does not step down, it is given a
+        synthetic response from each peer that is responding to node-level heartbeats.
+        """
         if self._quiet.pop(replica.group, None) is None:
             return
         replica.idle_beats = 0
@@ -165,7 +189,11 @@ class QuietGroups:
             replica.node.step(HeartbeatResponse(peer, self._node_id, replica.node.term, 0), now_us)
 
     def bear_with(self, replica: Replica, now_us: int) -> None:
-        """Mark slow followers as alive if their hosts are responding. A busy leader calls this before CheckQuorum."""
+        """Keep a busy leader from stepping down merely because its followers are slow.
+
+        If any follower's response is overdue, all members that still respond to node-level heartbeats are marked as
+        alive. Call this before the leader's CheckQuorum.
+        """
         late_us = now_us - self._timeout_us * 3 // 4
         if any(last_response_us < late_us for _, _, last_response_us, _ in replica.node.followers()):
             for peer in self._answering(replica, now_us):
@@ -178,17 +206,20 @@ class QuietGroups:
         return [p for p, at_us in answered if not self._is_silent(p, at_us, now_us) and takes_part(configuration, p)]
 
     def answered_us(self, replica: Replica, peer: NodeId) -> int:
-        """Return when the peer's host last responded to a host heartbeat, or 0 if the group is not quiesced."""
+        """Return when the peer last responded to a node-level heartbeat, or 0 if the group is not quiesced."""
         return self._answered_us.get(peer, 0) if replica.group in self._quiet else 0
 
     def closed(self, group: GroupId) -> None:
-        """Remove a group from the host heartbeat's list, because this node no longer leads it in that term."""
+        """Stop announcing the group in node-level heartbeats, because this node's leadership of it has ended."""
         self._quiet.pop(group, None)
         if self._led.pop(group, None) is not None:
             self._list_changed(group)
 
     def beat(self, now_us: int) -> list[Replica]:
-        """Send the host heartbeat. Return the groups to wake because a majority of their nodes is silent."""
+        """Send each peer the node-level heartbeat, which announces the groups that this node leads.
+
+        Return the quiesced leaders that must wake up because a majority of their voters no longer responds.
+        """
         if not self._led:
             return []
         if now_us - self._beat_us >= self._silence_us:
@@ -223,7 +254,7 @@ class QuietGroups:
         return _HEAD.pack(BEAT_WITH_LIST, self._epoch) + self._lines(self._led)
 
     def _changes(self) -> bytes:
-        """Encode a heartbeat for peers that have the previous list."""
+        """Encode a node-level heartbeat that carries only the changes to the list of led groups since the last one."""
         if not self._changed:
             return _HEAD.pack(BEAT, self._epoch)
         head = _HEAD.pack(BEAT_WITH_CHANGES, self._epoch) + _BASE.pack(self._listed_epoch)
@@ -269,7 +300,11 @@ class QuietGroups:
         return missed
 
     def _listed(self, leader: NodeId, heard: PeerBeat, epoch: int, lines: bytes) -> list[tuple[Replica, Message]]:
-        """Merge `lines` into the leader's list, advance it to `epoch`, and return the messages that groups missed."""
+        """Update the local copy of the list of groups that the node `leader` leads.
+
+        `lines` holds packed (group, term, commit index) items, and `epoch` is the new version number of the list.
+        Return synthetic heartbeats for the local followers that have missed a commit.
+        """
         flat = array("Q")
         flat.frombytes(lines[: len(lines) - len(lines) % _LINE_BYTES])
         heard.epoch = epoch
@@ -282,7 +317,9 @@ class QuietGroups:
         return self._behind(leader, flat)
 
     def _behind(self, leader: NodeId, flat: array[int]) -> list[tuple[Replica, Message]]:
-        """Return a synthetic heartbeat for each local follower that is behind the commit index in the leader's list.
+        """Return a synthetic heartbeat for each local follower that has missed a commit.
+
+        `flat` holds the (group, term, commit index) triples that the node `leader` announced.
 
         A follower may hold unacknowledged entries that conflict with committed ones. It therefore gets the heartbeat
         only if its entry at the commit index has the leader's term, which proves that the logs match up to there
@@ -310,7 +347,10 @@ class QuietGroups:
                 self._unnamed.append(resting.pop(group))
 
     def rest(self, replica: Replica) -> None:
-        """Suspend the election timer of a follower whose leader lists its group, until `roused` returns it."""
+        """Quiesce a follower, whose election timer stays suspended while node-level heartbeats confirm its leader.
+
+        When they no longer do, `roused` returns the follower.
+        """
         assert replica.node.leader is not None
         self._resting.setdefault(replica.node.leader, {})[replica.group] = replica
 
@@ -319,7 +359,11 @@ class QuietGroups:
         return bool(self._unnamed) or any(self._resting.values())
 
     def roused(self, now_us: int) -> list[tuple[Replica, int]]:
-        """Return (follower, deadline) for each quiesced follower whose leader's host is silent or has unlisted it."""
+        """Remove and return the quiesced followers whose election timers must run again, each with its deadline in µs.
+
+        A follower is due now if its leader's node has gone silent. It is due after one election timeout if that node no
+        longer announces that it leads the group.
+        """
         roused = [(replica, now_us + self._timeout_us) for replica in self._unnamed]
         self._unnamed.clear()
         for leader, resting in self._resting.items():
@@ -332,7 +376,7 @@ class QuietGroups:
         return replica.node.leader == leader and replica.node.term == term
 
     def is_led_quietly(self, replica: Replica, now_us: int) -> bool:
-        """Return whether a recent host heartbeat from this follower's leader lists its group and term."""
+        """Return whether a recent node-level heartbeat confirms this follower's current leader and term."""
         node = replica.node
         leader = node.leader
         if leader is None or leader == self._node_id:
@@ -341,7 +385,10 @@ class QuietGroups:
         return heard.terms.get(replica.group) == node.term and not self._is_silent(leader, heard.at_us, now_us)
 
     def remind(self, replica: Replica, now_us: int) -> None:
-        """Give a quiesced follower a synthetic heartbeat before a vote request, if its leader is still alive."""
+        """Give a quiesced follower a synthetic heartbeat if node-level heartbeats show that its leader is alive.
+
+        Call this before passing the follower a vote request, so that it does not help to depose a live leader.
+        """
         node = replica.node
         if self.is_led_quietly(replica, now_us):
             assert node.leader is not None

@@ -89,7 +89,7 @@ class ReadBarriers:
         self._joining.futures.append(future)
 
     def ask(self, node: RaftNode, now_us: int) -> None:
-        """Request one read index for all reads that have joined."""
+        """Request one read index from the Raft node for all reads that have started since the previous request."""
         batch, self._joining = self._joining, None
         assert batch is not None
         for context in list(self._asked):

@@ -62,7 +62,7 @@ class Host(Protocol):
         """Handle a new configuration taking effect, whether or not it is committed."""
 
     def heard_us(self, replica: Replica, peer: NodeId) -> int:
-        """Return when the peer's host last responded to a host heartbeat, or 0 if the replica is not quiesced."""
+        """Return when the peer last responded to a node-level heartbeat, or 0 if the replica is not quiesced."""
 
     def failed(self, error: Exception) -> None:
         """Handle a fatal error. The node must not send or save anything more."""
@@ -76,8 +76,9 @@ class ReplicaOptions:
         snapshot_entries, snapshot_bytes: A snapshot is taken once this many entries or bytes have been applied since
             the last one. The applied data must also be at least as large as the last snapshot, so that a large state is
             not rewritten for few changes.
-        keep_entries: How many entries are retained before a snapshot for slow followers, or None for all. With large
-            entries, only those since the previous snapshot are kept, and slower followers get the snapshot.
+        keep_entries: How many entries to keep when the log is compacted, so that slow followers can catch up without a
+            snapshot. None keeps all. Otherwise, if `snapshot_bytes` was reached, the entries before the previous
+            snapshot are dropped in any case.
         request_id: Extracts the id of a forwarded command, or returns None if it has none.
         once_id: Like `request_id`, but only for commands that their sender never retries.
         predict: Fabricates a result before the entry commits. Used only by the deliberate bug `ack-before-commit`.
@@ -235,10 +236,11 @@ class Replica:
         self.host.mark_dirty(self)
 
     def durable_position(self) -> tuple[Term, Index]:
-        """Return the term and commit index to report, excluding anything learned in a term that is not yet durable.
+        """Return the (term, commit index) that this replica can safely report.
 
-        While a new term is being saved, the index stays at its previous value or at the applied index, which is
-        durable.
+        The term is the latest durable one. While a newer term is being saved, commits learned in that term are not
+        reported. The index is then the one reported last, or the applied index if that is higher, since applied entries
+        are durable.
         """
         if self.durable_term == self.node.term:
             self._told_commit = self.node.commit_index
@@ -369,10 +371,10 @@ class Replica:
             self.make_snapshot()
 
     def make_snapshot(self, *, keep_entries: int | None = None, first_needed: int = 0) -> bool:
-        """Snapshot the state machine and then compact the log, retaining a tail.
+        """Snapshot the state machine and then compact the log, keeping its most recent entries.
 
-        `keep_entries` overrides the tail length from the options. If the options retain the whole log, only the entries
-        before `first_needed` are dropped.
+        `keep_entries` is how many entries to keep, and defaults to the replica's option of the same name. If that
+        option is None (keep all), only the entries before the index `first_needed` are dropped.
 
         Return False if another snapshot, local or from the leader, is being saved.
         """
@@ -396,10 +398,12 @@ class Replica:
         return True
 
     def forget_before(self, first_needed: Index, *, decided_at: Index) -> bool:
-        """Drop the entries before `first_needed`, taking a snapshot first if the current one is too old.
+        """Drop the log entries before the index `first_needed`, taking a snapshot first if the current one is too old.
 
-        `decided_at` is the entry that made them obsolete. The snapshot must include that entry, because an older state
-        would still need them. Return False if another snapshot is being saved, in which case the caller should retry.
+        `decided_at` is the index of the command, such as a record deletion, that made those entries obsolete. The
+        snapshot must include that command, because an older state would still need them.
+
+        Return False if another snapshot is being saved, in which case the caller should retry.
         """
         meta = self.storage.snapshot_meta
         if meta is None or meta.last_included_index < max(first_needed - 1, decided_at):

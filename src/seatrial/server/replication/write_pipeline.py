@@ -22,10 +22,12 @@ LARGE_BYTES: Final = 256 << 10
 
 
 class SaveQueue:
-    """The unfinished Readys of one replica.
+    """A queue that saves one replica's Readys and finishes them in order. No callback runs after `close`.
 
-    `restoring` returns the steps of a restore. `finish` is called with each Ready, and `failed` with any exception from
-    either. No callback runs after `close`.
+    Args:
+        restoring: Restores the state machine from a snapshot. It returns an iterator that does the work in steps.
+        finish: Called with each Ready once its save and all earlier saves are durable.
+        failed: Called with any exception from `restoring` or `finish`.
     """
 
     __slots__ = ("_durable", "_failed", "_finish", "_held", "_loop", "_readys", "_restoring", "_steps", "storage")
@@ -61,7 +63,7 @@ class SaveQueue:
         self._held = self._steps = None
 
     def add(self, ready: Ready, *, has_save: bool) -> None:
-        """Save a Ready if it has anything to save, and finish it in order."""
+        """Queue a Ready, and start saving it if `has_save` is true. It is finished after all earlier Readys."""
         self._readys.append((ready, has_save))
         if has_save:
             self._save(ready)
@@ -92,7 +94,7 @@ class SaveQueue:
             self._go_on()
 
     def _go_on(self) -> None:
-        """Finish the Readys whose saves are durable, and those without a save that were queued behind them."""
+        """Finish Readys from the front of the queue, stopping at the first one whose save is not yet durable."""
         try:
             while self._readys and (self._durable or not self._readys[0][1]):
                 ready, has_save = self._readys[0]
