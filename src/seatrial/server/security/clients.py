@@ -46,7 +46,11 @@ class ClientSecurity:
     def __init__(
         self, config: ServerConfig, files: Files, logger: Logger, metadata: Callable[[], MetadataMachine]
     ) -> None:
-        """Load the security files. `metadata` returns the ACLs and users once the node runs. Raises StartError."""
+        """Load the TLS certificates and the users file. Raises StartError if they are unusable.
+
+        `metadata` returns the cluster metadata, which holds the ACLs and SCRAM users. It is called only once the node
+        is running.
+        """
         self._config = config
         self._metadata = metadata
         kafka = TlsFiles(
@@ -61,7 +65,10 @@ class ClientSecurity:
         self._sasl: SaslSettings | None = None
 
     def guard(self, listener: KafkaListener) -> dict[str, Any]:
-        """Enable authentication on the listener and return the arguments for the loop's `create_server`."""
+        """Enable authentication on the Kafka listener.
+
+        Return the TLS keyword arguments for asyncio's `loop.create_server`, which are empty if TLS is not configured.
+        """
         config = self._config
         listener.beside += [
             watched.reload_if_changed for watched in (self.users, self._tls, self._https) if watched is not None
@@ -84,7 +91,7 @@ class ClientSecurity:
         return {} if self._https is None else self._https.listening
 
     def known_callers(self, app: ASGIApp) -> ASGIApp:
-        """Wrap the HTTP API so that it authenticates the same users."""
+        """Wrap the HTTP API's ASGI app so that it authenticates the same users as the Kafka listener."""
         from seatrial.server.http.auth import KnownCallers
 
         return KnownCallers(app, self._config.http_token, self.users, self.access)

@@ -44,7 +44,7 @@ class ClientTls:
 
     @property
     def listening(self) -> dict[str, Any]:
-        """The arguments for the loop's `create_server`."""
+        """The TLS keyword arguments to pass to asyncio's `loop.create_server`."""
         return {"ssl": self._front, "ssl_handshake_timeout": HANDSHAKE_S, "ssl_shutdown_timeout": GOODBYE_S}
 
 
@@ -81,9 +81,9 @@ def _refusal_by_clients(files: TlsFiles) -> str | None:
 
 
 def client_tls(paths: TlsFiles, files: Files, logger: Logger) -> ClientTls | None:
-    """Load a listener's TLS files, or return None if there is no certificate.
+    """Load a listener's TLS certificate and key, or return None if no certificate is configured.
 
-    Raises StartError if they are unusable.
+    Raises StartError if the files are unusable.
     """
     if not paths.certificate:
         return None

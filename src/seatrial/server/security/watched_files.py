@@ -25,9 +25,10 @@ class WatchedFiles:
         take: Callable[[Sequence[bytes]], None],
         logger: Logger,
     ) -> None:
-        """Read the files and pass their contents to `take`, which raises ValueError if they are unusable.
+        """Read the files at `paths` and pass their contents to the callback `take`.
 
-        Raises that ValueError, or OSError.
+        `take` must raise ValueError if the contents are unusable. That error propagates from here, as does OSError.
+        `what` describes the files in log messages.
         """
         self._what = what
         self._paths = paths
