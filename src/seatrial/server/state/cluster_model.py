@@ -29,7 +29,7 @@ class Node(msgspec.Struct, frozen=True):
     """A registered node.
 
     Attributes:
-        incarnation: The Raft index of its latest registration, which increases at each start.
+        incarnation: The metadata log index of the node's latest registration. It increases each time the node starts.
         directory: The random id that its data directory got at creation, or 0 if unknown.
         joined: Whether it was added after the cluster was created. If so, peers connect to `raft_address` regardless of
             their own peer lists.
@@ -56,16 +56,19 @@ class RemovedNode(msgspec.Struct, frozen=True):
 
 
 class Partition(msgspec.Struct, frozen=True):
-    """One partition: its Raft group and its target replicas, with the preferred leader first.
+    """One partition: its Raft group and the nodes that should host it.
+
+    `replicas` (preferred leader first) and `learners` are the *target* placement. The partition is *settled* once its
+    Raft configuration matches the target.
 
     Attributes:
         target_index: The index of the metadata entry that set the target. Progress reports include it, so that reports
             about an older target are detected.
         leaving: Nodes that are no longer in the target but keep their replica until the group is settled.
         lingering: Nodes that have left but have not yet reported that their replica's files are deleted.
-        former: Nodes that have left since `lingering` was last empty. They may not return until it is empty again.
-            Otherwise an old replica that is unaware of its removal could get the vote of a returned node's new, empty
-            replica, and be elected by an obsolete majority.
+        former: Nodes that have left and may not return until every node in `lingering` has deleted its replica.
+            A returning node starts with an empty replica. That replica could vote for an old one that is unaware of
+            its removal, and so help an obsolete majority to elect it.
         founding: The voters when the topic was created.
         departed: The founding voters that have left at any time.
         previous: While the partition is unsettled, its replicas when it was last settled.
@@ -90,10 +93,10 @@ class Partition(msgspec.Struct, frozen=True):
         return tuple(sorted({*self.replicas, *self.learners, *self.leaving}))
 
     def first_configuration(self, node_id: NodeId) -> tuple[NodeId, ...]:
-        """Return the voters with which the node's empty replica starts.
+        """Return the initial Raft voters for a new, empty replica of this partition on the given node.
 
-        These are the partition's initial voters if the node has been one of them all along. Otherwise the result is
-        empty, and the replica learns its configuration from the leader.
+        If the node has been a voter ever since the partition was created, these are the partition's original voters.
+        Otherwise the result is empty, and the replica learns its configuration from the leader.
         """
         founding = self.founding or self.replicas
         return founding if node_id in founding and node_id not in self.departed else ()

@@ -35,14 +35,21 @@ PIECE_HEAD_BYTES: Final = _PIECE.size + _BATCH.size  # the overhead of a piece w
 
 
 class KeptBatch(NamedTuple):
-    """A compacted batch, including its offset and epoch. `tombstones_until` is Unix time in ms, or NEVER if unset."""
+    """A record batch that survived log compaction, with its base offset and leader epoch filled in.
+
+    `tombstones_until` is the Unix time in ms after which compaction may remove the batch's tombstones, or NEVER if no
+    time has been set.
+    """
 
     tombstones_until: int
     batch: memoryview
 
 
 class Piece(NamedTuple):
-    """The location of one piece. `max_timestamp` is in ms."""
+    """The location of one *piece*, which is a Raft entry that holds compacted record batches.
+
+    `base_offset` is the first offset that the piece covers. `max_timestamp` is in ms, and `size` is in bytes.
+    """
 
     entry_index: Index
     base_offset: int
@@ -58,9 +65,14 @@ def encode_piece(
     base_offset: int,
     max_timestamp: int,
 ) -> bytes:
-    """Encode a piece from (`tombstones_until`, batch buffers) pairs.
+    """Encode a *piece*, the command that stores some of the record batches that survived a compaction.
 
-    `run` is the term in which the leader compacts. Together with `number`, which starts at 0, it groups the pieces.
+    Args:
+        batches: For each batch, the expiry time of its tombstones and the buffers that make up its bytes.
+        run: Identifies the compaction. It is the term of the leader that performs it.
+        number: The position of this piece within the compaction, starting at 0.
+        base_offset: The first offset that the piece covers.
+        max_timestamp: The greatest record timestamp in the piece, in ms.
     """
     parts: list[bytes | bytearray | memoryview] = [
         _PIECE.pack(PIECE_KIND, FORMAT_VERSION, run, number, base_offset, max_timestamp)
@@ -72,7 +84,10 @@ def encode_piece(
 
 
 def encode_switch(*, run: int, pieces: int, end: int) -> bytes:
-    """Encode the switch that replaces all records before `end` with the run's `pieces` pieces."""
+    """Encode the command that completes a compaction, replacing all records before the offset `end`.
+
+    `run` identifies the compaction. `pieces` is the number of entries with compacted records that it has written.
+    """
     return _SWITCH.pack(SWITCH_KIND, FORMAT_VERSION, run, pieces, end)
 
 
@@ -88,7 +103,10 @@ def kept_batches(entry: Entry) -> Iterator[KeptBatch]:
 
 
 class _Pieces:
-    """Columns that describe pieces, in offset order."""
+    """The Raft index, first offset, maximum timestamp and size of entries that hold compacted records.
+
+    The values are stored in parallel arrays, in offset order.
+    """
 
     __slots__ = ("indexes", "offsets", "sizes", "times")
 
@@ -127,21 +145,24 @@ class Compacted:
 
     @property
     def size(self) -> int:
-        """The total size of the active pieces in bytes."""
+        """The total size in bytes of the entries that hold the partition's current compacted records."""
         return sum(self._pieces.sizes)
 
     def pieces(self, offset: int = 0) -> list[Piece]:
-        """Return a copy of the list of pieces that may hold records at or after `offset`."""
+        """Return the locations of the entries that may hold compacted records at or after `offset`, as a new list."""
         first = self._position_of(offset)
         columns = [column[first:] for column in self._pieces.columns]
         return [Piece(Index(index), *rest) for index, *rest in zip(*columns, strict=True)]
 
     def _position_of(self, offset: int) -> int:
-        """Return the position of the piece that covers `offset`, or of the first piece."""
+        """Return the list position of the compacted entry that covers `offset`, or 0 if all start after it."""
         return max(bisect_right(self._pieces.offsets, offset) - 1, 0)
 
     def apply(self, entry: Entry, high_watermark: int, log_start_offset: int) -> bool:
-        """Apply a piece or a switch, and return True if a switch took effect. Raises MalformedCommand."""
+        """Apply a compaction command, which either stores compacted records or switches the partition over to them.
+
+        Return True if a switch took effect. Raises MalformedCommand.
+        """
         data = entry.data
         is_piece = data[0] == PIECE_KIND
         shape = _PIECE if is_piece else _SWITCH
@@ -170,16 +191,17 @@ class Compacted:
         return True
 
     def forget_before(self, log_start_offset: int) -> None:
-        """Drop the pieces that lie entirely before `log_start_offset`."""
+        """Forget the entries whose compacted records all lie before `log_start_offset`."""
         pieces = self._pieces
         gone = len(pieces) if log_start_offset >= self.end else self._position_of(log_start_offset)
         for column in pieces.columns:
             del column[:gone]
 
     def due(self, *, before_ms: int | None, bytes_max: int | None) -> int:
-        """Return the offset before which retention should delete the pieces, or `end` if it should delete them all.
+        """Return the offset before which retention should delete compacted records.
 
-        A limit of None is not applied.
+        Records expire if they are older than the timestamp `before_ms`, or in excess of the size limit `bytes_max`. A
+        limit of None is not applied. If all have expired, the result is `self.end`, the first uncompacted offset.
         """
         pieces, drop = self._pieces, 0
         if before_ms is not None:
@@ -198,7 +220,7 @@ class Compacted:
         return b"".join((head, *map(pack_column, (*self._pieces.columns, *self._coming.columns))))
 
     def unpack(self, data: bytes, position: int) -> int:
-        """Restore the state packed at `position` and return the position after it."""
+        """Restore the compaction state from `data[position:]`. Return the position of the first unread byte."""
         self.end, self._run, *counts = self._HEAD.unpack_from(data, position)
         position += self._HEAD.size
         for pieces, count in zip((self._pieces, self._coming), counts, strict=True):

@@ -53,11 +53,11 @@ class ConsumerRecord(msgspec.Struct, frozen=True, array_like=True):
 
 
 class ConsumersHead(msgspec.Struct, frozen=True, array_like=True):
-    """The group-level state.
+    """The state of a KIP-848 consumer group, apart from its members.
 
     Attributes:
-        epoch: Increases with each change of members, subscriptions or topics.
-        target_epoch: The epoch for which the target assignment was computed.
+        epoch: The group epoch, which increases with each change of members, subscriptions or topics.
+        target_epoch: The group epoch for which the target assignment was computed.
         topics: A digest of the subscribed topics.
         as_of: The metadata log index at which that digest was computed.
     """
@@ -69,7 +69,11 @@ class ConsumersHead(msgspec.Struct, frozen=True, array_like=True):
 
 
 class SaveConsumers(msgspec.Struct, frozen=True, array_like=True, tag=7):
-    """Update a consumer protocol group. `members` and `targets` are new or changed, and `gone` lists departures."""
+    """A command that updates a KIP-848 consumer group.
+
+    `members` holds the new or changed members, and `targets` holds the new or changed target assignments. `gone` lists
+    the ids of the members that have left.
+    """
 
     group_id: str
     head: ConsumersHead

@@ -47,7 +47,10 @@ class AppliedDigest:
 
 
 class Fingerprinted:
-    """Base class for state machines with a digest. A subclass's `apply` must pass each entry to `_digest.absorb`."""
+    """Base class for state machines that keep a running hash of the applied entries, for comparing replicas.
+
+    A subclass's `apply` must pass each entry to `_digest.absorb`.
+    """
 
     __slots__ = ("_digest",)
 

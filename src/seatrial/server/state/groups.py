@@ -97,7 +97,10 @@ class CommitOffsets(msgspec.Struct, frozen=True, array_like=True, tag=2):
 
 
 class ForgetOffsets(msgspec.Struct, frozen=True, array_like=True, tag=3):
-    """Remove deleted or expired offsets. If `committed_ms` is not NEVER, an offset committed since then is kept.
+    """A command that removes deleted or expired offsets from a consumer group.
+
+    `partitions` holds (topic, partition, commit time in ms) tuples. An offset is removed only if it still has that
+    commit time, so a newer commit is kept. A time of NEVER removes the offset unconditionally.
 
     With `and_group`, the group is removed too if it has no members and no other offsets.
     """
@@ -114,7 +117,11 @@ class DeleteGroup(msgspec.Struct, frozen=True, array_like=True, tag=4):
 
 
 class PendOffsets(msgspec.Struct, frozen=True, array_like=True, tag=5):
-    """Stage offsets that take effect, as in `CommitOffsets`, when the producer's transaction `number` commits."""
+    """A command that stages a consumer group's offsets as part of a transaction.
+
+    The offsets take effect when the transaction commits. `number` identifies the transaction among those of its
+    producer.
+    """
 
     group_id: str
     producer_id: int
@@ -189,7 +196,10 @@ class StoredGroup:
         self.changed_ms = command.wall_ms
 
     def commit(self, key: TopicPartition, offset: OffsetRecord, index: int) -> None:
-        """Store an offset committed at log index `index`, and drop the pending offsets that it supersedes."""
+        """Store a committed offset for the partition `key`. `index` is the log index of the commit.
+
+        Offsets that open transactions staged earlier for this partition are superseded, and are dropped.
+        """
         self.offsets[key] = offset
         if self.pending:
             self.pending = tuple(one for one in self.pending if (one.topic, one.partition) != key or one.index > index)
@@ -224,7 +234,7 @@ class StoredGroup:
 
 
 class _PackedGroup(msgspec.Struct, frozen=True, array_like=True):
-    """The snapshot form of a group that every release can read and write."""
+    """The basic snapshot format of a consumer group, which all releases can read and write."""
 
     group_id: str
     record: GroupRecord
@@ -246,9 +256,9 @@ class _PackedWithConsumers(_PackedWithTransactions, frozen=True, array_like=True
 
 
 class _State(msgspec.Struct, frozen=True, array_like=True):
-    """The snapshot, sorted by key so that equal states produce equal bytes.
+    """The snapshot of all consumer groups, sorted by id so that equal states produce equal bytes.
 
-    `groups` must be last (`with_last_list`).
+    `groups` must be the last field, because `with_last_list` appends its items to the encoding one at a time.
     """
 
     index: int
@@ -294,7 +304,10 @@ class GroupsMachine(Fingerprinted):
         return self._groups
 
     def apply(self, entry: Entry) -> bool:
-        """Apply the next committed entry. Return False if it stages offsets for a transaction that has ended."""
+        """Apply the next committed entry, and return whether it was accepted.
+
+        The only command that is rejected is one that stages offsets for a transaction that has already ended.
+        """
         self._digest.absorb(entry)
         if entry.kind != COMMAND:
             return True

@@ -61,8 +61,11 @@ class KvError(IntEnum):
 class KvResult(NamedTuple):
     """The outcome of a command and the resulting state of its key.
 
-    `existed` is whether the key had a value before. `version` and `value` describe the key after the command, and are 0
-    and None if it does not exist. `value` is set only on a version mismatch, since a writer knows what it wrote.
+    Attributes:
+        existed: Whether the key had a value before the command.
+        version: The key's version after the command, or 0 if the key does not exist.
+        value: The key's current value if the command failed with a version mismatch, and otherwise None. A successful
+            writer already knows the value.
     """
 
     applied: bool
@@ -88,7 +91,11 @@ def encode_put(
     expected_version: int | None = None,
     session: Session | None = None,
 ) -> bytes:
-    """Encode a put. With `expected_version` 0, it succeeds only if the key does not exist."""
+    """Encode a command that sets `key` to `value`.
+
+    If `expected_version` is given, the put succeeds only if the key has that version. Version 0 means that the key must
+    not exist.
+    """
     return _encode(_Command(CommandKind.PUT, _expected(expected_version), session, key, value), request_id)
 
 
@@ -118,9 +125,9 @@ def _encode(command: _Command, request_id: bytes) -> bytes:
 
 
 def once_id_of(command: bytes) -> bytes | None:
-    """Return the request id of a command without a session, which is never retried, or None if it has a session.
+    """Return the command's request id if its sender never retries it, and otherwise None.
 
-    Raises MalformedCommand if the command is too short.
+    Only commands with a client session are retried. Raises MalformedCommand if the command is too short.
     """
     if len(command) < HEAD.size + _BODY.size:
         raise MalformedCommand(f"{len(command)} bytes are not a key-value command")

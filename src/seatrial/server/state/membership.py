@@ -22,7 +22,11 @@ from seatrial.server.state.placement import choose_node
 
 
 class AddNode(msgspec.Struct, frozen=True, tag=True):
-    """Add a node as a learner. It is promoted once it has caught up or, if `learner` is set, only after PromoteNode."""
+    """A command that adds a node to the cluster as a learner.
+
+    By default, the node is promoted to voter once it has caught up. If `learner` is true, it stays a learner until a
+    PromoteNode command.
+    """
 
     node_id: int
     raft_address: str
@@ -47,10 +51,12 @@ class NodePromoted(msgspec.Struct, frozen=True, tag=True):
 
 
 class RemoveNode(msgspec.Struct, frozen=True, tag=True):
-    """Remove a node from every group. Its replicas move to `replacement`, or follow the placement rules if that is 0.
+    """A command that removes a node from every Raft group.
 
-    `founder` is None unless the node is an initial voter that never registered. In that case it holds the node's Raft
-    address, or "" if that is unknown.
+    Its replicas move to the node `replacement`. If that is 0, new nodes are chosen by rack and load.
+
+    `founder` is set only to remove an initial voter that never registered, and is therefore missing from the metadata.
+    It holds that node's Raft address, or "" if the address is unknown.
     """
 
     node_id: int
@@ -75,7 +81,11 @@ class AssignReplicas(msgspec.Struct, frozen=True, tag=True):
 
 
 class SettleReplicas(msgspec.Struct, frozen=True, tag=True):
-    """A partition leader's report that the target is now the group's configuration and that every member knows it."""
+    """A partition leader's report that a reassignment is complete.
+
+    The Raft configuration now matches the assigned replicas, and every member knows that. `target_index` is the index
+    of the metadata entry that made the assignment.
+    """
 
     topic_id: bytes
     partition: int
@@ -106,7 +116,10 @@ class Members(NamedTuple):
 
 
 class Outcome(NamedTuple):
-    """The effect of a command: replacement values for nodes and topics, and possibly a removed node."""
+    """The effect of a membership command: either an error, or the new values of the changed nodes and topics.
+
+    `forgotten` is the node whose removal the command completed, if any.
+    """
 
     error: MetadataError = MetadataError.NONE
     message: str = ""
@@ -135,7 +148,11 @@ def decide(members: Members, command: MemberCommand, index: int) -> Outcome:
 
 
 def refuse_identity(members: Members, node_id: NodeId, directory: int) -> Outcome | None:
-    """Return a rejection if the node was removed or is known by a different data directory, and otherwise None."""
+    """Check that a node may use this id, and return a rejection if it may not, or None if it may.
+
+    It is rejected if the id was removed from the cluster, or is registered with a data directory id other than
+    `directory`.
+    """
     if node_id in members.removed:
         text = f"node {node_id} was removed; node ids are never used again: start it with a new --node-id and --join"
         return Outcome(MetadataError.NODE_REMOVED, text)
@@ -247,7 +264,11 @@ def _remove(members: Members, command: RemoveNode, index: int) -> Outcome:
 def _without(
     partition: Partition, node_id: NodeId, by: NodeId, nodes: Mapping[NodeId, Node], load: Counter[NodeId]
 ) -> tuple[list[NodeId], list[NodeId]]:
-    """Return the replicas and learners with the node replaced, or omitted if no replacement is available."""
+    """Return the partition's (replicas, learners) after removing `node_id`.
+
+    A removed replica is replaced by the node `by`. If `by` is 0 or already a replica, a node is chosen by rack and by
+    `load`, the replica count of each node, which is updated. If no node is eligible, the partition loses a replica.
+    """
     learners = [n for n in partition.learners if n not in (node_id, by)]
     kept = [n for n in partition.replicas if n != node_id]
     if node_id not in partition.replicas:
@@ -290,7 +311,11 @@ def _forget(members: Members, node_id: NodeId) -> Outcome:
 
 
 def retarget(partition: Partition, replicas: Sequence[NodeId], learners: Sequence[NodeId], index: int) -> Partition:
-    """Return the partition with a new target, set at `index`. All other current or planned hosts become `leaving`."""
+    """Return a copy of the partition that is assigned to the given replicas and learners.
+
+    `index` is the index of the metadata entry that makes the assignment. Nodes that host the partition, or were about
+    to, but are not in the new assignment are marked as `leaving`.
+    """
     target = {*replicas, *learners}
     same = set(replicas) == {*partition.replicas} and set(learners) == {*partition.learners}
     settled = partition.settled and same

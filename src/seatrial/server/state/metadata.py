@@ -102,9 +102,10 @@ class SetClusterId(msgspec.Struct, frozen=True, tag=True):
 
 
 class RegisterNode(msgspec.Struct, frozen=True, tag=True):
-    """Register a node, at each start and whenever its addresses change.
+    """A command that registers a node. A node sends it at each start and whenever its addresses change.
 
-    `founder` means that the node is an initial member according to its peer list. Other nodes require AddNode first.
+    `founder` is true if the node's configured peer list makes it an initial member of the cluster. Any other node must
+    first be added with AddNode.
     """
 
     node_id: int
@@ -125,9 +126,11 @@ Command: TypeAlias = SetClusterId | RegisterNode | AllocateProducerIds | TopicCo
 
 
 class MetadataResult(NamedTuple):
-    """The result of a command. `topic` is the topic that was created, was deleted or already existed.
+    """The result of a metadata command.
 
-    `removed_acls` holds the removed ACLs for each filter of the command.
+    Attributes:
+        topic: The topic that the command created or deleted, or the existing topic if its name was already taken.
+        removed_acls: For a command that deletes ACLs, the ACLs that each of its filters removed.
     """
 
     error: MetadataError = MetadataError.NONE
@@ -139,9 +142,10 @@ class MetadataResult(NamedTuple):
 
 
 class MetadataChange(NamedTuple):
-    """The sorted names of the topics and ids of the nodes that one entry added, changed or removed.
+    """A notification of the topics and nodes that one metadata entry added, changed or removed.
 
-    `elections` lists the (topic, partition) pairs whose preferred replica should become leader. It is not stored.
+    `topics` holds sorted names, and `nodes` holds sorted ids. `elections` lists the (topic, partition) pairs whose
+    preferred replica should become leader. These election requests are not stored in the metadata.
     """
 
     topics: tuple[str, ...] = ()
@@ -150,9 +154,10 @@ class MetadataChange(NamedTuple):
 
 
 class _State(msgspec.Struct):
-    """The snapshot, with lists sorted by key so that equal states produce equal bytes.
+    """The snapshot of the metadata, with lists sorted by key so that equal states produce equal bytes.
 
-    Fields are encoded in name order, which puts `topics` last, as `with_last_list` requires.
+    `topics` must be encoded last, because `with_last_list` appends its items to the encoding one at a time. This holds
+    because fields are encoded in name order.
     """
 
     index: int

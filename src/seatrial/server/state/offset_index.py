@@ -1,7 +1,8 @@
 """The sparse index of one partition, which maps offsets, timestamps and sizes to log entries.
 
-An index point is added every POINT_ENTRIES entries with records, or every POINT_BYTES. Each point stores its position,
-the digest and total size of everything before it, and the maximum timestamp up to the next point.
+An index point is added after every POINT_ENTRIES entries with records, or after every POINT_BYTES bytes. Each point
+stores the Raft index and first offset of its entry, and the maximum timestamp up to the next point. It also stores the
+running hash and the total size of the entries before it.
 
 Invariant: the index depends only on the log prefix, so all replicas have the same points and agree on retention.
 """
@@ -22,7 +23,7 @@ NO_TIMESTAMP: Final = -1
 
 
 class LogPoint(NamedTuple):
-    """An index point: the records from entry `entry_index` on start at `base_offset`."""
+    """A point in a partition's sparse index: a Raft entry's index and the offset of its first record."""
 
     entry_index: Index
     base_offset: int
@@ -59,18 +60,19 @@ class OffsetIndex:
 
     @property
     def kept_bytes(self) -> int:
-        """The size of the record entries from the first point on."""
+        """The total size of the retained entries that hold records, counted from the first index point."""
         return self.total_bytes - self._sizes[0] if self._sizes else 0
 
     @property
     def dropped_bytes(self) -> int:
-        """The total size of the entries with records that precede the first index point."""
+        """The total size of the record entries that have been dropped from the start of the index."""
         return self.total_bytes - self.kept_bytes
 
     def note(self, index: int, base_offset: int, timestamp: int, size: int, chain: bytes) -> None:
-        """Account for an entry with records, and add a point for it if one is due.
+        """Account for an applied entry that holds records, and add an index point for it if one is due.
 
-        `chain` is the digest before the entry.
+        `timestamp` is the entry's greatest record timestamp, and `size` is its size in bytes. `chain` is the running
+        hash of all entries applied before this one.
         """
         times = self._times
         if not times or self._entries_since_point >= POINT_ENTRIES or self._bytes_since_point >= POINT_BYTES:
@@ -94,17 +96,17 @@ class OffsetIndex:
 
     @property
     def first_chain(self) -> bytes:
-        """The digest before the first point, which must exist."""
+        """The running hash of all entries before the first index point. The index must not be empty."""
         return self._chains[0].to_bytes(8, "big")
 
     def position_of(self, offset: int) -> int:
-        """Return the position of the last point at or before `offset`, or of the first point."""
+        """Return the list position of the last index point at or before `offset`, or 0 if there is no such point."""
         return max(bisect_right(self._offsets, offset) - 1, 0)
 
     def position_of_time(self, timestamp: int, first: int) -> int | None:
-        """Return the position of the first point, from `first` on, whose maximum timestamp is at least `timestamp`.
+        """Return the list position of the first index point that covers a record at or after `timestamp` (ms).
 
-        Return None if there is none. Timestamps are in ms.
+        The search starts at the position `first`. Return None if no point matches.
         """
         for position in range(first, len(self._times)):
             if self._times[position] >= timestamp:
@@ -112,7 +114,10 @@ class OffsetIndex:
         return None
 
     def latest(self, first: int) -> tuple[int, int] | None:
-        """Return (position, timestamp in ms) of the point with the greatest timestamp, from position `first` on."""
+        """Find the index point that covers the greatest record timestamp, skipping the first `first` points.
+
+        Return its list position and that timestamp in ms, or None if no points remain.
+        """
         times = self._times[first:]
         if not times:
             return None
@@ -120,14 +125,17 @@ class OffsetIndex:
         return first + times.index(latest), latest
 
     def expired(self, before_ms: int) -> int:
-        """Count the leading points whose records are all older than `before_ms`, up to one without a timestamp."""
+        """Return how many of the oldest index points cover only records older than the timestamp `before_ms`.
+
+        Counting stops at a point whose records have no timestamp.
+        """
         for position, latest in enumerate(self._times):
             if latest == NO_TIMESTAMP or latest >= before_ms:
                 return position
         return len(self._times)
 
     def beyond(self, bytes_max: int) -> int:
-        """Count the leading points that can be dropped while retaining at least `bytes_max` bytes."""
+        """Return how many of the oldest index points can be dropped while keeping at least `bytes_max` bytes."""
         if bytes_max <= 0:
             return len(self._sizes)
         return max(bisect_right(self._sizes, self.total_bytes - bytes_max) - 1, 0)
@@ -138,7 +146,11 @@ class OffsetIndex:
             del column[:count]
 
     def pack(self, *, with_points: bool = True) -> bytes:
-        """Serialize the index. If `with_points` is false, serialize it as it was just before its first point."""
+        """Serialize the index.
+
+        If `with_points` is false, the result is an empty index that keeps only the size of the entries already dropped.
+        That is the state just before the first retained entry was applied.
+        """
         if not with_points and self._sizes:
             return self._HEAD.pack(self._sizes[0], 0, 0, 0)
         columns = (self._indexes, self._offsets, self._times, self._sizes, self._chains)
@@ -147,7 +159,7 @@ class OffsetIndex:
         return b"".join((head, *map(pack_column, columns)))
 
     def unpack(self, data: bytes, position: int) -> int:
-        """Restore the index packed at `position` and return the position after it."""
+        """Restore the index from the bytes at `data[position:]`. Return the position of the first unread byte."""
         self.total_bytes, entries, size, count = self._HEAD.unpack_from(data, position)
         self._entries_since_point, self._bytes_since_point = entries, size
         position += self._HEAD.size

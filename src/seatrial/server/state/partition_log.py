@@ -2,9 +2,9 @@
 
 Record batches stay opaque in their entries. The machine keeps only the metadata needed to find them: the next offset, a
 sparse offset index, the rejected entries, each idempotent producer's last batches, and the start of each term. Entries
-without records consume no offsets. The log start offset also moves through an entry (`encode_trim`), so it moves at the
-same point on every replica. Transactional batches and markers have their own commands (`partition_transactions`), as do
-compacted records, which replace their original entries (`compacted_log`).
+without records consume no offsets. The log start offset is advanced by a replicated command (`encode_trim`), so it
+changes at the same point on every replica. Transactional batches and markers have their own commands
+(`partition_transactions`), as do compacted records, which replace their original entries (`compacted_log`).
 
 Invariant: an offset depends only on the log prefix.
 
@@ -12,9 +12,10 @@ Invariant: an offset depends only on the log prefix.
 them. A lagging replica is therefore sent the state just before the first retained entry (`base`), and then receives the
 retained entries themselves.
 
-No node keeps the producer state as of the base, so the replica could not validate those entries again. The snapshot
-therefore also carries their outcomes up to `known_to`: which batches were rejected, what each producer has written, and
-which transactions are open or aborted.
+That replica cannot repeat the sequence checks on the retained entries, because no node keeps the producer state from
+before them. The snapshot therefore also carries the outcomes of all entries that its sender had applied (up to the
+index `known_to`): which batches were rejected, what each producer has written, and which transactions are open or
+aborted.
 """
 
 from __future__ import annotations
@@ -85,7 +86,10 @@ _BATCH_AT: Final = (0, COMMAND_HEAD.size, 0, *(3 * (COMMAND_HEAD.size + NUMBER.s
 
 
 def holds_records(command: bytes) -> bool:
-    """Return whether a command carries records. Other commands free disk space or unblock readers."""
+    """Return whether a command carries records, and so may be rejected when the disk is nearly full.
+
+    The other commands must always be accepted, because they free disk space or end transactions that block readers.
+    """
     return command[:1] in _RECORDS
 
 
@@ -136,7 +140,7 @@ def encode_append(
     """Encode the command that appends one record batch, copying the batch once.
 
     `producer_id` is -1 for a non-idempotent producer. `max_timestamp` is Unix time in milliseconds. `transaction` is
-    the number of the batch's transaction, or 0 for none.
+    the number that the coordinator gave the producer's transaction, or 0 if the batch is not transactional.
     """
     kind = CommandKind.APPEND_IN_TRANSACTION if transaction else CommandKind.APPEND
     head = COMMAND_HEAD.pack(
@@ -148,9 +152,10 @@ def encode_append(
 def encode_end(
     marker: bytes, *, producer_id: int, producer_epoch: int, transaction: int, commits: bool, timestamp: int
 ) -> bytes:
-    """Encode the command that ends a producer's transaction in this partition and fences its older epochs.
+    """Encode the command that commits or aborts a producer's transaction in this partition.
 
-    `marker` is the control batch that consumers see.
+    The command also fences the producer's older epochs. `marker` is the control batch that consumers see, and
+    `transaction` is the number that the coordinator gave the transaction.
     """
     kind = CommandKind.COMMIT if commits else CommandKind.ABORT
     head = COMMAND_HEAD.pack(kind, FORMAT_VERSION, producer_epoch, 1, producer_id, -1, timestamp)
@@ -245,7 +250,7 @@ class PartitionLog(Fingerprinted):
 
     @property
     def uncompacted_from(self) -> int:
-        """The offset from which retained records are still in their original entries."""
+        """The first offset that has been neither deleted nor rewritten by log compaction."""
         return max(self._log_start_offset, self._compacted.end)
 
     @property
@@ -302,7 +307,7 @@ class PartitionLog(Fingerprinted):
         return AppendOutcome(base_offset, AppendError.NONE, False)
 
     def _apply_in_transaction(self, entry: Entry, chain: bytes) -> AppendOutcome:
-        """Apply a transactional batch or a transaction marker."""
+        """Apply a transactional batch or a transaction marker. `chain` is the running hash of all earlier entries."""
         data = entry.data
         epoch, count, producer_id, sequence, timestamp = self._unpack(data)
         (number,) = NUMBER.unpack_from(data, COMMAND_HEAD.size)
@@ -325,7 +330,10 @@ class PartitionLog(Fingerprinted):
         return AppendOutcome(offset, AppendError.NONE, False)
 
     def _take(self, producer_id: int, epoch: int, number: int, sequence: int, count: int) -> AppendOutcome | None:
-        """Record a transactional batch and return None, or return the outcome if it is rejected or a duplicate."""
+        """Validate a transactional batch, and record it in the producer and transaction state if it is accepted.
+
+        Return None if it is accepted. For a rejected or duplicate batch, return the outcome to report to the producer.
+        """
         error, duplicate_of = self._transactions.check(producer_id & ID_MASK, epoch, number), -1
         if not error:
             error, duplicate_of = self._producers.check(producer_id, epoch, sequence, count)
@@ -360,7 +368,7 @@ class PartitionLog(Fingerprinted):
         return TrimOutcome(self._log_start_offset)
 
     def _compact(self, entry: Entry) -> None:
-        """Apply a compaction piece or switch."""
+        """Apply a compaction command, which either stores compacted records or switches the partition over to them."""
         known = self._compacted
         if self._known_to < entry.index and known.apply(entry, self._next_offset, self._log_start_offset):
             self._trimmed_at = self.applied_index
@@ -379,7 +387,7 @@ class PartitionLog(Fingerprinted):
 
     @property
     def trimmed_at(self) -> Index:
-        """The index of the last entry that made older entries obsolete, or 0 after a restore."""
+        """The Raft index of the latest record deletion or compaction, or 0 if there was none since the last restore."""
         return self._trimmed_at
 
     def producers_shown(self) -> list[ProducerView]:
@@ -395,7 +403,10 @@ class PartitionLog(Fingerprinted):
         return [shown[producer_id] for producer_id in sorted(shown)]
 
     def base(self) -> LogBase:
-        """Return the position just before the first needed entry. Entries up to it may be deleted from disk."""
+        """Return the log position just before the first entry that is still needed.
+
+        All entries up to and including that position may be deleted from disk.
+        """
         first = self._points.at(0)
         index = self.applied_index if first is None else Index(first.entry_index - 1)
         term = bisect_right(self._epoch_indexes, index)
@@ -403,9 +414,11 @@ class PartitionLog(Fingerprinted):
         return LogBase(index, Term(self._epochs[term - 1] if term else 0), members[-1] if members else None)
 
     def due(self, *, before_ms: int | None, bytes_max: int | None) -> int:
-        """Return the log start offset that the time and size retention limits call for. None means no limit.
+        """Return the offset to which retention should advance the log start offset.
 
-        The offset moves in steps of the sparse index, so slightly more than the limit may be retained.
+        Records expire if they are older than the timestamp `before_ms`, or in excess of the size limit `bytes_max`. A
+        limit of None is not applied. The result is rounded down to a point in the sparse index, so slightly more may be
+        retained than the limits require.
         """
         points, drop, compacted = self._points, 0, self._compacted
         start = self._log_start_offset
@@ -424,10 +437,10 @@ class PartitionLog(Fingerprinted):
     # ---- finding records -------------------------------------------------------------------------------------------
 
     def records_of(self, entry: Entry) -> int:
-        """Return the number of offsets that an applied, retained entry consumes.
+        """Return the number of offsets that an entry consumes. The entry must be applied and still retained.
 
-        This is 0 for no-ops, duplicates, rejected batches and trims, and for compacted records, which keep their
-        original offsets.
+        No-ops, duplicates, rejected batches and record deletions consume none. Neither do compacted records, which keep
+        their original offsets.
         """
         assert entry.index <= self._digest.index, f"entry {entry.index} is not applied yet"
         if entry.kind != COMMAND or entry.index in self._refused:
@@ -438,22 +451,28 @@ class PartitionLog(Fingerprinted):
         return count
 
     def locate(self, offset: int) -> LogPoint:
-        """Return an index point at or before `offset`, from which a reader scans forward using `records_of`.
+        """Return the entry from which a reader should scan forward to find `offset`, with that entry's first offset.
 
-        An offset before the log start maps to the first point. An empty log returns the position of the next entry.
+        An offset before the log start maps to the first retained entry. If the log is empty, the result is the position
+        of the next entry to be applied.
         """
         return self._point(self._points.position_of(offset))
 
     def locate_time(self, timestamp: int) -> LogPoint | None:
-        """Return a point from which a scan reaches the first batch whose maximum timestamp is ≥ `timestamp` (ms)."""
+        """Return the entry from which a reader should scan forward to find the first record at or after `timestamp`.
+
+        `timestamp` is in ms. Return None if all records are older.
+        """
         position = self._points.position_of_time(timestamp, 0)
         return None if position is None else self._point(position)
 
     def locate_max_timestamp(self, *, first: int = 0) -> tuple[LogPoint, int] | None:
-        """Return a point from which a scan reaches the batch with the greatest timestamp, and that timestamp (ms).
+        """Return the entry from which to scan for the greatest record timestamp, together with that timestamp in ms.
 
-        `first` is the number of points to skip. The batch is among the point's `POINT_ENTRIES` entries. Some of the
-        first point's entries may already be deleted.
+        The record is within `POINT_ENTRIES` entries of the returned one. Return None if there are no records to search.
+
+        `first` is the number of sparse index points to skip. This is useful because the first point may cover records
+        that have already been deleted.
         """
         found = self._points.latest(first)
         return None if found is None else (self._point(found[0]), found[1])
@@ -476,7 +495,10 @@ class PartitionLog(Fingerprinted):
         return found, self._epoch_starts[after]
 
     def epoch_at(self, offset: int) -> int:
-        """Return the term in which the record at `offset` was or would be appended, or -1 before the first term."""
+        """Return the leader epoch (Raft term) of the record at `offset`, or -1 if the offset precedes all known terms.
+
+        An offset that has not been written yet belongs to the latest term.
+        """
         found = bisect_right(self._epoch_starts, offset)
         return self._epochs[found - 1] if found > 0 else -1
 
@@ -487,7 +509,11 @@ class PartitionLog(Fingerprinted):
         return self._packed(self._digest.index, self._digest.chain, self._next_offset, at_base=False)
 
     def snapshot_at_base(self) -> bytes:
-        """Serialize the state at `base` and the outcomes of later entries, for a replica that lacks those entries."""
+        """Serialize the state as it was just before the first retained entry, to be sent to a lagging replica.
+
+        The snapshot also records the outcomes of the later entries, such as which batches were rejected. The replica
+        receives those entries afterwards, and could not validate them itself.
+        """
         first = self._points.at(0)
         if first is None:
             return self.snapshot()

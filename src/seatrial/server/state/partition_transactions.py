@@ -36,7 +36,11 @@ class _Ended(NamedTuple):
 
 
 class AbortedTransaction(NamedTuple):
-    """An aborted transaction. `last_offset` is its marker, and `stable_offset` is the last stable offset after it."""
+    """An aborted transaction in one partition.
+
+    `last_offset` is the offset of its abort marker. `stable_offset` is the partition's last stable offset just after
+    that marker was written.
+    """
 
     producer_id: int
     first_offset: int
@@ -103,7 +107,10 @@ class TransactionsHere:
         return found
 
     def check(self, producer_id: int, epoch: int, number: int) -> AppendError:
-        """Return the error that prevents adding a batch to this transaction, or NONE."""
+        """Check whether a batch may be added to the producer's transaction with this `number`.
+
+        Return `AppendError.NONE` if it may, and otherwise the reason for rejection.
+        """
         ended = self._ended.get(producer_id)
         if ended is not None:
             if epoch < ended.epoch:
@@ -114,12 +121,18 @@ class TransactionsHere:
         return AppendError.NONE if known is None or known.number == number else AppendError.INVALID_TXN_STATE
 
     def appended(self, producer_id: int, epoch: int, number: int, offset: int) -> None:
-        """Record that a batch accepted by `check` was appended at `offset`."""
+        """Record that a transactional batch was appended at `offset`, opening the transaction if it is the first batch.
+
+        The batch must have passed `check`.
+        """
         if producer_id not in self._open:
             self._open[producer_id] = OpenTransaction(epoch, number, offset)
 
     def end(self, producer_id: int, epoch: int, number: int, *, commits: bool, offset: int) -> None:
-        """End a transaction with its marker at `offset`. It must not have ended already."""
+        """Record that the producer's transaction was committed or aborted by the marker at `offset`.
+
+        The transaction must not have ended already.
+        """
         self._ended.pop(producer_id, None)
         self._ended[producer_id] = _Ended(epoch, number)
         if len(self._ended) > self._limit:
@@ -155,7 +168,10 @@ class TransactionsHere:
             yield cls._ABORTED.pack(*one)
 
     def unpack(self, data: bytes, position: int) -> None:
-        """Restore the state packed at `position`. Older snapshots end at that position, which means an empty state."""
+        """Restore the transaction state from the bytes at `data[position:]`.
+
+        If no bytes remain, as in older snapshots, the state becomes empty.
+        """
         self._open, self._ended, self._aborted = {}, {}, []
         if position == len(data):
             return

@@ -45,7 +45,10 @@ def _rack_alternated(racks: Mapping[int, str | None]) -> list[int]:
 
 
 def _spread(leader: int, candidates: Sequence[int], racks: Mapping[int, str | None], count: int) -> list[int]:
-    """Choose `count` candidates in order, preferring those on an unused rack."""
+    """Choose `count` followers from `candidates`, in order.
+
+    Nodes on a rack that neither the leader nor another chosen follower uses are preferred.
+    """
     chosen: list[int] = []
     used = {racks[leader]}
     for node in candidates:
@@ -59,8 +62,9 @@ def _spread(leader: int, candidates: Sequence[int], racks: Mapping[int, str | No
 def choose_node(
     racks: Mapping[NodeId, str | None], load: Mapping[NodeId, int], *, taken: Sequence[str | None]
 ) -> NodeId | None:
-    """Choose a node for a partition, preferring a rack not in `taken` and then low load.
+    """Choose a node to host a replica, or return None if there are no candidates.
 
-    Return None if there is none.
+    `racks` maps each candidate to its rack. Nodes on a rack that is not in `taken` are preferred, and among those the
+    one with the lowest `load`.
     """
     return min(racks, key=lambda node: (racks[node] in taken, load.get(node, 0), node), default=None)

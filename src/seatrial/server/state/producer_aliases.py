@@ -1,9 +1,10 @@
 """Alias ids for idempotent producers whose first sequence number in a partition is not 0.
 
-The log accepts an unknown producer only from sequence 0 (see `producers`), and all replicas and stored logs rely on
-that. However, a producer can start at a higher sequence if the topic was recreated, or if it lost its first batch in a
-leader failure. The leader logs such a producer under an alias id, whose upper bits hold the first sequence number, and
-counts sequences from there. The record bytes are not changed.
+A partition accepts the first batch of an unknown producer only if its sequence number is 0 (see `producers`), and all
+replicas and stored logs rely on that. However, a producer can start at a higher sequence if the topic was recreated, or
+if it lost its first batch in a leader failure. The leader logs such a producer under an alias id, whose upper bits hold
+the first sequence number, and subtracts that number from the producer's sequence numbers. The record bytes are not
+changed.
 
 The log's rules are the same with and without aliases, and all state can be rebuilt from the ids. A first sequence other
 than 0 is accepted only after a delay, which lets a reordered earlier batch arrive.
@@ -28,7 +29,10 @@ class _Start(NamedTuple):
 
 
 class _Early(NamedTuple):
-    """A batch that may have overtaken earlier ones. `sequence` is the lowest seen so far."""
+    """A new producer whose first batch did not have sequence number 0, and may have overtaken earlier batches.
+
+    `sequence` is the lowest sequence number seen so far, and `since_us` is when the first batch arrived.
+    """
 
     epoch: int
     sequence: int
@@ -36,7 +40,10 @@ class _Early(NamedTuple):
 
 
 class ProducerStarts:
-    """The alias state that a partition's leader keeps for one term."""
+    """The sequence number at which each idempotent producer started in one partition.
+
+    The leader uses this to log a producer that did not start at 0 under an alias id. The state is reset in each term.
+    """
 
     __slots__ = ("_early", "_log", "_starts", "_taken", "_term")
 
@@ -52,7 +59,10 @@ class ProducerStarts:
     def known_as(
         self, producer_id: int, epoch: int, sequence: int, *, term: int, is_established: bool, now_us: int
     ) -> tuple[int, int] | None:
-        """Return the (id, sequence) to write to the log, or None if an earlier batch may still arrive.
+        """Return the (producer id, sequence number) under which to write a batch to the log.
+
+        A producer that did not start at sequence 0 gets an alias id, with sequence numbers shifted to start at 0.
+        Return None if the batch cannot be accepted yet, because an earlier one may still arrive.
 
         `is_established` means that the leader has applied everything that earlier leaders committed.
         """

@@ -79,7 +79,11 @@ class ProducerTable:
             yield producer_id, producer.epoch, producer.batches[-1].last_sequence
 
     def check(self, producer_id: int, epoch: int, sequence: int, count: int) -> tuple[AppendError, int]:
-        """Return (NONE, -1) to append, (NONE, offset) for a duplicate of the batch at `offset`, or (error, -1)."""
+        """Validate the epoch and sequence number of a batch of `count` records, and return (error, offset).
+
+        A new, valid batch gives (NONE, -1). A duplicate gives NONE and the offset of the original batch. A rejected
+        batch gives its error and -1.
+        """
         producer = self._producers.get(producer_id)
         if producer is None:
             # Kafka accepts any first sequence. If a producer's second batch overtakes its first, Kafka then rejects the
@@ -105,9 +109,10 @@ class ProducerTable:
     def remember(
         self, producer_id: int, epoch: int, sequence: int, count: int, base_offset: int, *, kept: Container[int] = ()
     ) -> None:
-        """Record that a batch accepted by `check` was appended at `base_offset`.
+        """Record that a batch of `count` records was appended at `base_offset`. The batch must have passed `check`.
 
-        `kept` holds the producers that must not be evicted, such as those with an open transaction.
+        If the table is full, the least recently written producer is evicted. Producer ids in `kept`, such as those with
+        an open transaction, are skipped.
         """
         batch = RememberedBatch(sequence, (sequence + count - 1) & SEQUENCE_MASK, base_offset)
         producer = self._producers.pop(producer_id, None)
@@ -122,7 +127,10 @@ class ProducerTable:
             self._forgotten = True
 
     def parts(self) -> Iterator[bytes]:
-        """Serialize the table at the time of this call. Its order is part of the state."""
+        """Serialize the table as it is at the time of this call, in chunks.
+
+        The order of the producers is preserved, because it determines which one is evicted next.
+        """
         return self._packed(list(self._producers.items()), self._forgotten)
 
     @classmethod
@@ -134,7 +142,7 @@ class ProducerTable:
                 yield cls._BATCH.pack(*batch)
 
     def unpack(self, data: bytes, position: int) -> int:
-        """Restore the table packed at `position` and return the position after it."""
+        """Restore the table from the bytes at `data[position:]`. Return the position of the first unread byte."""
         count, forgotten = self._HEAD.unpack_from(data, position)
         position += self._HEAD.size
         self._producers, self._forgotten = {}, bool(forgotten)

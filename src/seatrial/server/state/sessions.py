@@ -60,7 +60,10 @@ class SessionTable:
         return answers.by_sequence[session.sequence]
 
     def has_expired(self, session: Session) -> bool:
-        """Return whether the command may have been applied even though its result has been evicted."""
+        """Return whether a command is too old to tell if it has already been applied.
+
+        This happens when its session, or the cached result for its sequence number, may have been evicted.
+        """
         answers = self._sessions.get(session.client_id)
         if answers is None:
             # An unknown session that does not start at the first sequence number may have been evicted.
@@ -79,7 +82,10 @@ class SessionTable:
             self._forgotten = True
 
     def parts(self) -> Iterator[bytes]:
-        """Serialize the table at the time of this call. Its order is part of the state."""
+        """Serialize the table as it is at the time of this call, in chunks.
+
+        The order of the sessions is preserved, because it determines which one is evicted next.
+        """
         return self._packed(list(self._sessions.items()), self._forgotten)
 
     @classmethod
@@ -92,7 +98,7 @@ class SessionTable:
                 yield cls._ANSWER.pack(sequence, len(answer)) + answer
 
     def restoring(self, reader: PartReader) -> Iterator[None]:
-        """Replace the table by a packed one, in steps."""
+        """Restore the table from a snapshot, yielding periodically so that other tasks can run."""
         count, forgotten = self._HEAD.unpack(reader.take(self._HEAD.size))
         self._sessions, self._forgotten = {}, bool(forgotten)
         for _ in range(count):

@@ -42,7 +42,7 @@ class PartReader:
         return self._buffer[start:end]
 
     def ends_step(self) -> bool:
-        """Return True, and reset the budget, if enough has been read that the caller should yield."""
+        """Return whether the caller should yield to other tasks, which is true once per STEP_BYTES of data read."""
         if self._spent < STEP_BYTES:
             return False
         self._spent = 0
@@ -50,9 +50,10 @@ class PartReader:
 
 
 def with_last_list(packed: bytes, items: Mapping[str, T], pack: Callable[[str, T], bytes]) -> Iterator[bytes]:
-    """Serialize a MessagePack value in parts. Its last element is a list, which may be large.
+    """Yield the MessagePack encoding of a value that ends in a large list, one list item at a time.
 
-    `packed` is the value's encoding with that list empty. The list is filled with `items` in key order.
+    `packed` is the encoding of the value with that list left empty. The list is filled by calling `pack(key, value)`
+    for each of `items`, in key order.
     """
     assert packed.endswith(b"\x90"), f"the value ends in {packed[-1:].hex()}, not in an empty list"
     count = len(items)

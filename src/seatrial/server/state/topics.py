@@ -39,7 +39,11 @@ class AddPartitions(msgspec.Struct, frozen=True, tag=True):
 
 
 class SetTopicConfigs(msgspec.Struct, frozen=True, tag=True):
-    """Change a topic's settings. None removes a setting, and `replaces` also removes all that are not listed."""
+    """A command that changes a topic's settings.
+
+    A value of None in `changes` removes that setting. If `replaces` is true, all settings that are not in `changes` are
+    removed too.
+    """
 
     topic_id: bytes
     changes: dict[str, str | None]
@@ -47,7 +51,11 @@ class SetTopicConfigs(msgspec.Struct, frozen=True, tag=True):
 
 
 class SetBrokerConfigs(msgspec.Struct, frozen=True, tag=True):
-    """Change one broker's settings as in SetTopicConfigs. `broker` is its id as a string, or "" for the defaults."""
+    """A command that changes a broker's dynamic settings.
+
+    `broker` is the broker id as a string, or "" for the cluster-wide defaults. A value of None in `changes` removes
+    that setting. If `replaces` is true, all settings that are not in `changes` are removed too.
+    """
 
     broker: str
     changes: dict[str, str | None]
@@ -89,7 +97,10 @@ def changed_configs(configs: Mapping[str, str], changes: Mapping[str, str | None
 def refuse_assignments(
     assignments: Sequence[Sequence[int]], nodes: Mapping[NodeId, Node], first: int
 ) -> Refusal | None:
-    """Validate the assignments of partitions numbered from `first`. Return the reason for rejection, or None."""
+    """Validate the replica lists of new partitions. Return the reason for rejection, or None if they are valid.
+
+    `first` is the number of the first partition, for use in error messages.
+    """
     for number, replicas in enumerate(assignments, first):
         if not replicas or len(set(replicas)) != len(replicas):
             message = f"partition {number} needs replicas on different nodes, not {list(replicas)}"
@@ -108,7 +119,11 @@ def refuse_assignments(
 def new_partitions(
     assignments: Sequence[Sequence[int]], *, first: int, first_group: int, index: int
 ) -> tuple[Partition, ...]:
-    """Build partitions numbered from `first`, created by the entry at `index`."""
+    """Build one partition for each replica list in `assignments`.
+
+    Partition numbers start at `first`, and Raft group ids start at `first_group`. `index` is the index of the metadata
+    entry that creates them.
+    """
     return tuple(
         Partition(first + number, GroupId(first_group + number), tuple(map(NodeId, replicas)), target_index=index)
         for number, replicas in enumerate(assignments)
@@ -118,7 +133,10 @@ def new_partitions(
 def with_more_partitions(
     topic: Topic, command: AddPartitions, nodes: Mapping[NodeId, Node], *, first_group: int, index: int
 ) -> Topic | Refusal:
-    """Return the topic with the partitions added, or the reason for rejection."""
+    """Return the topic with the command's partitions added, or the reason for rejection.
+
+    The new Raft group ids start at `first_group`. `index` is the command's index in the metadata log.
+    """
     if command.first != len(topic.partitions):
         text = f"topic {topic.name!r} has {len(topic.partitions)} partitions, but the request expected {command.first}"
         return Refusal(MetadataError.PARTITIONS_DIFFER, text)

@@ -53,10 +53,10 @@ class Transaction(msgspec.Struct, frozen=True, array_like=True):
     """The last transaction of a transactional id.
 
     Attributes:
-        before: The producer's previous id and epoch, kept so that a retry of its InitProducerId or EndTxn is
-            recognized. It is None if the producer did not request the change itself.
-        markers: The id and epoch for the transaction's markers, once it is decided.
-        began_ms, changed_ms: Wall-clock times.
+        before: The producer's previous id and epoch, kept to recognize a retry of the InitProducerId or EndTxn that
+            changed them. It is None if the producer did not request the change itself.
+        markers: The producer id and epoch to write in the commit or abort markers, once the outcome is decided.
+        began_ms, changed_ms: The wall-clock times at which the transaction began and was last changed.
     """
 
     producer: Pair
@@ -78,7 +78,11 @@ class SaveTransaction(msgspec.Struct, frozen=True, array_like=True, tag=1):
 
 
 class ForgetTransaction(msgspec.Struct, frozen=True, array_like=True, tag=2):
-    """Expire an unused transactional id, unless `changed_ms` shows that it has been used since."""
+    """A command that removes an idle transactional id.
+
+    `changed_ms` is the time of the id's last change, as seen by the proposer. If the id has changed since, the command
+    has no effect.
+    """
 
     transactional_id: str
     changed_ms: int
@@ -93,9 +97,9 @@ class _Packed(msgspec.Struct, frozen=True, array_like=True):
 
 
 class _State(msgspec.Struct, frozen=True, array_like=True):
-    """The snapshot, sorted by key so that equal states produce equal bytes.
+    """The snapshot of all transactions, sorted by transactional id so that equal states produce equal bytes.
 
-    The list must be last (`with_last_list`).
+    `transactions` must be the last field, because `with_last_list` appends its items to the encoding one at a time.
     """
 
     index: int
