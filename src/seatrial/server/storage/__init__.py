@@ -1,4 +1,4 @@
-"""Durable Raft logs: `SegmentStorage` on files, `MemoryStorage` for tests and the simulator's core level."""
+"""Storage for Raft logs: `SegmentStorage` on disk, and `MemoryStorage` for tests and Raft-only simulations."""
 
 from seatrial.server.storage.base import GroupStorage, LogStorage
 from seatrial.server.storage.errors import (

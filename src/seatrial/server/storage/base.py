@@ -46,10 +46,13 @@ class GroupStorage(Protocol):
         """
 
     def stored(self, index: Index, head_bytes: int) -> StoredEntry | None:
-        """Return a large entry as its first `head_bytes` plus a file region for zero-copy sending.
+        """Return a large entry for zero-copy sending: its first `head_bytes` bytes, and a file region for the rest.
 
-        If this returns None, use `entries` instead. Checksums are not verified, because that would require reading the
-        data. Raises DamagedLog if the entry is missing from the file.
+        Return None if the entry cannot be sent that way, for example because it is small or not yet on disk. Read it
+        with `entries` in that case.
+
+        Checksums are not verified, because that would require reading the data. Raises DamagedLog if the entry is
+        missing from the file.
         """
 
     def configuration_indexes(self) -> Sequence[Index]:
@@ -66,16 +69,18 @@ class GroupStorage(Protocol):
         snapshot: Snapshot | None,
         done: Callable[[], None],
     ) -> None:
-        """Queue a save after all earlier ones. If `entries[0].index` ≤ last_index, the log is replaced from there.
+        """Queue a save after all earlier ones, and call `done` when it is complete.
 
-        `snapshot` is one received from a leader. It replaces the log up to its index, or the whole log if the log does
-        not contain its last entry.
+        If `entries` overlap the existing log, they replace it from their first index on.
+
+        `snapshot` is a snapshot received from a leader. If the log contains the snapshot's last entry, the log is
+        replaced up to that entry. Otherwise the whole log is replaced.
         """
 
     def write_aside(self, snapshot: Snapshot, *, done: Callable[[], None]) -> None:
-        """Write a leader's snapshot ahead of `save`, so that the save is quick and does not delay other groups.
+        """Write the file of a snapshot received from a leader, before that snapshot is passed to `save`.
 
-        The snapshot replaces nothing until it is saved.
+        This keeps the save short, so that it does not delay other groups. The snapshot takes effect only with the save.
         """
 
     def save_snapshot(self, meta: SnapshotMeta, parts: Iterable[bytes], *, done: Callable[[], None]) -> None:

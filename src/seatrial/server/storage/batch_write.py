@@ -68,7 +68,10 @@ class GroupWrite:
             self.segment.is_new = False
 
     def sync(self) -> None:
-        """Sync the segment and, if it is new, the group's directory. `settle_all` syncs the parent directory."""
+        """Sync the segment file and, if the file is new, the group's directory.
+
+        The parent of the group's directory is not synced here. `settle_all` does that.
+        """
         self.segment.sync()
         if self.segment.is_new:
             self.settings.files.sync_directory(self.directory)

@@ -19,7 +19,10 @@ _POLYNOMIAL: Final = 0x82F63B78  # CRC32C, reflected: the highest bit is x^0 and
 
 
 def joined(first: int, second: int, size: int) -> int:
-    """Return the checksum of a + b, given both checksums and the size of b: first * x^(8 * size) + second."""
+    """Return the CRC32C of two concatenated byte strings, given their checksums `first` and `second`.
+
+    `size` is the length of the second string. As polynomials, the result is first * x^(8 * size) + second.
+    """
     for bit in range(size.bit_length()):
         if size >> bit & 1:
             first = _product(first, _shift(bit))
@@ -28,7 +31,7 @@ def joined(first: int, second: int, size: int) -> int:
 
 @cache
 def _shift(bit: int) -> int:
-    """Return x^(8 * 2^bit), the factor that 2^bit further bytes apply to a checksum."""
+    """Return the polynomial x^(8 * 2^bit). Multiplying a CRC by it shifts the CRC past 2^bit appended bytes."""
     return 1 << 23 if bit == 0 else _product(_shift(bit - 1), _shift(bit - 1))
 
 

@@ -52,7 +52,10 @@ class FileRegion:
 
 
 class StoredEntry(NamedTuple):
-    """An entry split in two: `entry` holds only the first bytes of the data, and `rest` locates the remainder."""
+    """A log entry for zero-copy sending.
+
+    `entry` holds only the first bytes of the entry's data, and `rest` is the file region that holds the remainder.
+    """
 
     entry: Entry
     rest: FileRegion

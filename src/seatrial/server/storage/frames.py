@@ -91,12 +91,15 @@ class Frame(NamedTuple):
 
 
 def seed_of(group: GroupId, sequence: int) -> int:
-    """Return the initial checksum value for the frames of a segment."""
+    """Return the initial CRC value for the frames in the group's segment with this sequence number."""
     return extend(0, _SEED.pack(group, sequence))
 
 
 def pack_entries(entries: Sequence[Entry], seed: int, into: list[Buffer]) -> list[int]:
-    """Append the entries' frames to `into` without copying their payloads, and return the frame lengths."""
+    """Encode the entries as frames, append the buffers to `into`, and return the length of each frame.
+
+    Payloads are not copied. `seed` is the segment's initial CRC value.
+    """
     pack, pack_crc, header_size = _CHECKED.pack, _CRC.pack, FRAME.size
     append = into.append
     lengths: list[int] = []
@@ -111,7 +114,10 @@ def pack_entries(entries: Sequence[Entry], seed: int, into: list[Buffer]) -> lis
 
 
 def unpack_entry(content: bytes, start: int, length: int, seed: int) -> Entry | None:
-    """Decode the entry frame of exactly `length` bytes at `start`. Return None if it is invalid."""
+    """Decode the entry frame in `content[start : start + length]`, or return None if it is invalid.
+
+    `seed` is the segment's initial CRC value.
+    """
     begin, end = start + FRAME.size, start + length
     if length < FRAME.size or end > len(content):
         return None
@@ -125,9 +131,10 @@ def unpack_entry(content: bytes, start: int, length: int, seed: int) -> Entry | 
 
 
 def unpack_head(content: bytes, length: int) -> Entry | None:
-    """Decode the start of an entry frame of `length` bytes, without verifying the checksum.
+    """Decode an entry from the first bytes of its frame, without verifying the checksum.
 
-    The entry holds only the data in `content`. Return None if `content` does not start such a frame.
+    `length` is the size of the whole frame. The returned entry's data is cut off where `content` ends. Return None if
+    `content` is not the start of an entry frame of that size.
     """
     if len(content) < FRAME.size:
         return None

@@ -275,7 +275,7 @@ class SegmentGroup:
         self._pending_snapshot = snapshot
 
     def _begin_behind(self, last: int) -> None:
-        """Empty the log, so that its next entry is `last` + 1."""
+        """Discard all entries and restart the log at index `last` + 1."""
         self._index.reset(last + 1)
         self._recent.clear()
         self._pending.clear()
@@ -285,10 +285,10 @@ class SegmentGroup:
         self._resets = True
 
     def write_aside(self, snapshot: Snapshot, *, done: Callable[[], None]) -> None:
-        """Write a leader's snapshot ahead of its save (see GroupStorage).
+        """Write the file of a snapshot received from a leader, before that snapshot is passed to `save`.
 
-        If the node crashes before the save, recovery restarts the log at this snapshot, as it does after a partial
-        save.
+        If the node crashes between the two calls, recovery restarts the log at this snapshot, as it does after an
+        interrupted save.
         """
 
         def written(stored: StoredData) -> None:
@@ -325,7 +325,10 @@ class SegmentGroup:
     def _write_snapshot(
         self, meta: SnapshotMeta, parts: Iterable[bytes], unsynced: list[str], then: Callable[[StoredData], None]
     ) -> None:
-        """Sync the `unsynced` segments and then write the snapshot, on the background worker."""
+        """Write a snapshot on the background worker, and then call `then` with the location of its data.
+
+        The segment files at the paths in `unsynced` are synced first.
+        """
         files, directory, stored = self._settings.files, self._directory, list[StoredData]()
 
         def job() -> None:

@@ -22,7 +22,10 @@ REST_US: Final = 1_000_000
 
 
 class InlineWrites:
-    """The policy for writes on the event loop. If `now_us` is None, every write goes to the worker."""
+    """The policy that decides whether a write is quick enough to run on the event loop instead of a worker thread.
+
+    `now_us` is the clock used to time writes. If it is None, every write goes to the worker.
+    """
 
     __slots__ = ("_now_us", "_rests_until_us")
 

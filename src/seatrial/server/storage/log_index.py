@@ -38,7 +38,10 @@ class LogIndex:
         return self._terms[at] if 0 <= at < len(self._terms) else None
 
     def extend(self, first: int, terms: Iterable[int]) -> None:
-        """Add the terms of the entries from `first` on, superseding any existing entries from that index."""
+        """Record the terms of new entries, the first of which has the index `first`.
+
+        Any existing entries at or after that index are replaced.
+        """
         at = first - self.first
         assert 0 <= at <= len(self._terms), f"entry {first} leaves a gap in [{self.first}, {self.last}]"
         if at < len(self._terms):
@@ -53,11 +56,14 @@ class LogIndex:
 
     @property
     def configurations(self) -> list[int]:
-        """Indexes of the marked entries, ascending."""
+        """The indexes of the retained CONFIGURATION entries, in ascending order."""
         return [index for index in self._configurations if index >= self.first]
 
     def put(self, index: int, sequence: int, offset: int, length: int) -> None:
-        """Record the position of an entry's frame, and discard the superseded positions of later entries."""
+        """Record that the entry at `index` was written at `offset` in the segment with this `sequence` number.
+
+        The recorded positions of later entries are discarded, because this write supersedes those entries.
+        """
         at = index - self.first
         if at < 0:
             return  # compacted before it was written
@@ -77,7 +83,10 @@ class LogIndex:
         return self._lengths[index - self.first]
 
     def sequence_of_first_place(self) -> int | None:
-        """Return the segment of the first entry, or None if the log is empty or that entry is not yet written."""
+        """Return the sequence number of the segment that holds the first entry.
+
+        Return None if the log is empty or that entry has not been written yet.
+        """
         return self._places[0] >> _OFFSET_BITS if self._terms and self._places else None
 
     def drop_before(self, first: int) -> None:

@@ -1,6 +1,7 @@
-"""In-memory storage for tests and for the simulator's core level.
+"""In-memory storage for tests and for simulations of the Raft core alone.
 
-Data lasts as long as the object, and loss and corruption are not modelled. `done` is never called synchronously.
+Data lasts as long as the object, and loss and corruption are not modelled. Completion callbacks (`done`) are never
+called synchronously.
 """
 
 from __future__ import annotations

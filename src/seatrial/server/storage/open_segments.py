@@ -47,7 +47,10 @@ class OpenSegments:
             self._close(len(self._open) - self.limit, besides=segment)
 
     def for_want_of_files(self, opens: Callable[[], T]) -> T:
-        """Call `opens`. If the process is out of file descriptors, close the idle segments and retry once."""
+        """Call `opens`, a function that may open files, and return its result.
+
+        If the process is out of file descriptors, close the idle segments and retry once.
+        """
         try:
             return opens()
         except (OSError, DamagedLog) as error:

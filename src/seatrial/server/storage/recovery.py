@@ -97,9 +97,10 @@ class Recovery:
         self.reports: list[str] = []
 
     def recover(self, *, settle: bool) -> RecoveredLog | None:
-        """Recover the group, or return None if it was never written. Raises DamagedLog without changing anything.
+        """Recover the group's log from disk, or return None if it was never written.
 
-        With `settle` (durability "fsync"), all recovered data is durable when this returns.
+        If `settle` is true, as it is for durability "fsync", all recovered data is made durable before this returns.
+        Raises DamagedLog without changing anything on disk.
         """
         names = self._files.list_directory(self._directory)
         snapshots = snapshot_indexes(names)
@@ -134,7 +135,11 @@ class Recovery:
         )
 
     def _run_to_read(self, segments: dict[int, str]) -> dict[int, str]:
-        """Return the segments to replay: those after the last gap, starting at the last one that restarts the log."""
+        """Return the segments that make up the current log, as file names by sequence number.
+
+        Segments before the last gap in the sequence numbers are ignored. So are those before the last segment whose
+        first batch resets the log.
+        """
         gaps = [after for before, after in pairwise(segments) if after != before + 1]
         first = gaps[-1] if gaps else 0
         for sequence in sorted(segments, reverse=True):
@@ -248,7 +253,10 @@ class Recovery:
             raise DamagedLog(f"{self._directory}/{next(iter(run.values()))}", 0, reason)
 
     def _cut(self, replay: _Replay, run: dict[int, str]) -> None:
-        """Remove a torn tail durably, so that it can never reappear after new frames."""
+        """Durably remove a torn tail, so that it can never reappear behind frames that are written later.
+
+        `run` maps the sequence numbers of the replayed segments to their file names.
+        """
         if replay.problem is None:
             return
         sequence, offset = replay.end
@@ -270,7 +278,10 @@ class Recovery:
                 file.close()
 
     def _settle(self, replay: _Replay, run: dict[int, str]) -> None:
-        """Rewrite and sync the part of the log that is not proven to be durable."""
+        """Rewrite and sync the end of the log, which may so far have reached only the page cache.
+
+        `run` maps the sequence numbers of the replayed segments to their file names.
+        """
         proven, end = self._proven(replay), replay.end
         if proven >= end:
             return
@@ -326,9 +337,11 @@ def _is_obsolete(index: LogIndex, snapshot: Snapshot | None) -> bool:
 def _consistent(replay: _Replay, snapshot: Snapshot | None) -> HardState:
     """Return the HardState, adjusted to be consistent with the recovered log and snapshot.
 
-    The commit index is clamped, because it is saved lazily and may be ahead of entries that were never synced. A
-    leader's snapshot may become durable before the HardState of the same save. The node has then not voted in the
-    snapshot's term, and adopts that term as it would from any message.
+    The commit index is limited to the recovered range. It is saved lazily, and may refer to entries that were never
+    synced.
+
+    The snapshot's term may be newer than the saved term, because a leader's snapshot can become durable before the
+    HardState that accompanies it. The node cannot have voted in that term, so it adopts the term with no vote.
     """
     state, covered = replay.hard_state, Index(0)
     term, voted_for, last = state.term, state.voted_for, Index(replay.index.last)

@@ -73,16 +73,23 @@ class Scrubbed(Protocol):
     def first_index(self) -> Index: ...
 
     def stored_run(self, first: Index, *, max_bytes: int, max_entries: int) -> StoredRun | None:
-        """Return a run of at least one entry from `first`, or None if that entry is not in a file."""
+        """Return the file locations of consecutive entries, starting at the index `first`.
+
+        At least one entry is included, even if it exceeds the limits. Return None if that entry is not in a file.
+        """
 
     def note_damaged(self, run: StoredRun, index: Index) -> bool:
-        """Mark an entry as damaged. Return False if it has since been removed from the log or moved."""
+        """Mark the entry at `index` as damaged.
+
+        Return False, marking nothing, if the entry is no longer stored at the file location given by `run`.
+        """
 
 
 class Scrubber:
-    """The background scrubber of one node.
+    """A background task that verifies the checksums of all log entries stored on one node.
 
-    `groups` is called at the start of each round. `report` is called once for each damaged entry, with its file.
+    `groups` returns the logs to check, and is called at the start of each pass. `report` is called once for each
+    damaged entry, with its group id, index and file path.
     """
 
     def __init__(

@@ -60,7 +60,10 @@ class Segment:
         self._preallocate = True
 
     def write(self, offset: int, buffers: Sequence[Buffer], end: int) -> None:
-        """Write the buffers from `offset` to `end`, creating the file if it is new. Raises OSError."""
+        """Write the buffers at `offset`, creating the file if it is new. Raises OSError.
+
+        `end` is the file offset at which the written data ends. Space is preallocated at least up to there.
+        """
         file = self._open()
         if end > self._allocated and self._preallocate:
             self._allocate(file, end)
@@ -131,7 +134,10 @@ class Segment:
 
 
 def _reserved(file: File, target: int, end: int) -> int:
-    """Allocate up to `target`, or only up to `end` if the disk is nearly full, and return the allocated size."""
+    """Preallocate the file to `target` bytes, and return the allocated size.
+
+    If the disk lacks the space, allocate only `end` bytes, the size that the current write needs.
+    """
     try:
         file.allocate(target)
     except OSError as error:

@@ -51,7 +51,7 @@ class SegmentStorage:
     Args:
         on_fatal: Called on the loop with the error that must stop the process.
         report: Called with messages for the operator, such as the truncation of a torn tail.
-        now_us: If given, small writes to the page cache run on the loop as long as they are fast.
+        now_us: A clock for timing writes. If given, small writes run on the event loop as long as they are fast.
         open_max: The limit on open segments. The same number of additional segments may be open for writing.
 
     Raises DataDirectoryInUse, WrongDataDirectory or DiskFull.
@@ -187,7 +187,10 @@ class SegmentStorage:
             done()
 
     def _submit(self) -> None:
-        """Write the queued saves of up to `open_max` groups as one job, then run their callbacks in order."""
+        """Write the queued saves as one group commit, then run their callbacks in order.
+
+        One commit covers at most `open_max` groups, the limit on open segment files.
+        """
         taken = list(islice(self._dirty.values(), self._opened.limit))
         for group in taken:
             del self._dirty[group.id]
@@ -216,7 +219,11 @@ class SegmentStorage:
         )
 
     def _write(self, writes: Sequence[GroupWrite], *, is_written: bool, closes: bool) -> None:
-        """Write and sync on the worker. At shutdown, `closes` closes each file to stay within the open-file limit."""
+        """Write the batches and, with durability "fsync", sync them. This runs on the worker thread.
+
+        `is_written` means that the event loop has already written them, so only the sync remains. `closes` is set at
+        shutdown, and closes the files afterwards to stay within the open-file limit.
+        """
         if self._write_failed:
             return
         try:
@@ -254,7 +261,7 @@ class SegmentStorage:
             self._schedule()
 
     def _short_of_files(self) -> None:
-        """Ask the loop to close idle segments. This is called on a worker."""
+        """Ask the event loop to close idle segments. A worker thread calls this when file descriptors run out."""
         self._loop.call_soon_threadsafe(self._opened.close_idle)
 
     def _background(self, job: Callable[[], None], then: Callable[[], None]) -> None:
@@ -308,7 +315,10 @@ class SegmentStorage:
         self._background(lambda: None, behind_the_slow_worker)
 
     def _remove_files(self, group: GroupId, slot: int | None) -> None:
-        """Delete a group's files. A marker is written first, so that an interrupted removal resumes at startup."""
+        """Delete a group's files, and erase its `slot` in the watermark file.
+
+        A marker file is created first, so that an interrupted removal resumes at the next start.
+        """
         files, directory = self._files, f"{self._groups_directory}/{group}"
         files.open(f"{directory}{_REMOVED}", create=True).close()
         files.sync_directory(self._groups_directory)
@@ -354,7 +364,10 @@ class SegmentStorage:
         self._lock.close()
 
     def _settle(self) -> None:
-        """Sync all data and watermarks and finish pending removals. This is the worker's last job."""
+        """Sync all logs and the watermark file, and finish pending group removals.
+
+        This runs on the worker at shutdown.
+        """
         if self._write_failed:
             return
         for group in self._open.values():

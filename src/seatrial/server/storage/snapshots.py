@@ -52,7 +52,10 @@ class StoredData:
     checks: array[int]
 
     def open(self, files: Files) -> SnapshotData:
-        """Open the file by its path and return its data as `read` does. Raises DamagedLog."""
+        """Open the snapshot file and return the state machine's data. Raises DamagedLog.
+
+        Data that fits in one block is returned as bytes, and larger data as a view that reads on demand.
+        """
         try:
             return self.read(files.open(self.path))
         except OSError as error:
@@ -136,9 +139,10 @@ def sync_files(files: Files, directory: str, paths: Iterable[str]) -> None:
 def write_snapshot(
     files: Files, directory: str, group: GroupId, meta: SnapshotMeta, parts: Iterable[bytes], *, origin: str
 ) -> StoredData:
-    """Write a snapshot durably. This runs on a worker and raises OSError.
+    """Write a snapshot file durably. This runs on a worker thread and raises OSError.
 
-    Writers with different `origin` values may write a snapshot of the same index concurrently.
+    `origin` becomes part of the temporary file's name. Writers with different values can therefore write snapshots of
+    the same index concurrently.
     """
     files.make_directory(directory)
     name = snapshot_name(meta.last_included_index)
@@ -189,7 +193,7 @@ def load_snapshot(files: Files, path: str, group: GroupId, index: Index) -> tupl
 
 
 def _check(file: File, path: str, group: GroupId, index: Index) -> tuple[SnapshotMeta, StoredData]:
-    """Read the whole file once to verify it and to compute its block checksums."""
+    """Verify a snapshot file in one pass, and return its metadata and the location and checksums of its data blocks."""
     file_size = file.size()
     header = file.read(0, _HEADER.size)
     if len(header) < _HEADER.size:

@@ -16,7 +16,7 @@ from seatrial.server.raft.messages import Entry
 
 class Forgets(Protocol):
     def forget(self, entry: Entry) -> None:
-        """Drop the entry from memory: it can be read from disk."""
+        """Drop the entry from memory. It can be read from disk when it is needed again."""
 
 
 class TailCache:

@@ -52,7 +52,10 @@ class Watermarks:
         self._places[group] = (place, last_index)
 
     def found(self, group: GroupId) -> tuple[Place, int]:
-        """Return the watermark read at startup as (position, last index), or (NOWHERE, 0) if there is none."""
+        """Return how far the group's log was known to be durable at startup, as (file position, last entry index).
+
+        Return (NOWHERE, 0) if no watermark was stored for the group.
+        """
         return self._places.get(group, (NOWHERE, 0))
 
     def slot(self, group: GroupId) -> int:
@@ -67,7 +70,10 @@ class Watermarks:
         return slot
 
     def release(self, group: GroupId) -> int | None:
-        """Detach and return the group's slot. The caller must `erase` it and then call `released` to allow reuse."""
+        """Take away the group's slot in the watermark file, and return the slot's number, or None if it had no slot.
+
+        The slot can be reused only after the caller has passed it to `erase` and then to `released`.
+        """
         self._places.pop(group, None)
         return self._slots.pop(group, None)
 
