@@ -39,7 +39,7 @@ TRY_AGAIN = frozenset(
 
 
 class _Entered(NamedTuple):
-    """A transaction for which the coordinator has registered this partition."""
+    """A transaction in which the coordinator has registered this partition as a participant."""
 
     epoch: int
     number: int
@@ -51,9 +51,10 @@ class _Waiting(NamedTuple):
 
 
 class TransactionalAppends:
-    """The transactional appends of one partition.
+    """The leader's handling of transactional batches and transaction markers for one partition.
 
-    `join` calls the coordinator of a transactional id (`TransactionBackend.join`).
+    `join` asks the transaction's coordinator to register the partition as a participant. `wall_ms` returns the
+    wall-clock time.
     """
 
     def __init__(
@@ -68,7 +69,12 @@ class TransactionalAppends:
         self._tasks: set[asyncio.Task[None]] = set()
 
     def append(self, batch: TransactionalBatch, *, may_wait: bool) -> Append:
-        """Append a transactional batch. The result and the errors are those of `PartitionBackend.append`."""
+        """Append a transactional batch, and return a future for the outcome.
+
+        If the transaction is new to this partition, the batch first waits for the coordinator to register the
+        partition. Otherwise, if the batch would have to wait for log space and `may_wait` is false, ProposalDropped is
+        raised. For the other errors, see `PartitionBackend.append_in_transaction`.
+        """
         hosted = self._hosted
         if not hosted.is_leader:
             raise backend.NotLeader(hosted.leader_id)
@@ -87,7 +93,11 @@ class TransactionalAppends:
         return outcome
 
     def _number(self, batch: TransactionalBatch) -> int:
-        """Return the number of the producer's open transaction if the coordinator has confirmed it, otherwise 0."""
+        """Return the number that the coordinator gave the batch's transaction.
+
+        Return 0 if this partition is not known to be registered in that transaction. Raises TransactionRefused if the
+        producer has been fenced.
+        """
         known, producer_id = self._hosted.machine.transactions, batch.producer_id
         if batch.producer_epoch < known.fenced_epoch(producer_id):
             raise TransactionRefused(ErrorCode.INVALID_PRODUCER_EPOCH, "this producer has a newer epoch")
@@ -102,7 +112,10 @@ class TransactionalAppends:
         return opened.number if opened is not None and opened.epoch == batch.producer_epoch else 0
 
     async def _enter(self, batch: TransactionalBatch) -> None:
-        """Register with the coordinator, then append or reject the batches that have queued up."""
+        """Ask the coordinator to register this partition in the batch's transaction.
+
+        Then append or reject the producer's batches that were waiting for the response.
+        """
         hosted, producer_id = self._hosted, batch.producer_id
         term = self._term
         participant = Participant(hosted.topic_id, hosted.partition)
@@ -150,7 +163,11 @@ class TransactionalAppends:
         return hosted.append(command, may_wait=may_wait)
 
     async def end(self, ending: Ending) -> ErrorCode:
-        """Write the transaction's marker. Return NONE once it is committed, or if it already was."""
+        """Append the commit or abort marker of a transaction to this partition.
+
+        Return `ErrorCode.NONE` once the marker is committed, or at once if the transaction has already ended here.
+        Return NOT_LEADER_OR_FOLLOWER if this node cannot write the marker.
+        """
         hosted, producer = self._hosted, ending.producer
         entered = self._entered.get(producer.producer_id)
         if entered is not None and entered.number <= ending.number:

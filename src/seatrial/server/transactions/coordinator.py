@@ -62,8 +62,8 @@ class TransactionLog(Protocol):
 class Coordinator:
     """The coordinator of the transactions in one shard. It implements `TransactionCoordinator`.
 
-    `new_producer_id` allocates an id, or returns None on failure. `tell` sends the outcome to a participant and returns
-    whether it was acknowledged.
+    `new_producer_id` allocates a producer id, or returns None on failure. `tell` sends a transaction's outcome to one
+    participant, and returns whether the participant acknowledged it.
     """
 
     def __init__(
@@ -162,7 +162,10 @@ class Coordinator:
         return self._known(transactional_id)
 
     async def _has_spare_id(self, transactional_id: str) -> bool:
-        """Allocate a producer id if the next decision may need one. Return False if that fails."""
+        """Allocate a producer id in advance if the transactional id is new or has used up its epochs.
+
+        Return False if an id is needed and cannot be allocated.
+        """
         if self._spare_id < 0 and rules.needs_new_id(self._known(transactional_id)):
             new_id = await self._new_producer_id()
             if new_id is None:
@@ -176,7 +179,11 @@ class Coordinator:
         return Renewed(error) if error or changed is None else Renewed(ErrorCode.NONE, changed.producer)
 
     async def _carry_out(self, transactional_id: str, decision: rules.Decision) -> ErrorCode:
-        """Replicate a decision and return its error code once everything that it depends on is committed."""
+        """Replicate the state change that a request caused, and return the error code for the response.
+
+        This waits until all pending changes to the transactional id are committed. If the request changed nothing, it
+        also confirms that this node is still the leader.
+        """
         if self._closing.done():
             return ErrorCode.NOT_COORDINATOR
         if decision.changed is not None:
@@ -216,13 +223,17 @@ class Coordinator:
             self._follow(transactional_id, changed)
 
     def _committed(self, transactional_id: str) -> None:
-        """Drop the cached decision once all decisions for the id are committed."""
+        """Drop the in-memory copy of the transactional id's pending state, once all its changes are committed."""
         self._decided.pop(transactional_id, None)
 
     # ---- timeouts and completion -----------------------------------------------------------------------------------
 
     def _follow(self, transactional_id: str, known: Transaction) -> None:
-        """Start the timeout of an open transaction, or the delivery of markers for a decided one."""
+        """Start the background work that a transaction's state requires.
+
+        An open transaction gets a timeout. A transaction that is being committed or aborted gets a task that sends the
+        outcome to its participants.
+        """
         if known.state == TransactionState.OPEN:
             if transactional_id not in self._timers:
                 seconds = known.timeout_ms / 1000

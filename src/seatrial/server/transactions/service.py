@@ -122,7 +122,10 @@ class Transactions:
         return Joined(ErrorCode.COORDINATOR_NOT_AVAILABLE)
 
     async def tell(self, participant: Participant, ending: Ending) -> bool:
-        """Send a transaction's outcome. Return True if the participant acknowledged it or no longer exists."""
+        """Send a transaction's outcome to one participant.
+
+        Return True if the participant acknowledged it, or if the participant's topic no longer exists.
+        """
         place = self._place_of(participant)
         if place is None:  # an unknown topic may just be newer than the local metadata
             return await self._cluster.groups.metadata_is_current() and self._place_of(participant) is None
@@ -130,7 +133,10 @@ class Transactions:
         return answer is not None and answer.error == ErrorCode.NONE
 
     def _place_of(self, participant: Participant) -> tuple[str, int] | None:
-        """Return the participant's (topic, partition), or None if the topic does not exist."""
+        """Return the (topic name, partition) that stores the participant's data, or None if the topic does not exist.
+
+        For a consumer group, this is the partition of the internal topic that holds its offsets.
+        """
         if participant.topic_id:
             topic = self._cluster.metadata.topic_by_id(participant.topic_id)
             return None if topic is None else (topic.name, participant.partition)
@@ -138,9 +144,12 @@ class Transactions:
         return None if groups is None else (GROUPS_TOPIC, shard_of(participant.group, len(groups.partitions)))
 
     async def _ask_leader(self, place: tuple[str, int], question: _Question) -> _Answer | None:
-        """Call a partition's leader, trying the presumed leader first and then every live host.
+        """Send a request to the leader of the (topic, partition) `place`.
 
-        The presumed leader may be wrong or unknown, for example if the local replica is damaged.
+        Return the response, or None if no leader could be reached.
+
+        The presumed leader is tried first, and then every live node that hosts the partition. The presumed leader may
+        be wrong or unknown, for example if the local replica is damaged.
         """
         believed, hosts = self._cluster.leadership(*place).leader_id, self._cluster.metadata.topics[place[0]]
         alive = [node for node in self._cluster.alive_nodes() if node in hosts.partitions[place[1]].hosts]
