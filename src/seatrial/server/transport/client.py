@@ -102,7 +102,10 @@ class RaftClient:
         return self._peers.get(peer)
 
     def peers(self, received: Mapping[NodeId, Received] | None = None) -> Mapping[NodeId, PeerStatus]:
-        """Return each peer's status. `received` supplies the receive counters, if available."""
+        """Return the connection status of each peer.
+
+        This client only sends. To include the counters for received data, pass them as `received`.
+        """
         nothing = Received()
         statuses = {}
         for peer, known in sorted(self._peers.items()):

@@ -1,7 +1,7 @@
-"""Verdicts, with which a rule decides what happens to a message.
+"""Verdicts: the values that a message filter's rule returns to decide what happens to a message.
 
-They are plain slotted objects because the simulator may need one for every message. The three without parameters are
-singletons.
+They are plain slotted objects because the simulator may need one for every message. PASS, DROP and HOLD have no
+parameters and are singletons.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ class Verdict:
     """A rule's decision: PASS, DROP, HOLD, or the result of Delay, Replace or Copy.
 
     Attributes:
-        kind: One of the six constants above.
+        kind: PASSED, DROPPED, HELD, DELAYED, REPLACED or COPIED.
         delay_us: The delay, for DELAYED.
         messages: The messages to deliver instead (REPLACED) or in addition (COPIED). Including a message that the rule
             was holding releases it.
@@ -52,7 +52,10 @@ def Delay(delay_us: int) -> Verdict:  # noqa: N802 - capitalized because it is u
 
 
 def Replace(messages: Sequence[Message], lost: Sequence[Message] = ()) -> Verdict:  # noqa: N802
-    """Deliver `messages` in order instead. The original is delivered only if it is among them."""
+    """Return a verdict that delivers `messages`, in order, instead of the current message.
+
+    The current message is delivered only if it is among them. `lost` lists previously held messages to discard.
+    """
     return Verdict(REPLACED, 0, messages, lost)
 
 

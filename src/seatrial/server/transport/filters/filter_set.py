@@ -95,7 +95,10 @@ class ActiveFilter:
         self._held.append(held)
 
     def take_held(self, message: Message) -> _Held | None:
-        """Remove and return the oldest held item for this message object, if any."""
+        """Remove `message` from the held messages, and return it with its delivery callback, or None if it is not held.
+
+        Messages are compared by identity. If the same object is held several times, the oldest is removed.
+        """
         for at, held in enumerate(self._held):
             if held.message is message:
                 return self._held.pop(at)
@@ -119,7 +122,7 @@ class FilterSet:
         self.sending = self.receiving = False
 
     def attach(self, described: Filter) -> ActiveFilter:
-        """Append a filter to its side's chain."""
+        """Activate a filter. It runs after the filters that are already attached to the same side (send or receive)."""
         self._number += 1
         active = ActiveFilter(self, self._number, described)
         self._set_chain(described.side, (*self._chains[described.side], active))
@@ -147,7 +150,7 @@ class FilterSet:
         self._run("receive", 0, _Held(group, message, deliver, ()))
 
     def resume(self, behind: ActiveFilter, held: _Held) -> None:
-        """Continue a message with the filters after `behind`."""
+        """Pass a delayed or released message through the filters that come after the filter `behind`."""
         self._run(behind.filter.side, behind.number, held)
 
     def _set_chain(self, side: str, chain: tuple[ActiveFilter, ...]) -> None:
@@ -196,9 +199,10 @@ class FilterSet:
             self._go_on(active, verdict, under_way)
 
     def _go_on(self, active: ActiveFilter, verdict: Verdict, under_way: _Held) -> None:
-        """Pass a verdict's messages on to the next filters.
+        """Pass the messages listed in a verdict to the filters after `active`.
 
-        A message that was held keeps its own delivery callback. A new message uses that of the current message.
+        A message that was held keeps its own delivery callback. A newly created message uses the callback of
+        `under_way`, the message that the verdict is about.
         """
         for message in verdict.messages:
             held = active.take_held(message)

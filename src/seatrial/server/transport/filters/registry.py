@@ -54,13 +54,13 @@ from seatrial.server.transport.filters.snapshots import (
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NamedRule:
-    """A named rule factory, called with the parameter and an RNG stream.
+    """A factory for a message filter rule. It is called with the rule's numeric parameter and an RNG stream.
 
     Attributes:
-        value: The meaning of the parameter, or "" if it is unused.
+        value: A description of the parameter, or "" if the rule has none.
         least, most: The inclusive range of useful parameter values.
-        types: The message types that it applies to, or () for all.
-        shared: Whether one rule serves all links, because it compares the messages that it sees.
+        types: The message types that the rule applies to, or () for all.
+        shared: Whether one rule instance serves all links, as is needed for a rule that compares messages.
     """
 
     meaning: str
@@ -77,7 +77,7 @@ class NamedRule:
         return self.make(value, rng)
 
     def draw(self, rng: Rng) -> float:
-        """Return a random parameter value from the useful range."""
+        """Return a random value for the rule's parameter, between `least` and `most`."""
         return rng.integer(int(self.least), int(self.most)) if self.whole else rng.uniform(self.least, self.most)
 
 
@@ -249,9 +249,12 @@ def named(
     side: Side = "send",
     types: tuple[type[Message], ...] = (),
 ) -> Filter:
-    """Build the named filter, with one rule and RNG stream for each group and link unless the rule is shared.
+    """Build a message filter from the registered rule `name`, with `value` as the rule's parameter.
 
-    `types` narrows the message types. Raises ValueError, listing the valid names, if `name` is unknown.
+    Each group and link gets its own rule instance and RNG stream, unless the rule is marked as shared. `links`,
+    `senders`, `receivers` and `types` restrict the messages that the filter sees.
+
+    Raises ValueError, listing the valid names, if `name` is unknown.
     """
     kind = RULES.get(name)
     if kind is None:

@@ -33,7 +33,10 @@ class EraseCommit:
 
 
 class ReadRounds:
-    """Records the read rounds of Heartbeats in `rounds`. With `strip`, removes them so that no response is sent."""
+    """Records in `rounds` the round numbers of the Heartbeats that request a response, as used to confirm reads.
+
+    With `strip`, the round number is also set to 0, so that the follower sends no response.
+    """
 
     def __init__(self, *, strip: bool) -> None:
         self._strip = strip
@@ -61,7 +64,7 @@ class DivertTimeoutNow:
 
 
 class DropVotes:
-    """Drops vote and pre-vote requests whose last log index is in the inclusive range."""
+    """Drops vote and pre-vote requests whose last log index is between `first` and `last`, inclusive."""
 
     def __init__(self, first: int, last: int) -> None:
         self._first, self._last = first, last

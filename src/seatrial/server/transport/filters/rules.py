@@ -37,9 +37,10 @@ class PassAll:
 
 
 class Drop:
-    """While `enabled`, passes `allow` messages and then drops `count` of them, or all if `count` is None.
+    """Passes the first `allow` messages and then drops the next `count`, or all the rest if `count` is None.
 
-    With `keep`, dropped messages are collected in `kept`. `dropped` is called with each one.
+    While the attribute `enabled` is false, all messages pass. If `keep` is true, dropped messages are collected in
+    `kept`. The callback `dropped` is called with each dropped message.
     """
 
     def __init__(
@@ -141,9 +142,9 @@ class HoldAll:
 
 
 class Leading:
-    """Holds messages matching `first` until one matching `then` arrives.
+    """Holds the messages that satisfy the predicate `first` until one that satisfies the predicate `then` arrives.
 
-    It then delivers the first held message, the new message and the remaining held messages, in that order. All later
+    The oldest held message is then delivered, followed by the new message and the remaining held messages. All later
     messages pass.
     """
 
@@ -169,9 +170,10 @@ class Leading:
 
 
 class RandomLatency:
-    """Holds messages at random, and decides again for every held message whenever a new one arrives.
+    """Delays, reorders and loses messages at random.
 
-    Each message keeps waiting with `probability`. Released messages are shuffled, and one in ten held messages is lost.
+    Each message is held with the given probability. Whenever a new message arrives, each held message stays held with
+    the same probability. Of the rest, one in ten is lost, and the others are delivered in random order.
     """
 
     LOST = 0.1
@@ -253,7 +255,7 @@ class Capture:
 
 
 class Notify:
-    """Calls the watcher after each message is delivered."""
+    """Passes every message, and calls the function `watcher` with it after it has been delivered."""
 
     def __init__(self, watcher: Watcher) -> None:
         self._watcher = watcher
