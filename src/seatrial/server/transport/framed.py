@@ -51,7 +51,11 @@ class FramedOutgoing(OutgoingConnection, asyncio.BufferedProtocol):
         self.closed.set_result(None)
 
     def broke_off(self, error: BaseException) -> None:
-        """Abandon the connection attempt. If it has just succeeded, report the loss here, because uvloop would not."""
+        """Clean up after the connection attempt failed or was cancelled with `error`.
+
+        The connection may have been established just before. In that case, abort it and call `connection_lost`, because
+        uvloop would not.
+        """
         if self.is_made:
             self.connection_lost(error if isinstance(error, Exception) else None)
             self._transport.abort()

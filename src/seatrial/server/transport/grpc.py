@@ -197,7 +197,11 @@ class GrpcIncoming(IncomingConnection):
 
 
 class GrpcListener:
-    """A gRPC server. `held` is the socket that reserves the port, which gRPC binds a second time."""
+    """A listener backed by a gRPC server.
+
+    gRPC cannot adopt a bound socket, so it binds the same port again. `held` is the original socket, if there is one.
+    It keeps the port reserved until the server has stopped.
+    """
 
     def __init__(self, server: grpc.aio.Server, address: str, held: socket.socket | None) -> None:
         self._server, self._held = server, held

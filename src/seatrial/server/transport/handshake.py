@@ -34,7 +34,10 @@ class Purpose(IntEnum):
 
 
 class Refusal(IntEnum):
-    """The reason for rejecting a HELLO, for the cases that the connecting node may have to act on."""
+    """A code that tells the connecting node why its HELLO was rejected.
+
+    Only the reasons that the node may have to act on have their own code.
+    """
 
     OTHER = 0
     REMOVED = 1  # the connecting node was removed from the cluster
@@ -86,7 +89,8 @@ def check_hello(
 ) -> Hello:
     """Decode and validate a HELLO. Raises Rejected, or MalformedFrame if the frame is not a HELLO.
 
-    `directories` holds the known data directory ids of other nodes.
+    `node_id` and `cluster_id` identify this node. The sender must be in `known` and not in `removed`. `directories`
+    maps node ids to the data directory ids that those nodes are expected to present.
     """
     if len(body) < _HELLO.size or bytes(body[: len(_MAGIC)]) != _MAGIC:
         raise MalformedFrame("the connection did not begin with a valid HELLO")
@@ -111,7 +115,7 @@ def check_hello(
 
 
 def differs(directory: int, known: int) -> bool:
-    """Return whether both directory ids are known (non-zero) and different."""
+    """Return whether two data directory ids conflict. An id of 0 means unknown and conflicts with nothing."""
     return directory != known and directory != 0 and known != 0
 
 

@@ -13,11 +13,11 @@ class Limits:
 
     Attributes:
         frame_bytes_max: The largest frame body. A larger frame is never sent, and receiving one closes the connection.
-            It is twice the entry limit, because old logs contain larger entries.
+            The default is twice the size limit of a Raft entry, because old logs may contain entries above that limit.
         queue_bytes_max: The queue size per peer. Above it, messages with payloads are dropped. Above twice this size,
             all messages are.
         connections_max: The limit on incoming connections, including those still in the handshake, or 0 for none.
-        frame_s_max: The time allowed for receiving one frame, plus one second per KiB received.
+        frame_s_max: The base time allowed for receiving one frame. Each KiB received extends it by one second.
         unread_bytes_max: The limit on buffered responses to a peer that does not read them.
     """
 

@@ -47,7 +47,10 @@ _NOBODY_THERE: Final = frozenset({errno.ECONNREFUSED, errno.EHOSTUNREACH, errno.
 
 
 class PeerLink:
-    """A link that keeps one connection open or, with `lazy`, opens it only while there is something to send."""
+    """An outgoing connection to one peer, with a send queue and automatic reconnection.
+
+    If `lazy` is true, the connection is open only while there is something to send.
+    """
 
     def __init__(
         self,
@@ -142,7 +145,11 @@ class PeerLink:
         self._pending_messages += 1
 
     def _is_nearly_empty(self) -> bool:
-        """Return True if there is certainly room, without querying the connection's buffer size."""
+        """Return True if the send queue definitely has room for another message.
+
+        This is a fast check that does not query the connection's buffer size, so False does not mean that the queue is
+        full.
+        """
         connection = self._connection
         held = self._pending_bytes + (len(self._beats) + len(self._answers)) * 8
         return held <= self._nearly_empty_bytes and (connection is None or not connection.paused)
@@ -292,7 +299,7 @@ class PeerLink:
         return None
 
     async def _back_off(self) -> None:
-        """Wait before reconnecting, with exponential backoff and jitter. A kick ends the wait."""
+        """Wait before reconnecting, with exponential backoff and jitter. Calling `kick` ends the wait early."""
         limits = self.limits
         most = min(limits.back_off_first_s * 2**self._failures, limits.back_off_max_s)
         if self._was_rejected:

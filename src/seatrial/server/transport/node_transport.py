@@ -146,7 +146,10 @@ class NodeTransport:
         self.client.add_peer(peer, address)
 
     def remove_peer(self, peer: NodeId, *, for_good: bool = False) -> None:
-        """Close both connections and reject the peer from now on. With `for_good`, it is informed of its removal."""
+        """Close the connections to and from a peer, and reject its future connections.
+
+        If `for_good` is true, the rejection tells the peer that it was removed from the cluster.
+        """
         if self._to_add is not None:
             self._to_add.pop(peer, None)
         self.client.remove_peer(peer)
@@ -168,7 +171,7 @@ class NodeTransport:
         self.client.flush()
 
     def _filtered(self, group: int, message: Message) -> None:
-        """Route a filter's output, which may be addressed to any node, including this one."""
+        """Deliver a message that a fault-injection filter emitted, either to a peer or to this node itself."""
         if message.to != self._node_id:
             self.client.queue(GroupId(group), message)
         else:

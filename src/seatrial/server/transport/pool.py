@@ -22,7 +22,7 @@ _Key: TypeAlias = tuple[NodeId, tuple[str, int], Purpose, bool]
 
 
 class LinkPool:
-    """Reference-counted links, keyed by peer, address and purpose.
+    """A pool of reference-counted outgoing connections, one for each peer, address and kind of traffic.
 
     `directory` is the id of this node's data directory, which peers use to recognize it. `report` is called with
     messages for the operator, and `on_rejected` when a peer rejects this node. Raises ValueError if the cluster id is

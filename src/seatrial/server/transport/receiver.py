@@ -23,10 +23,10 @@ class OversizedFrame(MalformedFrame):
 
 
 class FrameReceiver(ABC):
-    """A frame parser that calls `frame` for each complete frame.
+    """A base class that splits a byte stream into frames and calls its `frame` method for each one.
 
-    After a MalformedFrame, raised here or by `frame`, it calls `failed` and stops. Input arrives through `feed`, or
-    through `get_buffer` and `buffer_updated` as in asyncio.BufferedProtocol.
+    If the parser or `frame` raises MalformedFrame, the `failed` method is called and further input is ignored. Input
+    arrives through `feed`, or through `get_buffer` and `buffer_updated` as in asyncio.BufferedProtocol.
     """
 
     def __init__(self, frame_bytes_max: int) -> None:

@@ -1,7 +1,8 @@
 """The receiving side of a node, which admits peers and dispatches their messages.
 
 Invariant: messages are accepted only from allowed peers, and other peers receive a rejection. A message goes to the
-replica registered for its group, or to the node's host if there is none.
+replica registered for its Raft group. If no replica is registered, it goes to the default handler that was passed to
+`start`.
 """
 
 from __future__ import annotations
@@ -37,7 +38,7 @@ class RegisteredReplica:
 
 
 class RaftService:
-    """An Acceptor that accepts peer connections and dispatches their messages.
+    """The server side of the Raft transport, which accepts peer connections and dispatches their messages.
 
     `report` is called with messages for the operator, `on_call` when a peer's HELLO is accepted, and `on_stranger` when
     an unknown node of this cluster is rejected. `refusals` counts the connections closed by this side, by reason:
@@ -134,7 +135,10 @@ class RaftService:
         self._callers.setdefault(peer, Received())
 
     def refuse(self, peer: NodeId, *, for_good: bool = False) -> None:
-        """Disconnect a peer and reject it from now on. With `for_good`, it is informed of its removal."""
+        """Disconnect a peer and reject its future connections.
+
+        If `for_good` is true, the rejection tells the peer that it was removed from the cluster.
+        """
         if for_good:
             self._removed.add(peer)
         if self._callers.pop(peer, None) is not None:
@@ -162,7 +166,10 @@ class RaftService:
     # Replicas.
 
     def register(self, topic: str, partition: int, group: GroupId, receive: Receive) -> RegisteredReplica:
-        """Route the group's messages to `receive`. Raises ValueError if a replica is already registered."""
+        """Register the replica of a partition, so that the messages of its Raft group are passed to `receive`.
+
+        Raises ValueError if the partition or the group already has a registered replica.
+        """
         if (topic, partition) in self._replicas:
             raise ValueError(f"a replica of {topic}/{partition} is already registered; unregister it first")
         if group in self._by_group:
@@ -178,7 +185,10 @@ class RaftService:
         return self._replicas.get((topic, partition))
 
     def unregister(self, topic: str, partition: int) -> None:
-        """Route the replica's messages to the host again. Raises LookupError if it is not registered."""
+        """Unregister the replica of a partition, so that its messages go to the default handler again.
+
+        Raises LookupError if the replica is not registered.
+        """
         found = self._replicas.pop((topic, partition), None)
         if found is None:
             raise LookupError(f"no replica of {topic}/{partition} is registered; registered: {self._format_replicas()}")
@@ -193,7 +203,7 @@ class RaftService:
         return ", ".join(f"{replica.topic}/{replica.partition}" for replica in self.replicas) or "none"
 
     def deliver(self, group: GroupId, message: Message) -> None:
-        """Pass a message to the group's registered replica, or to the host."""
+        """Pass a message to the replica registered for its group or, failing that, to the default handler."""
         self._by_group.get(group, self._host)(group, message)
 
     # The Acceptor interface.
@@ -228,7 +238,7 @@ class RaftService:
         chosen.abort()
 
     def accepted(self, connection: IncomingConnection, hello: Hello) -> None:
-        """Close the peer's previous connection, which is stale, and report that the peer is up."""
+        """Handle a successful handshake: close the peer's older connection, if any, and report that the peer is up."""
         for other in list(self._connections):
             if other is not connection and other.hello == hello:
                 other.abort()

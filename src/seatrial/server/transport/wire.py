@@ -42,7 +42,7 @@ ListenAddress: TypeAlias = tuple[str, int] | socket.socket
 
 
 class Dialler(Protocol):
-    """The part of a link that an outgoing connection uses."""
+    """The callbacks and settings that an outgoing connection needs from its owner, the `PeerLink`."""
 
     hello: Hello
     address: tuple[str, int]
@@ -64,10 +64,10 @@ class Dialler(Protocol):
 
 
 class OutgoingConnection(FrameReceiver):
-    """An outgoing connection, from its HELLO on.
+    """A connection that this node opened to a peer.
 
-    `closed` completes when it is fully closed. `paused` is true while it accepts no more bytes. `asked_us` is the send
-    time of the outstanding PING, if any.
+    `closed` is a future that completes when the connection is fully closed. `paused` is true while the write buffer is
+    full. `asked_us` is the time at which the unanswered PING was sent, or None if no PING is outstanding.
     """
 
     def __init__(self, link: Dialler) -> None:
@@ -110,7 +110,7 @@ class OutgoingConnection(FrameReceiver):
 
 
 class Acceptor(Protocol):
-    """The part of the service that an incoming connection uses."""
+    """The callbacks and settings that an incoming connection needs from its owner, the `RaftService`."""
 
     node_id: NodeId
     limits: Limits
@@ -232,10 +232,10 @@ class Wire(Protocol):
     """One way to carry frames between nodes."""
 
     async def connect(self, link: Dialler) -> OutgoingConnection:
-        """Connect to `link.address`, calling `link.made` before returning.
+        """Open a connection to `link.address`, and pass it to `link.made` before returning it.
 
         Raises:
-            OSError: The connection failed. The errno is set if nothing is listening there.
+            OSError: The connection failed. The errno is set if nothing is listening at the address.
         """
 
     async def listen(self, where: ListenAddress, acceptor: Acceptor) -> Listener:

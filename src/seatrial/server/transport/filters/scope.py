@@ -1,10 +1,13 @@
-"""Filters, which select the messages that a rule sees, and one-line helpers for building them.
+"""Message filters for fault injection, and one-line helpers for building them.
+
+A *rule* is a callable that decides whether a message is passed, dropped, delayed or replaced. A *filter* selects the
+messages that are given to a rule.
 
     on(Leading(is_append, is_heartbeat), to=2)          one rule for all messages to node 2
     drop(AppendEntries, from_=1, to=2, allow=3)         the first three pass
     each_link(lambda name: Duplicate(0.1, rng.child(name)))   one rule, with its own stream, for every group and link
 
-A filter is only a description. Its rules are created after it is attached.
+A filter is only a description. Its rules are created after it is attached to a transport or a simulated cluster.
 """
 
 from __future__ import annotations
@@ -24,12 +27,12 @@ Nodes: TypeAlias = int | Collection[int] | None
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Filter:
-    """A rule factory and the selection of messages that its rules see.
+    """A selection of messages, and a factory for the rules that pass, drop, delay or replace them.
 
     Attributes:
-        make: Creates a rule. It is called once for each scope name (see `per`).
-        per: Whether there is one rule in total, per node or per link. The scope names are then like "all", "node 1" or
-            "group 0 link 1-2".
+        make: Creates a rule. It is called once per scope with the scope's name, such as "all", "node 1" or "group 0
+            link 1-2".
+        per: The scope of a rule. There is one rule in total, one per node or one per link.
         types: The message types, or () for all.
         senders, receivers, links, group: Further restrictions, each None for any. Links are directed.
         side: Whether the filter applies when the message is sent or when it is received.
@@ -74,7 +77,11 @@ def on(
     side: Side = "send",
     group: GroupId | None = None,
 ) -> Filter:
-    """Apply one rule to the messages of the given types (all if none are given) between the given nodes."""
+    """Return a filter that gives every matching message to `rule`, which decides whether to pass, drop or alter it.
+
+    `types`, `from_`, `to`, `links` and `group` each restrict the messages that match, if they are given. `side` selects
+    whether the rule runs when a message is sent or when it is received.
+    """
     return Filter(
         make=lambda name: rule,
         types=types,
@@ -95,7 +102,10 @@ def drop(
     side: Side = "send",
     group: GroupId | None = None,
 ) -> Filter:
-    """Pass `allow` matching messages, then drop `count` of them, or all if `count` is None."""
+    """Return a filter that passes the first `allow` matching messages and drops the next `count`.
+
+    If `count` is None, all later matching messages are dropped.
+    """
     return on(Drop(allow=allow, count=count), *types, from_=from_, to=to, side=side, group=group)
 
 
@@ -119,19 +129,30 @@ def hold(
     side: Side = "send",
     group: GroupId | None = None,
 ) -> Filter:
-    """Hold matching messages until one satisfies `until` or, if that is None, until they are released."""
+    """Return a filter that holds back the matching messages.
+
+    When a message satisfies the predicate `until`, the held messages are delivered, followed by that message. Without
+    `until`, they are held until the filter is released or removed.
+    """
     return on(HoldAll(until), *types, from_=from_, to=to, side=side, group=group)
 
 
 def each_node(make: Callable[[str], Rule], *types: type[Message], side: Side = "send") -> Filter:
-    """Create a separate rule for each sender or, on the "receive" side, for each receiver."""
+    """Return a filter with a separate rule, and so separate state, for each node.
+
+    `make` creates a rule from a name such as "node 1". Messages are grouped by sender if `side` is "send", and by
+    receiver if it is "receive".
+    """
     return Filter(make=make, per="node", types=types, side=side)
 
 
 def each_link(
     make: Callable[[str], Rule], *types: type[Message], links: Links | None = None, side: Side = "send"
 ) -> Filter:
-    """Create a separate rule for each group and directed link."""
+    """Return a filter with a separate rule, and so separate state, for each Raft group on each directed link.
+
+    `make` creates a rule from a name such as "group 0 link 1-2".
+    """
     return Filter(make=make, per="link", types=types, side=side, links=None if links is None else frozenset(links))
 
 

@@ -22,9 +22,9 @@ def _identity(chunk: InstallSnapshot) -> _Same:
 
 
 class DropSnapshotsReportSuccess:
-    """Drops chunks and forges the receiver's response that the whole snapshot is installed.
+    """A rule that drops snapshot chunks and forges the follower's response that the whole snapshot is installed.
 
-    The leader then assumes that the follower has data that it lacks. Raft is not required to tolerate this.
+    The leader then wrongly assumes that the follower has the snapshot. Raft is not required to tolerate this.
     """
 
     def __call__(self, message: Message, now_us: int) -> Verdict:
@@ -61,10 +61,11 @@ class CollectSnapshots:
 
 
 class LeadingSnapshot:
-    """Holds the very first chunk, dropping its duplicates, until a different chunk arrives.
+    """A rule that delays the first snapshot chunk until a different chunk arrives.
 
-    With `together`, both are then delivered, the older one first. Otherwise the newer one is delivered alone, and the
-    stale one follows the next message. All later messages pass.
+    Duplicates of the delayed chunk are dropped. If `together` is true, both chunks are then delivered in their original
+    order. Otherwise the new chunk is delivered first, and the delayed chunk is delivered after the next message. All
+    later messages pass unchanged.
     """
 
     def __init__(self, *, together: bool) -> None:
@@ -120,7 +121,7 @@ class HoldSnapshotsUntilAppend:
 
 
 class StaleSnapshot:
-    """Replaces the chunks of every later snapshot with those of the first one."""
+    """A rule that records the first snapshot sent to a node, and delivers it in place of every later snapshot."""
 
     def __init__(self) -> None:
         self._first: dict[int, InstallSnapshot] = {}  # by offset
