@@ -158,7 +158,10 @@ class Load(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
 
 
 class Case(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """One run: `duration_us` of faults and load to test safety, followed by healing and recovery to test liveness.
+    """The complete description of one simulated run.
+
+    Faults and client load run for `duration_us` to test safety. Then all faults end, and the cluster must recover,
+    which tests liveness.
 
     Attributes:
         seed: The seed of the RNG streams. Changing it does not change the settings or the faults.
@@ -166,7 +169,8 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
         spares: The number of extra nodes, which become members only if a fault adds them.
         drift_ppm: The maximum error of each node's clock rate.
         wall_offset_us: The maximum offset of each node's wall clock.
-        mutant: The mutant that was active, for reference. The caller is responsible for applying it.
+        mutant: The name of the deliberate bug (mutant) that was active, if any. This is only a record, and running the
+            case does not apply the mutant.
     """
 
     level: Level
@@ -220,7 +224,7 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         digest: A hexadecimal hash of the whole trace, which is equal for equal cases.
         bit: For each fault kind, (times injected, times with evidence of an effect).
-        marks: The counts of the coverage marks (`seatrial.marks`).
+        marks: How often each coverage mark (a named rare code path, see `seatrial.marks`) was reached.
     """
 
     violations: tuple[Violation, ...]

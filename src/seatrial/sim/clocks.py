@@ -18,14 +18,16 @@ WALL_EPOCH_MS: Final = 1_700_000_000_000  # the wall-clock time at the start of 
 
 
 class HostClock:
-    """A `seatrial.env.Clock` in a simulated world.
+    """The monotonic and wall clocks of a simulated host, derived from the simulation's true time (world time).
 
     Attributes:
         drift_ppm: How much faster than world time the clock runs, in parts per million. Negative is slower.
         wall_offset_us: The wall clock's error.
-        uptime_us: The monotonic reading at the start of the world. Programs assume that it is not 0.
-        drifts: If false, `now_us()` equals world time plus `ahead_us`, which hot paths may compute inline.
-        rate: The parameters of `now_us` and `wall_us`. It is replaced by a new object on every change.
+        uptime_us: The monotonic clock's value when the simulation starts. Real programs assume that it is not 0.
+        drifts: If false, `now_us()` is simply world time plus the constant `ahead_us`. Hot paths may then compute that
+            sum themselves.
+        rate: The offsets and drift from which both clocks are computed. Every change creates a new object, so a change
+            can be detected by identity.
     """
 
     __slots__ = (

@@ -24,9 +24,10 @@ class Kind:
 
     Attributes:
         meaning: A one-sentence description.
-        value, modes: The meaning of `FaultSpec.value` and the choices for `FaultSpec.mode`, or "" and () if unused.
-        lasting: Whether it has a duration.
-        takes_out: Whether its nodes are unavailable while it lasts.
+        value: A description of the numeric parameter `FaultSpec.value`, or "" if this kind has none.
+        modes: The allowed values of the string parameter `FaultSpec.mode`, or () if this kind has none.
+        lasting: Whether the fault has a duration.
+        takes_out: Whether the target nodes are unavailable during the fault.
     """
 
     family: str

@@ -4,8 +4,9 @@ A crash abandons the loop and everything scheduled on it, without running `final
 restart creates a new loop, on which the program must be spawned again. A paused host runs no code while its clock and
 the network continue.
 
-Invariant: a host has at most one active wake-up event in the world's queue, and an idle host costs nothing. A
-superseded wake-up stays in the queue, and is reused if the host must wake at that time after all.
+Invariant: the simulation's event queue holds at most one active wake-up event per host, so an idle host costs nothing.
+When a wake-up is rescheduled, the old event stays in the queue but is inactive. It is reused if the host later needs to
+wake at that same time.
 """
 
 from __future__ import annotations

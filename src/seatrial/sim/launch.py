@@ -79,7 +79,7 @@ def addresses_are_random() -> bool:
 
 
 def pinned_environment() -> dict[str, str]:
-    """Return the complete environment for a pinned process."""
+    """Return all environment variables for a deterministic (pinned) process, including a fixed hash seed."""
     environment = {name: os.environ[name] for name in _KEPT if name in os.environ}
     environment |= {"PYTHONHASHSEED": "0", "LANG": "C.UTF-8", _MARK: "1"}
     try:

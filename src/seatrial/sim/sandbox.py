@@ -68,10 +68,11 @@ class Host(Protocol):
 
 
 class Current:
-    """The host whose code is running, and the state shared with the shim.
+    """The record of which simulated host is currently running.
 
-    `numbers` is the array shared with the C shim. Without the shim it is a plain list of the same size. `escapes` holds
-    every SimEscape raised since the last run, including those that a library caught.
+    `numbers` passes the host's clock to the C shim, a preloaded library that gives compiled code simulated time and
+    entropy. If the shim is not loaded, `numbers` is a plain list of the same size. `escapes` holds every SimEscape
+    raised since the last run, including those that a library caught.
     """
 
     __slots__ = ("_rate", "_thread", "escapes", "host", "numbers", "shimmed")
@@ -110,7 +111,10 @@ current: Final = Current()
 
 
 def escape(what: str) -> SimEscape:
-    """Create a SimEscape and record it, because a library may catch it."""
+    """Return a new SimEscape with the message `what`, for the caller to raise.
+
+    The exception is also recorded, so that the run fails even if a library catches it.
+    """
     host = current.host
     found = SimEscape(what if host is None else f"on {host.name}: {what}")
     current.escapes.append(found)
@@ -158,7 +162,10 @@ def install() -> None:
 
 @contextmanager
 def inside(world: World) -> Iterator[None]:
-    """Apply the patches while a world runs, and restore the process afterwards unless it is permanently patched."""
+    """Patch the standard library with its simulated versions for the duration of the `with` block.
+
+    The originals are restored afterwards, unless `install` has patched the process permanently.
+    """
     if _patches.depth:
         if world.shared_chance is not None:
             _shared.setstate(world.shared_chance)
@@ -211,7 +218,7 @@ _writable: Final[list[str]] = []
 
 
 def _patched(module: Any, name: str, simulated: Callable[..., Any]) -> None:
-    """Replace a module's function by one that is simulated while a host's code runs."""
+    """Patch `module.name` to call `simulated(host, ...)` from a simulated host's code, and the original otherwise."""
     real = getattr(module, name)
 
     def dispatch(*arguments: Any, **named: Any) -> Any:
@@ -282,7 +289,10 @@ def _patch_entropy() -> None:
         _patched(module, name, lambda host, count: host.entropy.bytes(count))
 
     class SimRandom(random.Random):
-        """A Random that takes its default seed from the host, because CPython would ask the kernel in C."""
+        """A `random.Random` whose default seed comes from the simulated host.
+
+        CPython reads the default seed from the kernel in C code, which cannot be patched.
+        """
 
         def __init__(self, seed: Any = None) -> None:
             host = current.calling()
@@ -293,7 +303,7 @@ def _patch_entropy() -> None:
 
 
 def _patch_random() -> None:
-    """Give each host its own generator in place of the hidden one that the module's functions share."""
+    """Patch the functions of the `random` module to use a separate generator for each simulated host."""
     for name in [name for name in vars(random) if getattr(getattr(random, name), "__self__", None) is _shared]:
         _patched(random, name, _of_own_generator(name))
     _patched(uuid, "uuid1", lambda host, *_: uuid.UUID(bytes=host.entropy.bytes(16), version=1))

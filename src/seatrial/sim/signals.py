@@ -20,7 +20,10 @@ class Receiver(Protocol):
 
 
 class Signals:
-    """The handlers installed on one host, since it booted, by `signal.signal` and `loop.add_signal_handler`."""
+    """The signal handlers that a simulated host's process has installed since it last started.
+
+    This covers both `signal.signal` and `loop.add_signal_handler`.
+    """
 
     def __init__(self, host: Receiver) -> None:
         self._host = host

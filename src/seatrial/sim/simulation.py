@@ -39,7 +39,8 @@ class Simulated(Generic[T]):
 
     Attributes:
         value: The return value of `main`.
-        digest: A hash of the trace. In pinned processes, it is equal for equal programs and seeds.
+        digest: A hash of the trace. The same program and seed give the same digest, provided that the process was
+            started by `ensure_deterministic_process` or a `Zygote`.
         virtual_us: The virtual time at the end of the run.
         callbacks: The number of callbacks that ran on all hosts.
     """

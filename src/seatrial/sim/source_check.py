@@ -25,7 +25,7 @@ class SourcesChanged(Exception):
 
 
 class ImportedLate(Exception):
-    """A run imported a Seatrial module that its zygote had not loaded. This is a bug in Seatrial."""
+    """A run imported a Seatrial module that its fork server had not preloaded. This is a bug in Seatrial."""
 
 
 def fingerprint() -> str:

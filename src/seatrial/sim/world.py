@@ -31,8 +31,9 @@ class World:
     Attributes:
         now_us: The time of the current event.
         events: The number of events run so far.
-        queue, sequence: A heap of (time, sequence number, callback, argument), and the last sequence number. Use `at`
-            to add events. Only the per-message hot path pushes them directly.
+        queue: The future events, as a heap of (time, sequence number, callback, argument). Use `at` to add one. Only
+            the code that runs for every message pushes to the heap directly, for speed.
+        sequence: The last sequence number used. It orders events that have the same time.
         shared_chance: The saved state of the `random` module's global generator while the world is not running.
     """
 

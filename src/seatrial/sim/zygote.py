@@ -1,6 +1,7 @@
 """Run each function call in a fresh fork of a *zygote*, so that its result depends only on its argument.
 
-A zygote is a fork server: a pinned process (see `launch`) that has already imported all the code to run.
+A zygote is a fork server: a process that has already imported all the code to run. Its hash seed, memory addresses and
+environment are fixed (see `launch`).
 
     with Zygote(run_case) as zygote:
         outcome = zygote.run(run_case, case, timeout_s=60)
@@ -100,9 +101,11 @@ class Zygote:
 
     Args:
         warm: The functions whose modules are imported in advance. List all functions that will be run.
-        prepare: A function and its argument, called once in the zygote before any run. The function also receives a
-            continuation, which it must call when it is done (`zygote_server.serve`).
-        paths: The zygote's module search path. None uses this process's path if one is needed.
+        prepare: A function and its argument, called once in the zygote before any run. It is called as
+            `function(argument, proceed)`, and must finish by calling `proceed()`, which serves the runs and never
+            returns.
+        paths: The zygote's module search path. If None, this process's `sys.path` is used, unless all `warm` functions
+            are Seatrial's own.
         environment: Variables to add to the fixed environment.
         parent: A zygote to fork this one from, inheriting its memory and environment. It must outlive this one.
     """
@@ -216,7 +219,10 @@ class Zygote:
         return job
 
     def _fork(self, *descriptors: int) -> None:
-        """Make the zygote fork. Pass one descriptor to start a run, or two to start another zygote."""
+        """Ask the zygote to fork, and send the file descriptors to the new process.
+
+        With one descriptor, the new process executes a run. With two, it becomes another zygote.
+        """
         os.write(self._go, b"f")
         socket.send_fds(self._control, [b"f"], list(descriptors))
 
@@ -322,7 +328,7 @@ def reference_to(function: Callable[..., Any]) -> Reference:
 
 
 def run_forked(function: Callable[[A], R], argument: A, *, timeout_s: float = RUN_TIMEOUT_S) -> R | Died:
-    """Run the function once in a fresh pinned process."""
+    """Call `function(argument)` in a new deterministic process. Return its result, or Died if it produced none."""
     with Zygote(function) as zygote:
         return zygote.run(function, argument, timeout_s=timeout_s)
 
@@ -335,9 +341,10 @@ def map_forked(
     timeout_s: float = RUN_TIMEOUT_S,
     warm: Iterable[Callable[..., Any]] = (),
 ) -> Iterator[tuple[A, R | Died]]:
-    """Yield each argument with its result in order of completion, running up to `jobs` at a time.
+    """Call `function` on each argument in its own forked process, with up to `jobs` processes at a time.
 
-    `warm` lists other functions that `function` calls, whose modules it would otherwise import lazily.
+    Yield (argument, result) pairs in order of completion. `warm` lists other functions that `function` calls, so that
+    their modules are imported before forking.
     """
     waiting = iter(arguments)
     with Zygote(function, *warm) as zygote:
@@ -369,6 +376,6 @@ def run_many(
 
 
 def crashed(death: Died) -> Outcome:
-    """Return the outcome for a run that died."""
+    """Return an Outcome with a "simulator-crash" violation, for a run whose process produced no result."""
     violation = Violation(name="simulator-crash", message=death.reason, at_us=0)
     return Outcome(violations=(violation,), digest="", events=0, virtual_us=0, operations={}, bit={}, marks={})

@@ -46,7 +46,10 @@ def is_zygote() -> bool:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Reference:
-    """A module-level function, by name. `file` is the fallback for a module that cannot be imported by name."""
+    """A reference by which another process can import a module-level function.
+
+    `file` is the module's source path, which is used if the module cannot be imported by name.
+    """
 
     module: str
     file: str
@@ -81,11 +84,13 @@ class Reference:
 
 
 def serve() -> NoReturn:
-    """Run the zygote: prepare, report readiness, and fork for each byte received until the pipe closes.
+    """Run the fork server: import the code, report readiness, and fork once for each byte read from a request pipe.
 
-    The control socket is standard input, and its first message carries the pipe on which forks are requested. An
-    optional prepare function can build more state. It is called with its argument and a continuation that never
-    returns, so the function's stack is present in every run.
+    Standard input is the control socket, and its first message carries the pipe's descriptor. The server exits when the
+    pipe closes.
+
+    The client may supply a setup function that builds more state. That function receives a callback, which it calls to
+    start the fork loop. The callback never returns, so the setup function's stack frame exists in every forked run.
     """
     global _serving
     _serving = True
@@ -97,7 +102,10 @@ def serve() -> NoReturn:
 
 
 def _get_ready(control: socket.socket, go: int) -> NoReturn:
-    """Import the functions to run, call the prepare function, and serve forks."""
+    """Import the requested functions, run the optional setup function, then fork once for each request.
+
+    The settings are read from the `control` socket. Fork requests arrive on the pipe `go`.
+    """
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # the kernel reaps the keepers
     paths, directory, references, began, prepare = pickle.loads(control.recv(MESSAGE_BYTES_MAX))
     os.chdir(directory)
@@ -170,7 +178,10 @@ def _be_keeper(control: socket.socket, zygote: int) -> NoReturn:
 
 
 def _be_zygote(control: int, go: int) -> NoReturn:
-    """Become a new zygote that inherits the memory of the one it was forked from."""
+    """Turn this forked process into a fork server of its own, keeping the memory that it inherited.
+
+    `control` is the descriptor of its control socket, and `go` is the pipe on which it receives fork requests.
+    """
     os.dup2(control, CONTROL)
     os.close(control)
     theirs = socket.socket(fileno=CONTROL)

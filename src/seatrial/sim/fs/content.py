@@ -4,8 +4,8 @@ Invariant: synced data is durable. Of unsynced data, a power loss keeps only wha
 sectors.
 
 Injected corruption affects only bytes that were durable before the file's latest sync, or any byte of a file installed
-by a rename. The very last write is spared, because no storage engine can tell whether it was corrupted or torn without
-a second copy.
+by a rename. The last write is never corrupted. A storage engine could not tell such corruption from a torn write,
+unless it recorded its durable position in another file.
 """
 
 from __future__ import annotations
@@ -94,7 +94,11 @@ class Content:
     # ---- power loss ------------------------------------------------------------------------------------------------
 
     def cut_power(self, mode: str, chance: Rng) -> int:
-        """Simulate a power loss, and return the number of unsynced changes that were lost or torn."""
+        """Simulate a power loss, and return the number of unsynced changes that were lost or torn.
+
+        `mode` selects which unsynced changes survive: none ("lost"), the first few ("prefix"), a random subset ("some")
+        or all ("kept").
+        """
         changes, lost = self.unsynced, 0
         if mode == "kept":
             self.sync()
@@ -140,11 +144,17 @@ class Content:
     # ---- damage ----------------------------------------------------------------------------------------------------
 
     def damageable(self) -> int:
-        """Return the length of the prefix in which corruption can be distinguished from a torn write."""
+        """Return how many bytes at the start of the file may be corrupted by a fault.
+
+        Corruption of any later byte could not be distinguished from a torn write.
+        """
         return len(self.durable) if self.renamed else min(self._proven, len(self.durable))
 
     def flip(self, at: int, bit: int) -> bool:
-        """Flip one durable bit and return True, unless the byte is not damageable or has an unsynced write."""
+        """Flip bit number `bit` of the durable byte at offset `at`, and return whether it was flipped.
+
+        The byte is left unchanged if an unsynced write covers it, or if the damage could be mistaken for a torn write.
+        """
         if at >= self.damageable():
             return False
         if any(offset <= at < offset + len(data or b"") for offset, data in self.unsynced):
@@ -155,14 +165,20 @@ class Content:
         return True
 
     def write_silently(self, offset: int, data: bytes, target: int | None) -> None:
-        """Perform a write whose data is lost or lands at `target`. This becomes visible only after a crash."""
+        """Perform a write that appears to succeed, but is lost (`target` is None) or lands at offset `target`.
+
+        Reads return the data as intended until the next crash reveals the damage.
+        """
         self.write(offset, data)
         before = bytearray(self.durable[offset : offset + len(data)])
         before.extend(bytes(len(data) - len(before)))
         self._silent.append(SilentWrite(offset, data, bytes(before), target))
 
     def reveal(self) -> int:
-        """Apply the lost and misdirected writes at a crash, and return their number."""
+        """Make the effects of lost and misdirected writes visible, and return the number of such writes.
+
+        This is called at a crash. Until then, reads return the data as if it had been written correctly.
+        """
         revealed = 0
         for silent in self._silent:
             if not silent.syncs:

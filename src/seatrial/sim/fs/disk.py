@@ -9,9 +9,9 @@
 Invariant: synced data survives every crash. A storage engine that records its durable position in a second file can
 always distinguish injected corruption from a torn write (see `content`), so a node that serves corrupt data has a bug.
 
-Random choices use the streams `disk NAME` (speed and crash outcomes) and `disk NAME damage`. The disk recognizes
-`segment-` and `snapshot-` files to identify crash points, and treats `watermarks` as that second file (the "second
-copy").
+Random choices use the RNG streams `disk NAME` (speed and crash outcomes) and `disk NAME damage`. The disk recognizes
+the server's files by name. Writes to `segment-` and `snapshot-` files mark the points at which a fault can crash the
+host. `watermarks` is the file that records the durable position, called the "second copy" here.
 """
 
 from __future__ import annotations
@@ -38,10 +38,10 @@ class SimDisk:
 
     Attributes:
         slow_sync_us: Extra time for each sync.
-        fills: While this is non-zero, writes fail with ENOSPC.
+        fills: The number of active disk-full faults. While it is non-zero, writes fail with ENOSPC.
         counts: How often each kind of fault took effect.
-        on_point: Called at each crash point ("before-save", "after-save", "during-snapshot"). It returns whether it
-            crashed the host.
+        on_point: A callback that may crash the host at a named point ("before-save", "after-save" or
+            "during-snapshot"). It receives the name and returns True if it crashed the host.
     """
 
     def __init__(self, world: World, name: str, settings: Disk, *, mount_point: str = "data") -> None:
@@ -79,9 +79,9 @@ class SimDisk:
     # ---- mounting --------------------------------------------------------------------------------------------------
 
     def mount(self, *, charge: Callable[[int], None] | None = None) -> SimFiles:
-        """Return the files for a newly started process.
+        """Mount the disk for a newly started process, and return the process's file system interface.
 
-        `charge` is called with the µs that each blocking call costs.
+        `charge` is called with the duration in µs of each blocking call, so that the host can advance its time.
         """
         assert self._mounted is None, f"disk {self.name} is already mounted; crash or unmount it first"
         self._mounted = SimFiles(self, charge)
@@ -94,7 +94,10 @@ class SimDisk:
             self._mounted = None
 
     def crash(self, *, power: bool) -> None:
-        """Stop the process mid-operation. With `power`, the host and its page cache are lost too."""
+        """Simulate a crash of the process that uses this disk, which may interrupt a sequence of file operations.
+
+        If `power` is true, the host also loses power, so unsynced data may be lost or torn.
+        """
         if self._mounted is not None:
             self._mounted.end(cut_after=lambda: self._chance.integer(0, CUT_OPERATIONS_MAX))
             self._mounted = None
@@ -199,7 +202,10 @@ class SimDisk:
         self._silent_armed = False
 
     def rot(self, where: float) -> bool:
-        """Flip one durable bit in a random file, at a position from 0 (its oldest byte) to 1 (its newest)."""
+        """Flip one durable bit in a random file, and return whether a bit was flipped.
+
+        `where` is the relative position, from 0 (the start of the file) to 1 (the last byte that may be corrupted).
+        """
         content = self._choose(lambda content: content.damageable() > 0)
         if content is None:
             return False
@@ -209,9 +215,10 @@ class SimDisk:
         return flipped
 
     def truncate_file(self, left: float) -> bool:
-        """Truncate a random file to the fraction `left` of its data. The disk must be unmounted.
+        """Truncate a random file, keeping the fraction `left` of its data. The disk must be unmounted.
 
-        All files are synced first, so that the storage's second copy is there to reveal the damage.
+        All files are synced first. The storage engine's separate record of its durable position is then up to date, so
+        the engine can detect the truncation.
         """
         content = self._choose_damaged()
         done = content is not None and content.truncate_to(left)

@@ -84,7 +84,7 @@ class SimFile:
 
 
 class SimFiles:
-    """The files of a disk, for one incarnation of its host's process."""
+    """The file system interface through which one process uses a simulated disk. A restart creates a new one."""
 
     def __init__(self, disk: SimDisk, charge: Callable[[int], None] | None) -> None:
         self.disk = disk
@@ -99,7 +99,10 @@ class SimFiles:
     # ---- common to all operations ----------------------------------------------------------------------------------
 
     def begin(self, operation: str, path: str) -> None:
-        """Account for an operation. Raises OSError for an injected fault, or LifeEnded after a crash."""
+        """Prepare for a file operation: charge its time to the host, and apply any pending fault.
+
+        Raises OSError for an injected disk error, or LifeEnded if the process has crashed.
+        """
         if self._ended or self._left == 0:
             raise LifeEnded(f"{operation} {path}: the process is gone")
         if self._left is not None:
@@ -109,19 +112,25 @@ class SimFiles:
         self.disk.check(operation, path)
 
     def synced(self, path: str) -> None:
-        """Count a sync of the running job. The time that it takes is charged separately."""
+        """Record that the running job synced `path`. The worker adds the sync's delay separately."""
         if self._job_syncs is not None:
             self._job_syncs += 1
             self._job_saved |= "segment-" in path
 
     def point(self, name: str) -> None:
-        """Report a crash point to the disk's listener. Raises LifeEnded if the listener crashed the host."""
+        """Give the disk's `on_point` callback a chance to crash the host at the named point of a worker's job.
+
+        Raises LifeEnded if the callback crashed the host.
+        """
         listener = self.disk.on_point
         if self._job_syncs is not None and listener is not None and self._left is None and listener(name):
             raise LifeEnded(name)
 
     def run_job(self, job: Callable[[], Any]) -> tuple[Any, int]:
-        """Run a worker's job and return (its result or exception, its number of syncs). Raises LifeEnded."""
+        """Run a worker's job. Return its result, or the exception that it raised, and the number of syncs it made.
+
+        Raises LifeEnded if the process crashes during the job.
+        """
         self._job_syncs, self._job_saved = 0, False
         try:
             self.point("before-save")
@@ -136,7 +145,11 @@ class SimFiles:
             self._job_syncs = None
 
     def end(self, cut_after: Callable[[], int] | None = None) -> None:
-        """End the process. With `cut_after`, a running job first completes `cut_after()` more file operations."""
+        """Mark the process as ended, so that its later file operations have no effect.
+
+        If `cut_after` is given, each worker's current job is interrupted partway. `cut_after()` returns the number of
+        file operations that the job still completes.
+        """
         if self._ended:
             return
         if cut_after is not None and self._job_syncs is None:
@@ -228,12 +241,15 @@ class SimFiles:
         self.synced(path)
 
     def side_by_side(self, jobs: Sequence[Callable[[], None]]) -> None:
-        """Run the jobs sequentially, since there are no threads. A crash still affects each job's writes separately."""
+        """Run jobs that a real file system would run concurrently. The simulation has no threads, so they run in turn.
+
+        A crash can still keep or lose each job's writes independently.
+        """
         for job in jobs:
             job()
 
     def when_short(self, told: Callable[[], None]) -> None:
-        """Do nothing, because a simulated process has no limit on open files."""
+        """Ignore the callback for running out of file descriptors, because a simulated process never runs out."""
 
     def lock(self, path: str) -> SimFile:
         if path in self._locked:
@@ -269,7 +285,10 @@ class SimWorker:
         self._disk.world.after(self._disk.sync_takes_us(), self._finish)
 
     def _finish(self, _: None = None) -> None:
-        """Run the job now that its time has passed. Each additional sync delays its result further."""
+        """Run the next job, whose simulated duration has now elapsed, and deliver its result.
+
+        That duration covers one sync. If the job makes more syncs, its result is delayed by their duration.
+        """
         if self._files.has_ended or not self._jobs:
             return
         if self._disk.is_stalled:
@@ -304,7 +323,7 @@ class SimWorker:
             self._disk.world.after(0, self._finish)
 
     def cut(self) -> None:
-        """Run the current job partially, up to the operation at which the host crashes."""
+        """Run the current job until a crash interrupts one of its file operations, and discard its result."""
         if self._jobs:
             try:
                 self._files.run_job(self._jobs.popleft()[0])

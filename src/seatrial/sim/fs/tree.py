@@ -34,7 +34,7 @@ class Directory:
         self._unsynced: list[Changes] = []
 
     def change(self, *changes: tuple[str, Entry | None]) -> None:
-        """Atomically set each name to an entry, or remove it if the entry is None."""
+        """Apply (name, entry) pairs to the directory as one atomic change. An entry of None removes the name."""
         _carry_out(self.entries, changes)
         self._unsynced.append(changes)
 
@@ -43,7 +43,11 @@ class Directory:
         self._unsynced.clear()
 
     def cut_power(self, mode: str, chance: Rng) -> int:
-        """Simulate a power loss for this directory and its descendants, and return the number of lost changes."""
+        """Simulate a power loss for this directory and its descendants, and return the number of lost changes.
+
+        All unsynced changes survive if `mode` is "kept", and none if it is "lost". In any other mode, a random prefix
+        of each directory's changes survives.
+        """
         changes, lost = self._unsynced, 0
         if changes:
             kept = {"lost": 0, "kept": len(changes)}.get(mode)

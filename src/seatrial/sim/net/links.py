@@ -39,7 +39,7 @@ class Link:
     Attributes:
         evidence: How often each fault kind took effect, including the connection faults "reset" and "half-open".
         blocked: Whether nothing can pass.
-        pieces: The maximum size of a segment's pieces, or 0 for no limit.
+        pieces: While a "split" fault is active, the most bytes that are delivered at a time. Otherwise 0.
     """
 
     def __init__(self, world: World, source: str, target: str, settings: Network) -> None:
@@ -163,7 +163,11 @@ class Link:
         return delay_us + self._queued_us(size) if self._bytes_a_second else delay_us
 
     def _travel_us(self, now: float, tail: float, size: int) -> int:
-        """Return the delay for two random numbers, excluding retransmission and queueing."""
+        """Return the delay of a segment of `size` bytes, excluding retransmission and queueing.
+
+        `now` and `tail` are random numbers from 0 to 1. `now` picks a delay from the configured range, and `tail`
+        decides whether tail latency multiplies it.
+        """
         low, high = self.settings.delay_us
         delay_us = low + int((high - low) * now)
         if tail < self.settings.tail:
@@ -181,9 +185,10 @@ class Link:
         return delay_us if self._local or delay_us > DELAY_US_MIN else DELAY_US_MIN
 
     def _sent_again_us(self, lost: float) -> int:
-        """Return the retransmission delay of a lost segment.
+        """Return the total retransmission delay of a segment that was lost at least once.
 
-        The single random number `lost` decides how often it is lost in a row: n times with probability loss^n.
+        `lost` is the random number from 0 to 1 that caused the loss. It also determines the number of consecutive
+        losses, so that n or more losses have probability p^n at loss rate p.
         """
         losses, probability = 1, self._loss * self._loss
         while lost < probability and losses < LOSSES_MAX:

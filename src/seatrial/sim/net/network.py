@@ -189,7 +189,10 @@ class SimNetwork:
 
 
 class _AsyncGenerators:
-    """Tracks the loop of each async generator. All hosts share one pair of hooks, because setting them is slow."""
+    """The async generator hooks, which forward each generator to the event loop of the host that started it.
+
+    All hosts share one pair of hooks, because calling `sys.set_asyncgen_hooks` at every switch of host is slow.
+    """
 
     def __init__(self) -> None:
         # Keyed by the generator's id, because a weak-key dict would drop the entry before the finalizer needs it.

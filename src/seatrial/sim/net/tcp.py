@@ -161,7 +161,7 @@ class Direction:
         self._world.at(arrival_us, self._arrive, segment)
 
     def not_before(self, delay_us: int) -> None:
-        """Deliver nothing for `delay_us`, so that the handshake's response arrives first."""
+        """Deliver no data for the next `delay_us`, so that the server's first bytes cannot overtake its SYN-ACK."""
         self._last_us = self._world.now_us + delay_us
 
     # Arriving
@@ -226,7 +226,10 @@ class Direction:
             self.sender.broken(timed_out())
 
     def link_opened(self, *, burst: bool) -> None:
-        """Resume delivery now that this direction's link or target is available again."""
+        """Resume delivery after the link is unblocked or the target host regains power.
+
+        If `burst` is true, the waiting segments are delivered at once. Otherwise they wait for the next retransmission.
+        """
         if self._held is not None:
             wait_us = 0 if burst else self._until_sent_again_us()
             self._release_us = self._world.now_us + wait_us

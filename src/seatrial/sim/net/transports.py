@@ -260,7 +260,11 @@ class SimTransport(asyncio.Transport):
             self.arrival()
 
     def _taken(self) -> bytes:
-        """Return the data of one recv: everything that has arrived, or one piece if the link splits segments."""
+        """Remove and return the bytes for one simulated `recv` call.
+
+        Segments that have arrived are joined, up to the read size limit. While a fault splits the link's segments, only
+        one fragment is returned at a time.
+        """
         arrived = self._incoming.arrived
         first = arrived.popleft()
         assert isinstance(first, bytes)
