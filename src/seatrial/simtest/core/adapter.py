@@ -62,7 +62,10 @@ class ConsensusCore(Protocol):
         """Propose a command on this node. Raises ProposalRefused."""
 
     def read_index(self, context: int, now_us: int) -> None:
-        """Request a read, whose result appears in `ready.reads`. Raises NotLeader if no leader is known."""
+        """Start a linearizable read (ReadIndex). Raises NotLeader if no leader is known.
+
+        The read index appears in the `reads` of a later Ready, identified by the number `context`.
+        """
 
     def transfer_leadership(self, to: NodeId, now_us: int) -> None: ...
 

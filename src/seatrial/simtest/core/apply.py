@@ -22,8 +22,8 @@ class Request:
         data: The command, or b"" for a read.
         answer: Called with (request, node id, result) if the operation completes. The result is the version written,
             the value read, or None if the request was rejected without effect.
-        once: If true, the command has no session and must not be forwarded, because a duplicated message would apply it
-            twice.
+        once: True if the command has no client session to deduplicate it. It must then not be forwarded to the leader,
+            because the network could duplicate the message and the command would be applied twice.
     """
 
     __slots__ = ("answer", "data", "key", "once")
@@ -38,7 +38,7 @@ class Request:
 
 
 class Service:
-    """The state machine of one incarnation of a node, and its pending requests."""
+    """A node's state machine and its pending client requests. A restart creates a new one."""
 
     __slots__ = (
         "_applied_term",
@@ -68,11 +68,11 @@ class Service:
         self.snapshot_pending = False  # a local snapshot is not yet durable
 
     def wait(self, request: Request) -> None:
-        """Register a request whose command was proposed or forwarded."""
+        """Register a write request, so that it is answered when its command is applied."""
         self._waiting[request.data] = request
 
     def wait_to_read(self, request: Request) -> int:
-        """Register a read and return the context for its read index request."""
+        """Register a pending read, and return the id (the ReadIndex context) that matches it to its read index."""
         context = self._next_context
         self._next_context += 1
         self._reads[context] = request

@@ -29,7 +29,10 @@ Event: TypeAlias = tuple[int, int, OpType, str, int, int | None, str | None, int
 
 
 class Recorder:
-    """The history of all clients. After an operation with an unknown outcome (`info`), a client gets a new number."""
+    """The history of all clients' operations.
+
+    As in Jepsen, a client continues under a new id after an operation with an unknown outcome (`info`).
+    """
 
     __slots__ = ("_next_number", "acknowledged", "counts", "events", "world")
 
@@ -139,7 +142,10 @@ class Client:
             self._come_back(int(self._next_us))
 
     def _turn(self, number: int) -> None:
-        """Start the next operation, or retry or time out the current one, then schedule the next turn."""
+        """Start the next operation, or retry or time out the current one, then schedule the next call.
+
+        `number` identifies this scheduled call. The call is ignored if another one has been scheduled since.
+        """
         if number != self._turns:
             return
         now = self._world.now_us
@@ -163,7 +169,7 @@ class Client:
         self._come_back(due)
 
     def _come_back(self, time_us: int) -> None:
-        """Schedule the next turn, superseding any earlier one."""
+        """Schedule the client's next action at `time_us`, cancelling any action that was scheduled before."""
         self._turns += 1
         self._world.at(time_us, self._turn, self._turns)
 

@@ -43,7 +43,11 @@ class NotReached(AssertionError):
 
 
 class CoreCluster:
-    """`case.nodes` members and `case.spares` empty nodes, with network, clocks and disks, but no clients or faults."""
+    """A simulated cluster of Raft nodes, with their network, clocks and disks.
+
+    It has `case.nodes` members and `case.spares` empty nodes that can be added later. Creating it does not start the
+    case's clients or faults.
+    """
 
     def __init__(
         self, case: Case, *, trace: Callable[[str], None] | None = None, make_core: MakeCore = make_raft_node
@@ -208,7 +212,10 @@ class CoreCluster:
         return self._operations_left >= 0
 
     def add(self, kind: str, pairs: Iterable[Pair], value: float = 0) -> Effect:
-        """Start a network fault on the directed links. `remove` ends it."""
+        """Start a network fault of this kind on the (sender, receiver) links in `pairs`.
+
+        `value` is the kind's parameter, such as a probability or a delay. Pass the result to `remove` to end the fault.
+        """
         effect = Effect(kind, value)
         self.network.add(effect, list(pairs))
         return effect

@@ -28,7 +28,10 @@ class ReadFailed(Exception):
 
 
 class Records:
-    """A log, a hard state and a snapshot, either as the node sees them or as they are durable."""
+    """A Raft log, hard state and snapshot.
+
+    A disk keeps two instances: one for the state that the node reads, and one for the state that is durable.
+    """
 
     __slots__ = ("entries", "first", "hard_state", "snapshot")
 
@@ -59,7 +62,10 @@ class Records:
         kept.extend(entries)
 
     def install(self, snapshot: Snapshot) -> None:
-        """Replace the log up to a leader's snapshot, or the whole log if it does not match the snapshot."""
+        """Install a snapshot from the leader, and discard the entries that it covers.
+
+        Later entries are kept only if the log contains the snapshot's last entry, with the same index and term.
+        """
         last = snapshot.meta.last_included_index
         fits = last >= self.first and self.term(last) == snapshot.meta.last_included_term
         self.entries = self.entries[last + 1 - self.first :] if fits else []
@@ -104,11 +110,13 @@ def _records_count(save: Save) -> int:
 
 
 class RecordDisk:
-    """A node's `StableLog`, with a queue of saves.
+    """A node's simulated Raft storage (`StableLog`), which queues saves and completes them after a sync delay.
 
     Attributes:
-        failed: Called once, instead of `done`, when an operation fails with EIO or ENOSPC. The node cannot continue.
-        sync_more_us, stalled: The active slowness and stall faults (see `faults.KINDS`).
+        failed: A callback that is called once if an operation fails with EIO or ENOSPC. A failed save never reports
+            completion, and the node cannot continue.
+        sync_more_us: The extra time that each sync takes because of a fault.
+        stalled: Whether a fault currently prevents syncs from completing.
         fault: The next operation to fail ("read", "write", "sync" or "full"), or "".
     """
 
@@ -314,14 +322,18 @@ class RecordDisk:
     # -- crashes -----------------------------------------------------------------------------------------------------
 
     def unsynced(self) -> int:
-        """Return the number of records in flight."""
+        """Return the number of log entries, hard states and snapshots that were submitted but are not yet durable."""
         return sum(_records_count(save) for save in self._under_way())
 
     def _under_way(self) -> list[Save]:
         return [*(self._batch or ()), *self._queue]
 
     def crash(self, mode: str) -> None:
-        """Simulate a crash. `mode` is as in `case.Disk.unsynced`, and a killed process keeps all its writes."""
+        """Simulate a crash, after which only some of the unsynced records may remain.
+
+        `mode` selects the survivors: none ("lost"), all ("kept", as when only the process is killed) or a random prefix
+        ("prefix"). "some" is like "prefix", but each local snapshot survives or not independently.
+        """
         saves = self._under_way()
         total = sum(_records_count(save) for save in saves)
         left = {"lost": 0, "kept": total}.get(mode)
@@ -344,7 +356,10 @@ class RecordDisk:
         self.fault = ""
 
     def _write_some(self, save: Save, most: int) -> int:
-        """Persist at most the first `most` records of a save and return their number. A snapshot is atomic."""
+        """Persist up to `most` records from the start of a save, and return how many were written.
+
+        The hard state, a snapshot and each log entry count as one record each. A snapshot is never written in part.
+        """
         if most >= _records_count(save):
             _write(save, self.durable)
             return _records_count(save)

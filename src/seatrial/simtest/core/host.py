@@ -1,7 +1,8 @@
 """One simulated node, which drives a Raft core with its clock, disk and state machine.
 
-Invariant (see raft.ready): `messages` are sent, the save is queued, committed entries are applied and reads are
-completed. `messages_after_save` are sent only once the save is durable. Several Readys may be in flight.
+Invariant: each Ready (a batch of the core's output, see `raft.ready`) is processed in a fixed order. The node sends
+`messages`, queues the disk write, applies the committed entries and completes the reads. It sends `messages_after_save`
+only once the write is durable. Several Readys may be in flight.
 
 A node has at most one active timer. Only its disk survives a crash.
 """
@@ -163,7 +164,7 @@ class Host:
         self.drive()
 
     def crash(self, mode: str) -> None:
-        """Crash the node. `mode` is as in `case.Disk.unsynced`."""
+        """Crash the node. `mode` ("lost", "prefix", "some" or "kept") selects which unsynced writes survive."""
         if not self.up:
             return
         self._log(f"crashes, {self.disk.unsynced()} records unsynced ({mode})")
@@ -204,7 +205,7 @@ class Host:
         self.crash("kept")
 
     def release(self) -> None:
-        """Remove one fault that keeps the node down, and restart it if none remain."""
+        """Record the end of one fault that kept the node down, and restart the node if no such fault remains."""
         self.kept_down -= 1
         if not self.kept_down and not self.up:
             self.start()
@@ -275,7 +276,7 @@ class Host:
         self._arm()
 
     def _arm(self) -> None:
-        """Ensure that a timer fires at or before the node's deadline. The timer rearms itself."""
+        """Ensure that a timer fires no later than the Raft core's next deadline. When it fires, it is set again."""
         deadline = self.node.next_deadline()
         if self._armed_us is None or deadline < self._armed_us:
             self._armed_us = deadline
@@ -425,7 +426,10 @@ class Host:
         return True
 
     def _saved(self, _: Any = None) -> None:
-        """Finish the oldest save, which is now durable, and the Readys without a save that were queued behind it."""
+        """Handle the completion of the oldest disk write.
+
+        Complete the Ready that requested the write, and any Readys directly after it that need no write of their own.
+        """
         saving = self._saving
         if not saving:
             return  # the node crashed while the disk was reporting completions
@@ -446,7 +450,10 @@ class Host:
             return
 
     def _finish(self, ready: Ready) -> None:
-        """Finish a Ready now that it and all earlier ones are durable."""
+        """Complete a Ready whose data, and that of all earlier Readys, is now durable.
+
+        Send the messages that waited for the write, restore any snapshot, and call the core's `advance`.
+        """
         if ready.messages_after_save:
             if self.crash_point and self._crash_here("before-send"):
                 return

@@ -1,8 +1,12 @@
 """Check Raft's invariants after every step, against one global record of what all nodes have done.
 
-    election safety · vote once a term · leader append-only · log matching · leader completeness · state-machine safety
-    committed on a quorum of durable logs · committed immutable · monotonic term, commit and applied
-    snapshot ≤ applied ≤ committed ≤ last · acknowledged state is durable · replicas equal at equal index
+- Election safety, leader append-only, log matching, leader completeness and state machine safety hold.
+- A node votes at most once in a term.
+- A committed entry is durable on a quorum and never changes.
+- A node's term, commit index and applied index never decrease.
+- On each node, snapshot index ≤ applied index ≤ commit index ≤ last index.
+- A node acknowledges only state that is durable.
+- Replicas that have applied the same index have the same state.
 
 Each check examines only the node that took the step, and only the state that changed. Checks have no side effects.
 
@@ -73,7 +77,7 @@ class Watch:
         self.forget_volatile()
 
     def forget_volatile(self) -> None:
-        """Reset the volatile observations when the node starts, because only durable state must be preserved."""
+        """Forget the node's last observed term, role and indexes when it starts, because a restart may reset them."""
         self.term = 0
         self.role = 0
         self.voted_for: int | None = None
@@ -90,9 +94,9 @@ class Watch:
 
 
 class InvariantChecker:
-    """The global record of each term's leader and of all committed entries.
+    """A checker of Raft's invariants, which records each term's leader and every committed entry across all nodes.
 
-    The lists are indexed by Raft index, with a placeholder at index 0.
+    Its per-entry lists are indexed by log index, with a placeholder at index 0.
     """
 
     __slots__ = (
@@ -137,7 +141,7 @@ class InvariantChecker:
     # -- after every step --------------------------------------------------------------------------------------------
 
     def stepped(self, watch: Watch, core: Any) -> None:
-        """Check a node after a call and its effects have been processed."""
+        """Check the invariants for a node that has just handled an event and processed the resulting output."""
         log = core.log
         commit = log.commit_index
         if commit != watch.commit:
@@ -163,7 +167,10 @@ class InvariantChecker:
         watch.settled = commit
 
     def role_moved(self, watch: Watch, core: Any) -> None:
-        """Check a change of term, role or vote."""
+        """Check a node whose term, role or vote has changed.
+
+        The term must not decrease, and a vote must not change within a term. A new leader's election is checked too.
+        """
         term = core.term
         node_id = watch.node_id
         if term < watch.term:
@@ -188,7 +195,10 @@ class InvariantChecker:
         self.check_complete(node_id, core, "leader-completeness", term)
 
     def check_complete(self, node_id: int, core: Any, name: str, term: int) -> None:
-        """Check that the node's log has every entry committed in a term before `term`."""
+        """Check that the node's log has every entry committed in a term before `term` (leader completeness).
+
+        `name` is the name under which a violation is reported.
+        """
         log = core.log
         first = log.first_index
         index = len(self.terms) - 1
@@ -202,7 +212,11 @@ class InvariantChecker:
             index -= 1
 
     def commit_seen(self, watch: Watch, core: Any, commit: int, term: int | None) -> None:
-        """Check and record a new commit index before it is applied. `term` is the node's term at that index."""
+        """Check and record a node's new commit index, before the node applies the committed entries.
+
+        The index must not decrease or conflict with an entry committed earlier. `term` is the term of the node's entry
+        at index `commit`.
+        """
         node_id = watch.node_id
         if commit < watch.commit:
             raise self.broken("commit-went-back", f"node {node_id}'s commit index went from {watch.commit} to {commit}")
@@ -285,7 +299,11 @@ class InvariantChecker:
         watch.saved_term = entry.term
 
     def _check_same(self, watch: Watch, entry: Entry, before: int | None, known: tuple[Entry, int | None]) -> None:
-        """Check log matching: equal (index, term) implies equal entries and, unless compacted, equal previous terms."""
+        """Check Raft's log matching property for an entry whose index and term have been saved before.
+
+        `before` is the term of the preceding entry, or None if that entry was compacted. `known` holds the earlier
+        entry and its preceding term. The entries must be equal, and so must the preceding terms if both are available.
+        """
         if known[0] != entry or (before is not None and known[1] is not None and known[1] != before):
             raise self.broken(
                 "log-matching",
@@ -294,7 +312,7 @@ class InvariantChecker:
             )
 
     def promised(self, watch: Watch, message: Message) -> None:
-        """Check that the state promised by an outgoing vote or acknowledgement is durable."""
+        """Check that a node has persisted its vote or log entries before it sends the message that announces them."""
         if isinstance(message, AppendEntriesResponse):
             if message.success:
                 self.acknowledged(watch, message.match_index, message.term)
@@ -310,10 +328,10 @@ class InvariantChecker:
             self._check_vote(watch, message.term, watch.node_id)
 
     def acknowledged(self, watch: Watch, index: int, term: int) -> None:
-        """Check that the entries up to `index`, which the node acknowledges in `term`, are durable.
+        """Check that a node which acknowledges the entries up to `index` in `term` has made them durable.
 
-        If a later term is already durable, its leader may have replaced those entries in the same sync, so they are not
-        checked.
+        The check is skipped if the node has already persisted a later term. The leader of that term may have
+        overwritten those entries in the same sync.
         """
         durable = watch.disk.durable
         last = durable.first + len(durable.entries) - 1
@@ -344,7 +362,10 @@ class InvariantChecker:
     # -- applied state -----------------------------------------------------------------------------------------------
 
     def applied(self, watch: Watch, entry: Entry, chain: int) -> None:
-        """Check an applied entry and the state machine's resulting checksum."""
+        """Check that a node applied the same entry as the other nodes did at this index, and reached the same state.
+
+        `chain` is the state machine's running checksum after the entry.
+        """
         index = entry.index
         known = self.entries[index]
         if known is None:
@@ -369,7 +390,10 @@ class InvariantChecker:
             )
 
     def restored(self, watch: Watch, index: int, chain: int) -> None:
-        """Check a state machine that was restored from a snapshot."""
+        """Check that a state machine restored from a snapshot at `index` matches the committed state at that index.
+
+        `chain` is the restored state machine's running checksum of all applied entries.
+        """
         if index > self.committed:
             raise self.broken(
                 "index-order", f"node {watch.node_id} has a snapshot at {index}, which was never committed"

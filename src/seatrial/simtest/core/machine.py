@@ -43,10 +43,10 @@ def decode(data: bytes) -> Command:
 
 
 class RegisterMachine:
-    """Registers by key. A register's version is the index of its last write.
+    """A state machine that maps keys to integer registers. A register's version is the log index of its last write.
 
-    `chain` is a running checksum of all applied entries. `decoded` caches commands by their bytes, and is shared by all
-    replicas of one simulation.
+    `chain` is a running checksum of all applied entries. `decoded` is a cache of decoded commands, which all replicas
+    of one simulation share.
     """
 
     __slots__ = ("_decoded", "_registers", "_sessions", "applied_index", "chain")
@@ -63,9 +63,10 @@ class RegisterMachine:
         return NO_VALUE if register is None else register[0]
 
     def apply(self, entry: Entry) -> int:
-        """Apply the next committed entry and return the version that it wrote, or originally wrote if it is a retry.
+        """Apply the next committed entry, and return the register version that its command wrote.
 
-        Return 0 if it is not a command, or is a retry so late that its result has been discarded.
+        A retried command is not applied again, and returns the version that it wrote the first time. Return 0 if the
+        entry is not a command, or if it is a retry and the client's session has moved on to a later command.
         """
         index: int = entry.index
         assert index == self.applied_index + 1, f"{entry} was delivered out of order after entry {self.applied_index}"

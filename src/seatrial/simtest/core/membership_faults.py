@@ -22,7 +22,10 @@ RETRY_US: Final = 50_000
 
 
 def change_members(cluster: CoreCluster, fault: FaultSpec, proof: FaultEvidence) -> Steps:
-    """Perform the change in `fault.mode` (see `faults.MEMBERSHIP_CHANGES`), retrying until the fault ends."""
+    """Perform the membership change that `fault.mode` names, retrying until it succeeds or the fault ends.
+
+    This generator yields the time in µs to wait before each retry. It records in `proof` that the fault took effect.
+    """
     until = cluster.world.now_us + (fault.duration_us or FOR_EVER_US)
     for step in _PLANS[fault.mode](cluster, [NodeId(node_id) for node_id in fault.nodes]):
         while not step(cluster):
@@ -57,9 +60,10 @@ def wipe(cluster: CoreCluster, fault: FaultSpec, proof: FaultEvidence) -> Steps:
 
 
 def once_more(cluster: CoreCluster) -> list[Step]:
-    """Return steps that verify that the membership can still be changed.
+    """Return steps that verify that the membership can still be changed. Each step is polled until it returns True.
 
-    They leave any explicit joint consensus, then add and remove a nonexistent node as a learner.
+    The steps end any joint consensus that needs an explicit request to leave. Then they add an unused node id as a
+    learner and remove it again.
     """
     stranger = [NodeId(max(cluster.hosts) + 1)]
     return [_not_joint, *_add_learner(cluster, stranger), *_remove(cluster, stranger)]
@@ -113,7 +117,11 @@ def _not_joint(cluster: CoreCluster) -> bool:
 
 
 def _until(holds: Callable[[Configuration], bool], changes: Sequence[tuple[int, NodeId]]) -> Step:
-    """Return a step that requests `changes` until the committed configuration satisfies `holds` and is not joint."""
+    """Return a function to poll until a membership change is complete.
+
+    It returns True once the committed configuration is not joint and satisfies the predicate `holds`. Until then, each
+    call proposes `changes` to the leader and returns False.
+    """
 
     def step(cluster: CoreCluster) -> bool:
         configuration = _committed(cluster)
@@ -156,7 +164,7 @@ def _replace(cluster: CoreCluster, nodes: Sequence[NodeId]) -> list[Step]:
 def _joint_explicit(cluster: CoreCluster, nodes: Sequence[NodeId]) -> list[Step]:
     """Return steps that enter joint consensus and then leave it explicitly.
 
-    The change removes the node or, if it is not a member, adds it as a learner.
+    The change removes `nodes[0]` if that node is a member, and otherwise adds it as a learner.
     """
     node = nodes[0]
 

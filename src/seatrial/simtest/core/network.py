@@ -109,7 +109,7 @@ class Link:
         self._world.at(self._arrival_us, self._receive, message)
 
     def forget(self) -> None:
-        """Let new messages overtake those that are in flight."""
+        """Reset the link's ordering, so that new messages do not wait for the arrival times of earlier ones."""
         self._arrival_us = 0
 
     def calm(self) -> None:

@@ -15,9 +15,10 @@ from seatrial.simtest.core.network import Link
 
 
 class Outbox:
-    """One node's outbox.
+    """The component through which one simulated node sends its messages.
 
-    It needs the links of all nodes, keyed by (sender, receiver), because a filter may release another node's messages.
+    `all_links` holds the links of every node, keyed by (sender, receiver). All are needed because a message filter may
+    release a message that it had held back from another node.
     """
 
     __slots__ = ("_all_links", "_filters", "_ledger", "_links", "_watch")
@@ -32,9 +33,10 @@ class Outbox:
         self._links = {to: link for (sender, to), link in all_links.items() if sender == watch.node_id}
 
     def send(self, messages: list[Any], leads: bool) -> None:
-        """Send messages, checking that votes and acknowledgements are durable unless the node is the leader.
+        """Send the messages, after checking that the votes and acknowledgements among them are durable.
 
-        The `InvariantChecker` checks a leader's commits separately.
+        The check is skipped if `leads` is true, meaning that this node is the leader. The `InvariantChecker` checks a
+        leader's commits separately.
         """
         if not leads:
             for message in messages:
@@ -54,7 +56,7 @@ class Outbox:
                 link.send(message)
 
     def _pass_on(self, _: int, message: Any) -> None:
-        """Put a filter's output on the link of the message's sender."""
+        """Send a message that a message filter emitted, on the link from its sender to its receiver."""
         link = self._all_links.get((message.sender, message.to))
         if link is not None:
             link.send(message)

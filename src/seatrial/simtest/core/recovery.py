@@ -33,7 +33,10 @@ def patience_us(cluster: CoreCluster) -> int:
 
 
 def connected_core(cluster: CoreCluster) -> list[int]:
-    """Return a small random set of nodes that contains a majority of every running node's configuration."""
+    """Return a small random set of nodes that forms a quorum.
+
+    Running nodes may disagree about the configuration, so the set contains a majority of each one's voters.
+    """
     order = sorted(cluster.hosts)
     cluster.world.stream("core").shuffle(order)
     groups: list[Sequence[int]] = []
@@ -58,13 +61,19 @@ def _has_majority(nodes: Iterable[int], group: Sequence[int]) -> bool:
 
 
 def leader_among(cluster: CoreCluster, nodes: Iterable[int]) -> Host | None:
-    """Return the leader with the highest term among `nodes`. A partitioned leader elsewhere may be stale."""
+    """Return the running leader with the highest term among `nodes`, or None.
+
+    Other nodes are ignored, because a leader that is partitioned from these nodes may be stale.
+    """
     leading = [host for host in (cluster.hosts[node_id] for node_id in nodes) if host.up and host.node.is_leader]
     return max(leading, key=lambda host: int(host.core.term), default=None)
 
 
 def members_in(cluster: CoreCluster, nodes: Iterable[int]) -> list[Host]:
-    """Return the hosts of those `nodes` that are in their leader's configuration, and so must catch up with it."""
+    """Return the hosts that must catch up with the leader among `nodes`.
+
+    These are the nodes in `nodes` that belong to that leader's configuration. Without a leader, the list is empty.
+    """
     leader = leader_among(cluster, nodes)
     if leader is None:
         return []
@@ -98,7 +107,10 @@ def recover(cluster: CoreCluster, nodes: Sequence[int]) -> None:
 
 
 def await_end_of_changes(cluster: CoreCluster) -> None:
-    """Wait until an automatic joint change completes, whichever leader started it. Raises NotReached."""
+    """Wait until the cluster has a leader that is not about to leave joint consensus automatically.
+
+    This covers changes that an earlier leader started. Raises NotReached on timeout.
+    """
 
     def is_over() -> bool:
         leader = cluster.leader()

@@ -23,10 +23,11 @@ def describe(message: Any) -> str:
 
 
 class Digest:
-    """A hash of events, each encoded as one number. Hashing them in large chunks is ten times as fast as one by one.
+    """A running hash of a run's events, each of which is encoded as one integer.
 
-    `numbers` holds the values that are not yet hashed. Hot paths append `now_us + (code << TIME_BITS)` to it directly,
-    and must call `flush_if_large` periodically.
+    `numbers` buffers the events that are not yet hashed, because hashing in large chunks is ten times as fast. Hot
+    paths append `now_us + (code << TIME_BITS)` to it directly, where `code` identifies the event. They must call
+    `flush_if_large` periodically.
     """
 
     __slots__ = ("_hash", "_world", "numbers")

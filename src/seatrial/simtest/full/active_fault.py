@@ -20,9 +20,12 @@ def nothing() -> None:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FaultHandle:
-    """An injected fault. `bit` returns whether there is evidence of an effect, and `end` undoes the fault.
+    """A handle to an injected fault.
 
-    If `late` is set, the effect may occur after the fault ends, so the evidence is read at the end of the run.
+    Attributes:
+        bit: A function that returns whether the fault has had an observable effect.
+        end: A function that undoes the fault.
+        late: Whether the effect may appear after the fault ends. If so, `bit` is called at the end of the run.
     """
 
     bit: Callable[[], bool]

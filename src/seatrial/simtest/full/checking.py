@@ -34,7 +34,10 @@ OPERATIONS_SHOWN: int = 12
 def judge(
     history: History, samples: Sequence[StatusSample], *, duration_ns: int, retains: bool = False
 ) -> list[Violation]:
-    """Return all violations that the records show. `retains` means that the topics have a retention time or size."""
+    """Run all checkers on the clients' history and the nodes' status samples, and return the violations.
+
+    Set `retains` if the topics have a retention time or size, so that records may be deleted without a request.
+    """
     evidence = Evidence(history=history, statuses=samples, duration_ns=duration_ns)
     checkers: tuple[Checker, ...] = (
         ScopedChecker(Linearizability(), "kv", PREFIX, has_final_reads=False),

@@ -26,10 +26,10 @@ class StopOnViolation(Exception):
 
 
 class Cluster:
-    """The hosts of a case.
+    """The simulated hosts of one run: server nodes, clients and an operator.
 
-    `nodes` is keyed by *slot*, a host number that stays the same when a wiped node gets a new id. It includes the spare
-    nodes, which start only when needed.
+    `nodes` maps a host number, called a *slot*, to its server. The slot stays the same when a node's disk is wiped and
+    the node gets a new id. `nodes` includes the spare nodes, which start only when a fault adds them.
     """
 
     def __init__(self, case: Case, *, trace: Trace | None = None, unsafe: frozenset[str] = frozenset()) -> None:

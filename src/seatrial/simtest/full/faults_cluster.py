@@ -49,7 +49,10 @@ def _snapshot(cluster: Cluster, fault: FaultSpec) -> FaultHandle:
 
 
 def _filter(cluster: Cluster, fault: FaultSpec) -> FaultHandle:
-    """Attach a message filter to the sender of each link, and again whenever that node restarts during the fault."""
+    """Attach a message filter to the sending node of each of the fault's links.
+
+    If such a node restarts during the fault, the filter is attached again.
+    """
     attached: list[tuple[int, Node, ActiveFilter]] = []
     told: list[tuple[int, Callable[[Node], None]]] = []
 

@@ -2,8 +2,8 @@
 
 Corruption targets only a fixed minority of a case's nodes.
 
-The disk's counters show whether a fault took effect. The observer is notified of each corrupted node, because only
-those nodes may refuse to serve.
+The disk's counters show whether a fault took effect. Each corrupted node is reported to the run's invariant checker
+(the observer), because only a corrupted node is allowed to refuse to serve.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from seatrial.simtest.full.faults_process import servers
 
 
 def _more(disks: list[SimDisk], kind: str) -> Callable[[], bool]:
-    """Return a function that reports whether the counter has increased since this call."""
+    """Return a function that reports whether a fault of this kind has affected any of the disks since this call."""
     before = sum(disk.counts[kind] for disk in disks)
     return lambda: sum(disk.counts[kind] for disk in disks) > before
 

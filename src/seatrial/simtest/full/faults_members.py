@@ -68,7 +68,7 @@ class Request:
 
 
 def _urls(cluster: Cluster) -> tuple[str, ...]:
-    """Return the join URLs, which are those of the initial members."""
+    """Return the HTTP URLs of the initial members, which a new node contacts to join the cluster."""
     return tuple(f"http://{host_name(n)}:{HTTP_PORT}" for n in range(1, cluster.case.nodes + 1))
 
 
@@ -91,7 +91,11 @@ def _membership(cluster: Cluster, fault: FaultSpec) -> FaultHandle:
 
 
 def _parts(cluster: Cluster, mode: str, leaves: int, comes: int) -> list[Ask]:
-    """Return the requests for a change in order, using each server's current node id."""
+    """Return, in order, the HTTP requests that perform the membership change `mode`.
+
+    `leaves` and `comes` are the host numbers of the leaving and the joining server. The requests use the node ids that
+    those hosts currently have.
+    """
     old, new = cluster.nodes[leaves].node_id, cluster.nodes[comes].node_id
     where = {"node_id": new, **cluster.nodes[comes].addresses()}
     match mode:

@@ -21,7 +21,7 @@ def _counted(links: Sequence[Link], kind: str) -> int:
 
 
 def _more(links: Sequence[Link], kind: str) -> Callable[[], bool]:
-    """Return a function that reports whether the counter has increased since this call."""
+    """Return a function that reports whether a fault of this kind has affected any of the links since this call."""
     before = _counted(links, kind)
     return lambda: _counted(links, kind) > before
 

@@ -166,9 +166,9 @@ class KafkaLoad:
             clients = [self._record.new_client() if client in unknown else client for client in clients]
 
     async def append(self, clients: Sequence[int], key: str) -> set[int]:
-        """Append one record for each client, concurrently and without retries.
+        """Append one record per client to the partition `key` ("topic/partition"), concurrently and without retries.
 
-        Return the clients whose outcome is unknown.
+        Return the clients for which the outcome of the append is unknown.
         """
         producer = await self._started_producer()
         if producer is None:
@@ -382,7 +382,11 @@ def _is_blamed(sent: asyncio.Future[Any]) -> bool:
 
 
 def _completion(value: int, sent: asyncio.Future[Any] | None, told: str) -> Completion:
-    """Convert a send's future into a history completion. If the future is unfinished, `told` is the error text."""
+    """Return the history event that completes the append of `value`, given the producer's future `sent`.
+
+    An acknowledged send is `ok`, and any other is `info` (outcome unknown). `told` is the error text to record if the
+    future is missing, unfinished or cancelled.
+    """
     if sent is None or not sent.done() or sent.cancelled():
         return Completion(type=OpType.INFO, error=told)
     if (error := sent.exception()) is not None:

@@ -31,7 +31,8 @@ FRESH: Final = 40  # the final write uses the largest of this many unused values
 class KvLoad:
     """The key-value clients of one run, on one client host.
 
-    No operation starts after `stop` is set. `blamed` collects the responses that wrongly rejected a valid request.
+    No operation starts after `stop` is set. `blamed` collects the error responses in which the server wrongly rejected
+    a valid request.
     """
 
     def __init__(self, load: Load, endpoints: Sequence[Endpoint], record: Recorder, rng: Rng, payload: Payload) -> None:
@@ -125,9 +126,9 @@ class KvLoad:
     async def _until_ok(
         self, client: KvClient, request: Callable[[], Request], deadline: float, missing: list[str]
     ) -> None:
-        """Retry a request until it succeeds.
+        """Retry a request until it succeeds. If it has not succeeded by `deadline`, add a description to `missing`.
 
-        A closed connection is not retried, because no fault is active any more.
+        A closed connection fails the request immediately, because no fault that could explain it is active any more.
         """
         while True:
             asked = request()

@@ -20,11 +20,14 @@ from seatrial.simtest.full.cluster import Cluster
 
 
 def bears_damage(cluster: Cluster, slots: Iterable[int]) -> bool:
-    """Return whether these hosts can lose durable data while every configuration keeps an undamaged majority.
+    """Return whether it is safe to destroy durable data on the hosts numbered `slots`.
 
-    The members may have changed since the start. A wiped node returns with a new id, and its predecessor remains a
-    voter until its last replica has moved, so three wipes of one host can create a dead majority. The result is also
-    False if so few nodes are running that the others may know newer configurations.
+    It is safe if every Raft configuration on the running nodes keeps a majority of undamaged voters. This is checked at
+    run time because the members may have changed. A wiped node returns with a new id, and its old id remains a voter
+    until all its replicas have moved. Three wipes of one host could therefore leave a majority of voters dead.
+
+    Return False if fewer than a majority of the nodes are running, because the stopped ones may know newer
+    configurations.
     """
     running = [server.node for server in cluster.nodes.values() if server.node is not None]
     if len(running) < majority_size(sum(server.enabled for server in cluster.nodes.values())):

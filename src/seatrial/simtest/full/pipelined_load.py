@@ -3,9 +3,9 @@
 A real producer retries a rejected batch after those that were accepted in the meantime. If the server rejects a batch
 for lack of room and accepts a later one, records are therefore reordered on a healthy cluster.
 
-This producer sends each batch once, so that the responses alone reveal such a reordering. Other rejections are not
-checked, because the leader may change, and a slow network may deliver a batch after the client could have seen the
-error.
+This producer sends each batch once, so that the responses alone reveal such a reordering. Only rejections for lack of
+room are checked. After any other rejection, a later batch may legitimately succeed: the leader may have changed, or a
+slow network may have delivered the batch after the client could have seen the error.
 """
 
 from __future__ import annotations
@@ -42,9 +42,10 @@ class Answer(NamedTuple):
 
 
 def sizes(rng: Rng, largest: int, others: Callable[[int], int]) -> Callable[[int], int]:
-    """Return a function from a record's number to its value size.
+    """Return a function that maps a record's unique number to the size of its value in bytes.
 
-    This producer's records have up to `largest` bytes, and `others` gives the sizes of all other records.
+    Records of the pipelined producer get a random size of up to `largest`. For any other record, the function returns
+    `others(number)`.
     """
 
     def size_of(number: int) -> int:
@@ -56,7 +57,12 @@ def sizes(rng: Rng, largest: int, others: Callable[[int], int]) -> Callable[[int
 
 
 def misordered(answers: Sequence[Answer]) -> str | None:
-    """Describe any reordering in the responses to a burst that was sent before the first response arrived."""
+    """Return a description of the first reordering among pipelined batches, or None if they are in order.
+
+    `answers` holds the responses in send order. All batches must have been sent before the first response arrived. It
+    is a reordering if the offsets do not increase, or if a batch is accepted after an earlier one was rejected under
+    backpressure.
+    """
     refused = None
     last = -1
     for number, (code, offset) in enumerate(answers):

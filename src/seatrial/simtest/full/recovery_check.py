@@ -67,9 +67,10 @@ class RecoveryCheck:
             self._cluster.sample()
 
     def _becomes(self, complaint: Callable[[], str | None], otherwise: str) -> bool:
-        """Run the simulation until `complaint` returns None, and return True.
+        """Run the simulation until a condition holds, and return whether it did so before the deadline.
 
-        On timeout, report a liveness violation and return False.
+        `complaint` returns None if the condition holds, and otherwise a description of the problem. On timeout, a
+        liveness violation is reported with `otherwise` followed by that description.
         """
         deadline_us = self._world.now_us + RECOVER_US + TIMEOUTS * self._case.raft.election_timeout_us
         while (missing := complaint()) is not None:
@@ -174,7 +175,11 @@ class RecoveryCheck:
         return None
 
     def _not_equal(self, name: str, replicas: dict[int, Replica]) -> str | None:
-        """Describe any difference between the replicas in the leader's configuration, or return None."""
+        """Return a description of why the replicas of group `name` have not converged, or None if they have.
+
+        The group needs a single leader and must not be in joint consensus. Only the replicas in the leader's
+        configuration are compared.
+        """
         leaders = [n for n, replica in replicas.items() if replica.node.is_leader]
         if len(leaders) != 1:
             return f"{name} has no single leader: {_format_replicas(replicas)}"

@@ -2,7 +2,8 @@
 
     boot ─ load and faults ─ heal ─ total power loss and restart ─ converge ─ serve ─ final reads ─ check
 
-Invariant: the outcome depends only on the case, in any process that was pinned for replay (`sim.launch`).
+Invariant: the outcome depends only on the case, provided that the process has a fixed hash seed, memory layout and
+environment (see `sim.launch`).
 """
 
 from __future__ import annotations
@@ -36,7 +37,10 @@ EVENTS_A_SECOND_MAX: Final = 400_000  # per second of virtual time; more counts 
 
 
 class WorldClock:
-    """The world clock for the history, which never goes backwards whichever host reads it."""
+    """The clock that timestamps the history. It returns the latest simulation time that any host has read.
+
+    A host may run slightly ahead of the others, so the raw time could appear to go backwards.
+    """
 
     def __init__(self, world: World) -> None:
         self._world = world

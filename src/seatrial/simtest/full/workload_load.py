@@ -25,7 +25,10 @@ SETUP_S: Final = 5.0
 
 
 def workloads_of(load: Load, replication: int) -> Mapping[str, Workload]:
-    """Return a case's workloads, keyed by the name used for their RNG streams and hosts."""
+    """Return the group, transaction and compaction workloads that `load` enables, keyed by name.
+
+    The name is also used for the workload's client host and RNG stream.
+    """
     found: dict[str, Workload] = {}
     if load.members:
         found["group"] = GroupsWorkload(

@@ -1,8 +1,8 @@
 """Case generators (families) at the core level that target specific Raft bugs.
 
-In some families, elections happen only at `campaign` faults, because the timeouts are long and nothing else deposes a
-leader. Each family fixes the conditions that its bug needs and randomizes the rest, and every case stays within the
-fault budget (`harness.simulated.budget`).
+Some families control when elections happen. They use long election timeouts, so that only a `campaign` fault, which
+makes a node start an election, can depose a leader. Each family fixes the conditions that its bug needs and randomizes
+the rest, and every case stays within the fault budget (`harness.simulated.budget`).
 """
 
 from __future__ import annotations
@@ -34,7 +34,10 @@ _QUICK_DISK: Final = Disk(sync_us=(100, 150), unsynced="lost")
 
 
 def rival_leaders(seed: int, level: Level) -> Case:
-    """Repeatedly isolate a node and elect another, so that an isolated leader does not know that it was replaced."""
+    """Generate a case that repeatedly isolates one node and starts an election on another.
+
+    An isolated leader keeps acting as leader, because it does not learn that it was replaced.
+    """
     rng = Rng(seed).child("rival leaders")
     nodes = rng.choice((3, 3, 5))
     faults = [campaign(5_000, 1)]
@@ -68,7 +71,10 @@ def rival_leaders(seed: int, level: Level) -> Case:
 
 
 def leases(seed: int, level: Level) -> Case:
-    """Serve lease reads at an isolated leader, with maximum clock drift and rivals that campaign early."""
+    """Generate a case in which an isolated leader serves lease reads while other nodes try to replace it early.
+
+    The early election is provoked by maximum clock drift, by restarting the followers or by a leadership transfer.
+    """
     rng = Rng(seed).child("leases")
     timeout_us, leader = 1_000_000, 1
     faults = [campaign(5_000, leader)]
@@ -185,7 +191,11 @@ def many_chunks(seed: int, level: Level) -> Case:
 
 
 def split_changes(seed: int, level: Level) -> Case:
-    """Change members at a leader that is partitioned with the new nodes, while the others elect their own leader."""
+    """Generate a case in which a leader changes the membership during a network partition.
+
+    The leader is cut off from the other voters, often together with the joining nodes. Meanwhile the other voters hold
+    their own election.
+    """
     rng = Rng(seed).child("split changes")
     faults = [
         campaign(5_000, 1),
@@ -278,7 +288,11 @@ def lost_campaigns(seed: int, level: Level) -> Case:
 
 
 def single_change(seed: int, level: Level) -> Case:
-    """Reproduce the single-server change bug, in which two leaders each change one of the same four members."""
+    """Generate a case for the known bug in Raft's single-server membership changes.
+
+    Two successive leaders each make a different change to the same four-node configuration. The two resulting
+    configurations have majorities that do not overlap.
+    """
     rng = Rng(seed).child("single change")
     jitter = rng.child("moments").integer
     second, third = 700_000, 1_100_000

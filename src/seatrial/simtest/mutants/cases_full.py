@@ -92,7 +92,10 @@ def kills(seed: int, level: Level) -> Case:
 
 
 def deaf_leaders(seed: int, level: Level) -> Case:
-    """Cut each node's incoming links in turn, so that a leader's writes take effect without its knowledge."""
+    """Generate a case that cuts each node's incoming links in turn.
+
+    An affected leader still replicates its writes, but never receives the acknowledgements.
+    """
     rng = Rng(seed).child("deaf leaders")
     order = [1, 2, 3]
     rng.shuffle(order)
@@ -141,7 +144,10 @@ def torn_writes(seed: int, level: Level) -> Case:
 
 
 def quiet_groups(seed: int, level: Level) -> Case:
-    """Like `hand_overs`, with a light load and groups that quiesce as soon as possible."""
+    """Generate a case with leader changes (see `hand_overs`) under a light load.
+
+    Idle Raft groups are configured to quiesce (stop their heartbeats) as soon as possible.
+    """
     case = hand_overs(seed, level)
     rng = Rng(seed).child("quiet groups")
     return msgspec.structs.replace(
@@ -192,7 +198,10 @@ def hand_overs(seed: int, level: Level) -> Case:
 
 
 def large_values(seed: int, level: Level) -> Case:
-    """Like `hand_overs`, with half the faults and with some values too large for a single socket read."""
+    """Generate a case in which some values are too large for a single socket read.
+
+    It uses every second fault of `hand_overs`, which forces leader changes.
+    """
     case = hand_overs(seed, level)
     raft = msgspec.structs.replace(case.raft, snapshot_chunk_bytes=64 << 10)
     load = msgspec.structs.replace(case.load, rate=20, kafka_rate=20, large_bytes=600_000)
@@ -214,26 +223,32 @@ def full_windows(seed: int, level: Level) -> Case:
 
 
 def group_hand_overs(seed: int, level: Level) -> Case:
-    """Like `hand_overs`, with a consumer group workload."""
+    """Generate a case that runs a consumer group during leader changes (see `hand_overs`)."""
     load = Load(clients=1, rate=4, keys=1, kafka_rate=0, partitions=1, members=2, group_rate=60)
     return msgspec.structs.replace(hand_overs(seed, level), load=load)
 
 
 def consumer_hand_overs(seed: int, level: Level) -> Case:
-    """Like `group_hand_overs`, with three members and partitions, and most members using the consumer protocol."""
+    """Generate a case that runs a consumer group on three partitions during leader changes (see `hand_overs`).
+
+    The group has three members, of which two or three use the KIP-848 consumer protocol.
+    """
     consumers = Rng(seed).child("consumers").integer(2, 3)
     load = Load(clients=1, rate=4, keys=1, kafka_rate=0, partitions=3, members=3, consumers=consumers, group_rate=60)
     return msgspec.structs.replace(hand_overs(seed, level), load=load)
 
 
 def transaction_hand_overs(seed: int, level: Level) -> Case:
-    """Like `hand_overs`, with a workload that transforms records in transactions."""
+    """Generate a case that runs consume-transform-produce transactions during leader changes (see `hand_overs`)."""
     load = Load(clients=1, rate=4, keys=1, kafka_rate=0, partitions=1, transformers=2, transaction_rate=60)
     return msgspec.structs.replace(hand_overs(seed, level), load=load)
 
 
 def late_requests(seed: int, level: Level) -> Case:
-    """Like `hand_overs`, with late and duplicated transaction requests, and sometimes replayed Raft messages."""
+    """Generate a case that sends late and duplicated transaction requests during leader changes (see `hand_overs`).
+
+    Some cases also replay old Raft messages.
+    """
     rng = Rng(seed).child("late requests")
     case = hand_overs(seed, level)
     faults = case.faults + (replays(seed, level).faults if rng.chance(0.25) else ())
@@ -252,7 +267,10 @@ def late_requests(seed: int, level: Level) -> Case:
 
 
 def deposed_coordinators(seed: int, level: Level) -> Case:
-    """Like `late_requests`, with one node isolated for a long time while it still acts as leader."""
+    """Generate a case with late and duplicated transaction requests, in which one node is isolated for a long time.
+
+    CheckQuorum is disabled, so an isolated transaction coordinator keeps acting as leader after it is replaced.
+    """
     rng = Rng(seed).child("deposed coordinators")
     case = late_requests(seed, level)
     cut = isolate(rng.integer(500_000, 900_000), 5_000_000, rng.integer(1, 3), 3)
@@ -261,7 +279,10 @@ def deposed_coordinators(seed: int, level: Level) -> Case:
 
 
 def compactions(seed: int, level: Level) -> Case:
-    """Like `hand_overs` at half the fault rate, with a workload that writes and reads a compacted topic."""
+    """Generate a case that writes and reads a compacted topic during leader changes.
+
+    It uses some or all of the faults of `hand_overs`, spread over twice the time.
+    """
     rng = Rng(seed).child("compactions")
     case = hand_overs(seed, level)
     load = Load(clients=1, rate=4, keys=1, kafka_rate=0, partitions=1, compacted_writers=2, compacted_rate=80)
@@ -276,7 +297,10 @@ def compactions(seed: int, level: Level) -> Case:
 
 
 def deletions(seed: int, level: Level) -> Case:
-    """Like `power_cuts` at half the fault rate, with records deleted by size retention or on request."""
+    """Generate a case that deletes records during power cuts, by size-based retention or by DeleteRecords requests.
+
+    It uses the faults of `power_cuts`, spread over twice the time.
+    """
     rng = Rng(seed).child("deletions")
     case = power_cuts(seed, level)
     load = msgspec.structs.replace(case.load, rate=4, kafka_rate=150, payload_bytes=40)

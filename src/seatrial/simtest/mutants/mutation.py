@@ -39,10 +39,11 @@ class Mutant:
 
     Attributes:
         summary: One sentence that describes the incorrect behaviour.
-        source: Where the bug is documented: a section of the paper or dissertation, a KIP or an incident.
+        source: Where the bug is documented: a section of the Raft paper or dissertation, a KIP or an incident.
         module: The dotted name of the Seatrial module to change.
         level: The simulation level at which to search for it.
-        cases: The name of its case generator in `cases.FAMILIES`. "swarm" is the simulator's default.
+        cases: The name of the case generator that is used to detect it (see `cases.FAMILIES`). "swarm" is the
+            general-purpose random generator.
     """
 
     name: str

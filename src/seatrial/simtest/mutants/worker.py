@@ -84,7 +84,11 @@ def _drawn(mutant: Mutant, seeds: Iterable[int]) -> Iterator[Any]:
 
 
 def _hunt(mutant: Mutant, cases: Iterable[Any], seconds_max: float) -> dict[str, Any]:
-    """Run the cases, and return the first violation, its case and the elapsed time, excluding imports."""
+    """Run cases until one fails or `seconds_max` has passed, and return the result as a dict for JSON output.
+
+    The result has the number of cases tried and the elapsed time, excluding imports. If a case failed, it also has that
+    case and its first violation.
+    """
     outcomes = _full_outcomes if mutant.level == "full" else _core_outcomes
     run = outcomes(cases)
     began = time.monotonic()
@@ -127,7 +131,10 @@ def _watched(run_case: Callable[[Any], Any], case: Any) -> Violations:
 
 
 def _full_outcomes(cases: Iterable[Any]) -> Iterator[tuple[Any, Violations]]:
-    """Import everything, then run each case in a forked process, as `zygote` does for other searches."""
+    """Return an iterator that runs each full-level case in a forked process and yields it with its violations.
+
+    All code is imported before the first fork, so that every case starts from the same state.
+    """
     from seatrial.harness.simulated.preload import warm
     from seatrial.sim import sandbox
     from seatrial.simtest.full import run_case

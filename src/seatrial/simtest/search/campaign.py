@@ -37,7 +37,10 @@ Trace = Callable[[str], None]
 
 
 class Draw(msgspec.Struct, frozen=True, kw_only=True):
-    """The parameters that turn a seed into a case. `command` returns the command line that replays one."""
+    """The parameters with which a search generates a case from a seed.
+
+    The `case` method generates the case, and `command` returns the command line that replays it.
+    """
 
     level: Level
     duration_us: int | None = None
@@ -74,10 +77,12 @@ class Report(msgspec.Struct, kw_only=True):
     """The results of a search so far.
 
     Attributes:
-        operations, bit, marks: Totals over all cases, as in `Outcome`.
+        operations: The total number of client operations, by outcome.
+        bit: For each fault kind, (times injected, times with evidence of an effect).
+        marks: How often each coverage mark (a named rare code path) was reached.
         replayed: The number of cases that were run twice to compare digests.
         next_seed: The first seed that has not finished.
-        seconds_max: The time budget, if any, in which case the number of seeds is not known in advance.
+        seconds_max: The time limit, or None. With a limit, the number of seeds is not known in advance.
     """
 
     level: Level
@@ -156,7 +161,8 @@ def hunt(
 
     Args:
         on: The address of a Dask scheduler to use instead of `jobs` local processes.
-        corpus: The corpus for coverage-guided generation, which this call extends.
+        corpus: Earlier cases that reached rare code paths. If it is given, new cases are derived from them, and passing
+            cases are added to it.
         on_progress: Called with the report after each seed.
 
     Raises OSError if the workers cannot start, and SourcesChanged if a replay differs after the sources were edited.
@@ -238,7 +244,10 @@ def _not_deterministic(first: Outcome, second: Outcome, sources: object) -> Viol
 
 
 def outcomes_here(seeds: Iterable[tuple[int, Line]], draw: Draw, run: Run, jobs: int) -> Iterator[tuple[int, Outcome]]:
-    """Run (seed, ancestry) pairs locally, and yield each seed with its outcome as it finishes."""
+    """Generate and run a case for each seed on this machine, and yield (seed, outcome) as each one finishes.
+
+    Each seed is paired with the seeds of the cases that its case is derived from, or with () if it is not derived.
+    """
     for case, outcome in outcomes(starmap(draw.case, seeds), draw.level, run, jobs):
         yield case.seed, outcome
 
@@ -265,7 +274,10 @@ class CaseTimeout(BaseException):
 
 
 class _Watched:
-    """A run under an alarm, because the limit on events cannot detect an infinite loop."""
+    """A wrapper that limits the real time of a case with SIGALRM.
+
+    The simulator's limit on events cannot detect an infinite loop within one event.
+    """
 
     def __init__(self, run: Run) -> None:
         self._run = run

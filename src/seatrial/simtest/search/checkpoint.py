@@ -27,7 +27,10 @@ class Unreadable(ValueError):
 
 
 class Checkpoint:
-    """The saved progress of a search. Searches with different parameters (`Draw`) have separate progress."""
+    """The saved progress of a search.
+
+    Progress is stored separately for each combination of simulation level, duration and cluster size.
+    """
 
     def __init__(self, directory: Path, draw: Draw, *, clock: Clock | None = None) -> None:
         self._path = directory / NAME
@@ -46,12 +49,19 @@ class Checkpoint:
         return _read(self._path, dict[str, int]).get(self._key, 0)
 
     def corpus(self) -> Corpus:
-        """Load the corpus from earlier searches, and include it in later checkpoints. Raises Unreadable."""
+        """Load the cases that earlier coverage-guided searches collected, and save them with every later checkpoint.
+
+        Raises Unreadable if the file is corrupt.
+        """
         self._corpus = _read(self._corpora, dict[str, Corpus]).get(self._key, Corpus())
         return self._corpus
 
     def record(self, report: Report, *, last: bool = False) -> None:
-        """Save each new failure immediately, and the position every few seconds or when `last` is set."""
+        """Save the progress of the search.
+
+        Each new failure is written to a case file immediately. The next seed to run is written every few seconds, and
+        always if `last` is true.
+        """
         for failing in report.failing if len(report.failing) > len(self._kept) else ():
             if (failing.seed, failing.violation.name) not in self._kept:
                 self._kept.add((failing.seed, failing.violation.name))

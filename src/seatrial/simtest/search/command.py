@@ -42,10 +42,14 @@ class BadCase(ValueError):
 class SimOptions:
     """The options of `seatrial sim`.
 
-    `case_file` or `seed` selects one case. Otherwise `seeds` cases run from `first_seed`, or as many as fit into
-    `budget_s`, resuming where the last such search into `save` stopped. If `duration_s` or `nodes` is None, each seed
-    chooses it. `on` is the address of a Dask scheduler. `mutant` is a list of mutant names or "all", and `save` is then
-    the page that lists the results (`tests/simtest/mutants/README.md`).
+    Attributes:
+        case_file, seed: Either one selects a single case to run instead of a search.
+        seeds, first_seed: The number of seeds to search, and the seed to start at.
+        budget_s: If set, search for this long instead. The search resumes from its checkpoint in `save`, if any.
+        duration_s, nodes: The duration and cluster size of each case. If None, the case generator chooses.
+        on: The address of a Dask scheduler on which to run the cases.
+        mutant: The names of the deliberate bugs to search for, or "all". `save` is then the path of the Markdown page
+            that lists the results (`tests/simtest/mutants/README.md`).
     """
 
     case_file: Path | None = None
@@ -175,7 +179,10 @@ def _one_case(asked: SimOptions, console: Console) -> int:
 
 
 def _shrunk(runner: Runner, case: Case, asked: SimOptions, console: Console) -> tuple[Case, Violation]:
-    """Shrink the case, print the result and a test to paste, and return the case and its violation."""
+    """Shrink a failing case, and return the smaller case and its violation.
+
+    Unless the output is JSON, also print the smaller case and a pytest function that reproduces it.
+    """
     last: list[Progress] = []
 
     def on_progress(progress: Progress) -> None:

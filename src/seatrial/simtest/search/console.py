@@ -39,7 +39,10 @@ class Console:
         self._failing_said = 0
 
     def hunting(self, report: Report) -> None:
-        """Show the progress of a search. Failing seeds are printed permanently, since the search may be interrupted."""
+        """Show the progress of a search.
+
+        Each failing seed is printed at once on a line that is not overwritten, in case the search is interrupted.
+        """
         for failing in report.failing[self._failing_said : FAILING_SHOWN]:
             self.print_line(f"✗ {failing.replay}  {_violation_line(failing.violation)}")
         self._failing_said = len(report.failing)

@@ -1,10 +1,11 @@
-"""Coverage-guided case generation (`seatrial sim --breed`), which mutates cases that reached rare coverage marks.
+"""Coverage-guided case generation (`seatrial sim --breed`), which mutates cases that reached rare code paths.
 
-A derived case is identified by its *line*: the seed of a generated case, followed by one seed for each mutation. It can
-therefore be replayed from a few numbers, without the search that found it.
+Code paths are identified by coverage marks (`seatrial.marks`). A derived case is identified by its *line*: the seed of
+a generated case, followed by one seed for each mutation. It can therefore be replayed from a few numbers, without the
+search that found it.
 
-Invariant: a child stays within the fault budget (`harness.simulated.budget`) like its parent, so that every violation
-is a real bug.
+Invariant: like its parent, a derived case contains only faults that Raft should survive (see
+`harness.simulated.budget`), so every violation is a real bug.
 """
 
 from __future__ import annotations
@@ -33,7 +34,8 @@ DENSEST: Final = 2  # a child may have this multiple of the swarm's maximum faul
 def child_of(parent: Case, fresh: Case) -> Case:
     """Derive a new case from `parent` by mutating its faults.
 
-    The child takes its seed from `fresh`, and sometimes also its network, disk, Raft or load settings.
+    `fresh` is an independently generated case. It supplies the new seed, and sometimes also one group of settings:
+    network, disk, Raft or load.
     """
     rng = Rng(fresh.seed).child("child")
     child = replace(parent, seed=fresh.seed, faults=_faults(rng, parent))
@@ -68,7 +70,11 @@ def _faults(rng: Rng, parent: Case) -> tuple[FaultSpec, ...]:
 
 
 class Parent(msgspec.Struct):
-    """A case that reached a mark `times` times."""
+    """A case that may be mutated because it reached a coverage mark.
+
+    `line` is the sequence of seeds that reproduces the case. `times` is how often it reached the mark, and `children`
+    is the number of cases derived from it so far.
+    """
 
     line: Line
     times: int
@@ -76,13 +82,20 @@ class Parent(msgspec.Struct):
 
 
 class Corpus(msgspec.Struct):
-    """For each mark, the number of cases that reached it and the cases that reached it most often."""
+    """The cases from which a coverage-guided search derives new ones.
+
+    Both fields are keyed by coverage mark (a named rare code path). `cases` counts the cases that reached the mark.
+    `parents` lists the cases that reached it most often.
+    """
 
     cases: dict[str, int] = {}
     parents: dict[str, list[Parent]] = {}
 
     def note(self, line: Line, marks: Mapping[str, int]) -> None:
-        """Record the marks that a case reached."""
+        """Record how often a case reached each coverage mark, and keep the case as a parent if it is among the best.
+
+        `line` is the sequence of seeds that reproduces the case.
+        """
         for mark, times in marks.items():
             self.cases[mark] = self.cases.get(mark, 0) + 1
             if len(line) < LINE_MAX:
@@ -90,7 +103,10 @@ class Corpus(msgspec.Struct):
                 self.parents[mark] = sorted(parents, key=lambda parent: -parent.times)[:PARENTS_A_MARK]
 
     def parent_for(self, seed: int) -> Line:
-        """Return the ancestry of a parent for this seed, favouring rare marks, or () to generate a new case."""
+        """Choose an earlier case to mutate for this seed, and return the sequence of seeds that reproduces it.
+
+        Cases that reached rare coverage marks are preferred. Return () if a new case should be generated instead.
+        """
         marks = sorted(mark for mark, parents in self.parents.items() if parents)
         if seed % FRESH_ONE_IN == 0 or not marks:
             return ()

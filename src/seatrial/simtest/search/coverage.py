@@ -1,9 +1,10 @@
-"""Report the coverage marks that a search never reached, since it proves nothing about those paths.
+"""Report the coverage marks (named rare code paths) that a search never reached, and so did not test.
 
-The marks are found by scanning the source of the packages that a level runs for their string literals.
+Marks are found by scanning the source code of the packages that a simulation level runs.
 
-Each mark has one owner, which is responsible for reaching it. The Raft core's marks belong to the core level, which
-runs ten times as many seeds. The rest belong to the full level, except for those that a specific test triggers.
+Each mark has one owner, which is the simulation level or test that is expected to reach it. The marks in the Raft core
+belong to the core level, which runs ten times as many seeds. The other marks belong to the full level, unless a
+specific test triggers them.
 """
 
 from __future__ import annotations
@@ -254,7 +255,10 @@ OWNED_BY_TESTS: Final[Mapping[str, tuple[str, str]]] = {
 
 @functools.cache
 def marks_in_code(level: Level) -> Mapping[str, str]:
-    """Map every mark that this level could reach to its location, such as "raft/log.py:238", in source order."""
+    """Return the coverage marks in the code that this simulation level runs, in source order.
+
+    The result maps each mark's name to its location, such as "raft/log.py:238".
+    """
     root = Path(seatrial.__file__).parent
     return {
         name: f"{path.relative_to(root)}:{line}"
@@ -279,14 +283,17 @@ def _marks_of(path: Path) -> Iterator[tuple[str, int]]:
 
 
 def owner(name: str) -> str:
-    """Return the owner of a mark, which must reach it: "core", "full" or a test id."""
+    """Return the simulation level ("core" or "full") or the id of the test that must reach this coverage mark."""
     if name in OWNED_BY_TESTS:
         return OWNED_BY_TESTS[name][1]
     return "core" if name in marks_in_code("core") else "full"
 
 
 def never_reached(level: Level, reached: Container[str]) -> list[str]:
-    """Return the marks that this level owns but did not reach, each with its location."""
+    """Return the coverage marks that this simulation level is expected to reach but that are not in `reached`.
+
+    Each item is the mark's name followed by its source location.
+    """
     return [
         f"{name}  ({where})"
         for name, where in marks_in_code(level).items()

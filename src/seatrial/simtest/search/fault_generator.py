@@ -1,8 +1,8 @@
 """Generate one random fault: its targets, start time, duration and intensity.
 
-All randomness comes from the given stream. Only two rules of the fault budget (`harness.simulated.budget`) are applied
-here. Faults that damage data target only `Population.fragile`, and the only initial members that are removed are
-`Population.may_leave`.
+All randomness comes from the given RNG stream. Of the limits that keep a case survivable for Raft (see
+`harness.simulated.budget`), this module enforces only two. Data is damaged only on the nodes in `Population.fragile`.
+An initial member is removed only if it is in `Population.may_leave`.
 """
 
 from __future__ import annotations
@@ -210,7 +210,11 @@ def _cut(rng: Rng, mode: str, nodes: Sequence[int]) -> tuple[Link, ...]:
 
 
 def _some_links(rng: Rng, nodes: Sequence[int]) -> tuple[Link, ...]:
-    """Choose links for a fault other than a cut: one link, a pair, a node's links, a one-way set, or all."""
+    """Choose the links for a network fault such as delay or loss.
+
+    The choices are one link, both links between two nodes, all links of one node, one direction of the links of a group
+    of nodes, or all links.
+    """
     shape = rng.choice(("link", "link", "isolate", "one-way", "all"))
     return all_links(nodes) if shape == "all" else _CUTS[shape](rng, nodes)
 
@@ -261,7 +265,7 @@ def _probability(rng: Rng) -> float:
 
 
 def _place(rng: Rng) -> float:
-    """Choose a relative position in a file. Half of the results are exactly 0 (the start) or 1 (the end)."""
+    """Choose a position in a file as a fraction from 0 (the start) to 1 (the end). Half are exactly 0 or 1."""
     return round(rng.random(), 3) if rng.chance(0.5) else float(rng.choice((0, 1)))
 
 

@@ -31,7 +31,11 @@ def case_file(case: Case, violation: Violation, *, found_by: str) -> str:
 
 
 def save(case: Case, violation: Violation, directory: Path, *, found_by: str) -> Path:
-    """Write the case under an unused file name, creating the directory if necessary. Raises OSError."""
+    """Write a failing case to a new file in `directory`, and return the file's path.
+
+    `found_by` is the command that found the failure, which is recorded in a comment. The directory is created if
+    necessary. Raises OSError.
+    """
     directory.mkdir(parents=True, exist_ok=True)
     stem = f"{_word(violation.name)}-{case.level}-seed-{case.seed}"
     path, number = directory / f"{stem}.toml", 1

@@ -1,7 +1,7 @@
-"""Run single cases, with an optional trace or only up to the first violation, as shrinking requires.
+"""Run single cases, for replaying a failure with a trace or for shrinking it.
 
-A core case runs in this process. A full case runs in a fork of a zygote (`sim.zygote`), exactly as in a search, so that
-it has the same digest.
+A core-level case runs in this process. A full-level case runs in a child of a fork server (`sim.zygote`), exactly as it
+does in a search, so that it produces the same trace digest.
 """
 
 from __future__ import annotations

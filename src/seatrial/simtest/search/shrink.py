@@ -97,7 +97,10 @@ def shrink_list(items: Sequence[T], still_fails: Callable[[list[T]], bool]) -> l
 
 
 def _without_chunks(items: Sequence[T], first_failing: Callable[[Iterator[list[T]]], int | None]) -> list[T]:
-    """Shrink a list by removing chunks. `first_failing` returns the position of the first candidate that fails."""
+    """Remove ever smaller chunks from a list for as long as it still fails, and return the remaining items.
+
+    `first_failing` receives candidate lists, and returns the index of the first one that fails, or None.
+    """
     kept = list(items)
     chunk = len(kept)
     while chunk >= 1:
@@ -113,7 +116,7 @@ def _without_chunks(items: Sequence[T], first_failing: Callable[[Iterator[list[T
 
 
 class _Without(Generic[T]):
-    """A function that returns the items without the chunk that begins at a given position."""
+    """A callable that takes a start index and returns `items` without the `chunk` items that begin there."""
 
     def __init__(self, items: list[T], chunk: int) -> None:
         self._items, self._chunk = items, chunk
@@ -180,14 +183,17 @@ class _Shrinker:
         )
 
     def _fails(self, candidate: Case) -> bool:
-        """Return whether the candidate fails in the same way, and if so keep it as the smallest."""
+        """Return whether the candidate violates the same invariant. If it does, it becomes the smallest case so far."""
         return self._first_that_fails(iter((candidate,)))
 
     def _first_that_fails(self, candidates: Iterator[Case]) -> bool:
         return self._first_failing(candidates) is not None
 
     def _first_failing(self, candidates: Iterator[Case]) -> int | None:
-        """Return the position of the first candidate that fails in the same way, and keep it as the smallest."""
+        """Return the index of the first candidate that violates the same invariant, or None.
+
+        That candidate becomes the smallest case so far.
+        """
         new = ((number, candidate) for number, candidate in enumerate(candidates) if self._is_new(candidate))
         while not self._late() and (batch := list(islice(new, self._jobs))):
             self._runs += len(batch)
@@ -201,7 +207,11 @@ class _Shrinker:
         return None
 
     def _is_new(self, candidate: Case) -> bool:
-        """Return whether the candidate is untried, well formed, and within the budget if the original was."""
+        """Return whether the candidate is worth running.
+
+        It must be untried and well formed. If the original case had only faults that Raft should survive, the same must
+        hold for the candidate.
+        """
         if candidate in self._tried or malformed(candidate) is not None:
             return False
         return not self._within_budget or over_budget(candidate) is None
@@ -211,7 +221,7 @@ class _Shrinker:
             pass
 
     def _cut_end(self) -> None:
-        """End the case just after its violation or its last fault."""
+        """Try to shorten the case so that it ends just after the violation, or else just after its last fault."""
         seen_us = self.violation.at_us
         faults = tuple(fault for fault in self.case.faults if fault.at_us <= seen_us)
         over_us = max((fault.at_us + fault.duration_us for fault in faults), default=0)
@@ -238,9 +248,9 @@ class _Shrinker:
         self._repeatedly(merged_faults)
 
     def _try_seeds(self) -> None:
-        """Try other seeds with one fault removed, because another event order may need fewer faults.
+        """Try removing one fault while changing the seed, because another order of events may fail with fewer faults.
 
-        In a prototype, this pass reduced plans from 8-18 faults to 1-4.
+        In a prototype, this reduced cases from 8-18 faults to 1-4.
         """
         while self.case.faults and self._fewer_under_another_seed():
             pass

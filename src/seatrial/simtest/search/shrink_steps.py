@@ -138,7 +138,10 @@ def fewer_links(case: Case, number: int) -> Iterator[Case]:
 
 
 def without_gap(case: Case, number: int) -> Iterator[Case]:
-    """Yield variants in which this fault, all later ones and the end of the case move earlier by the same time."""
+    """Yield variants with a shorter gap before the fault at index `number`.
+
+    That fault, all later faults and the end of the case move earlier by the same amount.
+    """
     before_us = case.faults[number - 1].at_us if number else 0
     gap_us = case.faults[number].at_us - before_us
     for keep in (0.0, 0.25, 0.5, 0.75):

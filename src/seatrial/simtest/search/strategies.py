@@ -116,7 +116,7 @@ def cases(
 ) -> Case:
     """Generate a case with a random seed and fault plan.
 
-    Its other settings are copied from `like`, if that is given. The case needs at least two nodes.
+    If the case `like` is given, the other settings are copied from it. There must be at least two nodes.
     """
     base = like if like is not None else Case(level="core", seed=0, nodes=nodes)
     plan = draw(faults(nodes=base.nodes, kinds=kinds, faults_max=faults_max))

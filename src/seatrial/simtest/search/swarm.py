@@ -67,8 +67,8 @@ def draw_case(
 ) -> Case:
     """Generate the case for a seed.
 
-    `nodes` overrides the random cluster size. `kinds` enables exactly those fault kinds, as far as the size and level
-    allow. Raises ValueError for an unknown kind.
+    `nodes` overrides the random cluster size. `kinds` overrides the random choice of fault kinds, but kinds that are
+    impossible at this cluster size or simulation level are omitted. Raises ValueError for an unknown kind.
     """
     for kind in kinds or ():
         if kind not in KINDS:
@@ -123,7 +123,7 @@ def _possible_kinds(level: Level, size: int) -> list[str]:
 
 
 def _enabled_kinds(rng: Rng, possible: list[str]) -> dict[str, float]:
-    """Choose which kinds of faults this case may use, and how often each is picked."""
+    """Choose the fault kinds that a case may use, and return a random weight for each chosen kind."""
     if rng.child("quiet").chance(QUIET):
         return {}
     enabled = {}
@@ -286,7 +286,10 @@ def _with_compaction(rng: Rng, load: Load) -> Load:
 
 
 def _within_budget(case: Case) -> Case:
-    """Adjust the settings to fit the fault budget, for example by giving slow disks and links longer timeouts."""
+    """Adjust a case's Raft settings so that a correct cluster can make progress in its environment.
+
+    For example, slow disks and links get longer election timeouts.
+    """
     raft, load = case.raft, case.load
     least = budget.ROUNDS_IN_A_TIMEOUT * budget.round_us(case)
     if raft.election_timeout_us < least:
