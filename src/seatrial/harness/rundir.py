@@ -98,7 +98,8 @@ class RunDirectory:
 
         The directory may come from another user, who must not be able to make the harness read arbitrary files.
         """
-        for path in (self.trial, self.verdict, self.history, self.faults, self.status, self.messages, self.standstills):
+        records = (self.history, self.faults, self.status, self.messages, self.standstills, self.log_sizes)
+        for path in (self.trial, self.verdict, self.crashes, *records):
             if path.is_symlink() and not self.holds(path):
                 raise PermissionError(
                     errno.EACCES, f"{path.name} is a link to a file outside the run directory", str(path)

@@ -105,8 +105,12 @@ def test_links_out_of_the_run_directory_are_not_followed(tmp_path):
     assert run_arguments(["report", str(run.root)]) == 0
     assert "private words" not in run.report.read_text()
     assert secret.read_text() == "private words"
-    run.faults.symlink_to(secret)
-    assert run_arguments(["report", str(run.root)]) == 2
+    for link in (run.faults, run.crashes, run.log_sizes):
+        link.symlink_to(secret)
+        with pytest.raises(PermissionError, match=link.name):
+            run.reject_outside_links()
+        assert run_arguments(["report", str(run.root)]) == 2
+        link.unlink()
 
 
 @pytest.mark.slow

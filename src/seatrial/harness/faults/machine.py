@@ -92,7 +92,9 @@ class OnCalls(Fault):
 
         `how` holds the delay or the error. `does` is the end of the fault's description, such as "fails with EIO".
         """
-        which = f"{self.on} {self.nth}" if self.times == 1 else f"each {self.on}"
+        which = f"each {self.on}" if self.nth == 1 else f"each {self.on} from number {self.nth} on"
+        if self.times:
+            which = f"{self.on} {self.nth}" + (f" to {self.nth + self.times - 1}" if self.times > 1 else "")
         effect = Effect(description=f"{which} of {node_names(nodes)} to {self.files} {does}")
         how |= {"files": self.files, "nth": self.nth, "times": self.times}
         async with AsyncExitStack() as stack:

@@ -35,7 +35,7 @@ class Segments:
 
     def add(self, proxy: str, stream: str, caller: str | None, came_us: int, went_us: int | None, size: int) -> None:
         last = self._last.get((proxy, stream, caller))
-        if last is not None and came_us - last[3] < MERGED_US and (went_us or 0) - (last[4] or 0) < MERGED_US:
+        if last is not None and came_us - last[3] < MERGED_US and abs((went_us or 0) - (last[4] or 0)) < MERGED_US:
             last[5] += size
             return
         self._sequence += 1

@@ -87,7 +87,7 @@ def _threads(client: Any, scheduler: str) -> Iterator[int]:
             if there := sum(client.nthreads().values()):
                 threads, seen = there, now
             elif now - seen > WITHOUT_WORKERS_S:
-                since = f" any more, since {WITHOUT_WORKERS_S} s" if threads else ""
+                since = f" left; the last one disappeared {WITHOUT_WORKERS_S} s ago" if threads else ""
                 raise NoWorkers(f"{scheduler} has no workers{since}")
         yield threads
 
