@@ -31,11 +31,12 @@ WRITTEN = frozenset({200, 201, 204})  # a successful PUT (RFC 9110, 9.3.4)
 
 
 class KvClient:
-    """One logical client. Values are integers, and a missing key reads as None.
+    """A sequential client of the key-value HTTP API. Values are integers, and a missing key reads as None.
 
     Args:
-        session: Retry writes with an unknown outcome under the same sequence number.
-        compares: Whether the nodes honor If-Match.
+        session: Whether to retry a write whose outcome is unknown. The retry has the same client ID and sequence
+            number, so the server applies the write at most once.
+        compares: Whether the nodes support the If-Match header, which compare-and-set requires.
         open_http: Opens an httpx client, or one with the same responses and exceptions.
         payload: The encoding of values. The default is plain decimal text.
     """
@@ -85,7 +86,10 @@ class KvClient:
         await self._http.aclose()
 
     async def _read(self, request: Request) -> tuple[Completion, str]:
-        """Return the completion and the version that was read, or "" if there is none."""
+        """Read a key, and return the outcome and the key's version (its ETag).
+
+        The version is "" if the read failed or the key does not exist.
+        """
         try:
             node, response = await self._send("GET", request, None, {})
         except httpx.HTTPError as error:
@@ -166,7 +170,10 @@ class KvClient:
 
 
 def _refused(f: str, node: int, response: httpx.Response) -> Completion:
-    """Classify an error status. It is definite if the server says so or if it rejected the request itself."""
+    """Return the outcome of the operation `f` after an HTTP error response from `node`.
+
+    The operation definitely failed if the response body says so, or if the status is one of `REFUSALS`.
+    """
     text, definite = kv_api.read_error(response)
     completion = error_completion(
         f, definite=definite or response.status_code in REFUSALS, error=f"node {node}: {text}"

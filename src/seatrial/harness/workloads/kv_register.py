@@ -1,10 +1,10 @@
 """The `kv` and `set` workloads, for the built-in HTTP API or etcd.
 
-`kv` reads, writes and compares-and-sets rotating registers. `set` writes each register once, so that no later write
-hides a lost one. Values are unique integers.
+`kv` runs reads, writes and compare-and-sets on a few registers at a time, and regularly moves on to new ones. `set`
+writes each register once, so that no later write hides a lost one. Values are unique integers.
 
-If the system supports sessions, half of the clients retry unanswered writes in their session. Otherwise no write is
-sent twice. At the end, every register is read linearizably from every node.
+If the system deduplicates writes by session and sequence number, half of the clients retry writes that got no response.
+Otherwise no write is sent twice. At the end, every register is read linearizably from every node.
 """
 
 from __future__ import annotations
@@ -31,13 +31,14 @@ SET: Mapping[str, Any] = {"name": "set", "prefix": "set.", "active": 1, "per_key
 
 
 class KvWorkload:
-    """A register workload over HTTP. The protocol is detected during setup.
+    """A workload that reads and writes registers through the built-in HTTP API or etcd's.
 
     Args:
-        open_http: Opens the HTTP client for the built-in API: httpx's, or one with the same responses and exceptions.
+        open_http: A function that opens the HTTP client for the built-in API. The client must behave like httpx's, with
+            the same responses and exceptions.
         prefix: The prefix of the workload's keys.
-        reads: The fraction of reads during the run.
-        dialect: The nodes' protocol. If None, it is detected.
+        reads: The fraction of operations that are reads, not counting the final reads.
+        dialect: The API that the nodes serve. If None, it is detected during setup.
     """
 
     def __init__(

@@ -54,10 +54,12 @@ class Response:
 
 
 class LeanHttp:
-    """A client with one lazily opened connection per host and port. `answer_s` is the response timeout.
+    """An HTTP client with one lazily opened connection per host and port.
+
+    `answer_s` is the response timeout in seconds.
 
     HTTP has no request IDs, so a duplicated response would be mistaken for the response to the next request. Set
-    `reuse` to False if the network can duplicate data.
+    `reuse` to False if the network can duplicate data. Each request then gets a new connection.
     """
 
     def __init__(self, *, answer_s: float = ANSWER_S, reuse: bool = True) -> None:

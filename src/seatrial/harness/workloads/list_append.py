@@ -62,9 +62,10 @@ class EtcdLists(Client):
         raise Failed("aborted by a conflict with other transactions")
 
     def unchanged(self, revisions: Mapping[str, str], changed: Collection[str]) -> Mapping[str, str]:
-        """Return the keys and revisions that must be unchanged for the writes to apply.
+        """Return the keys, with their revisions, that must not have changed if the transaction is to commit.
 
-        These are all that were read.
+        `revisions` holds the revision of each key that the transaction read, and `changed` names the keys that it
+        writes. This implementation returns all of `revisions`.
         """
         return revisions
 
@@ -98,7 +99,11 @@ class EtcdLists(Client):
 
 
 class Txn(Workload):
-    """Transactions of appends and reads. A client's `txn(operations)` returns the operations with their results."""
+    """A workload of transactions that append to lists and read them.
+
+    The client must have a method `txn(operations)`. It runs the operations as one transaction, and returns them with
+    the values that were read filled in.
+    """
 
     client = EtcdLists
     methods = (TRANSACTION,)

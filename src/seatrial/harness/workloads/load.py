@@ -1,6 +1,9 @@
-"""The intensity of a workload: the size of its values, and its bursts and quiet periods.
+"""Controls the size of a workload's values, and how its request rate changes around faults.
 
-Invariant: every choice comes from the run's seed, and a quiet period never hides a fault whose evidence needs clients.
+A burst raises the rate for a short time, and a quiet period suspends requests.
+
+Invariant: every choice comes from the run's seed. Requests are never suspended during a fault that needs client traffic
+to show that it took effect.
 """
 
 from __future__ import annotations
@@ -42,7 +45,10 @@ class LoadShape:
         self._quiet_under: int | None = None  # the id of the fault that began the quiet period
 
     def on_fault(self, event: FaultEvent) -> None:
-        """Begin or end a burst or a quiet period in response to a fault event."""
+        """React to the injection or healing of a fault by changing the request rate.
+
+        The event may start a burst of requests, or start or end a period without requests.
+        """
         if self._rng is None or event.type == "skip":
             return
         now = asyncio.get_running_loop().time()
@@ -61,7 +67,7 @@ class LoadShape:
         return self._quiet_from <= now < self._quiet_until
 
     def interval(self, usual_s: float, now: float) -> float:
-        """Return the time between two requests of one client."""
+        """Return the seconds between two requests of one client at time `now`: `usual_s`, or less during a burst."""
         return usual_s / BURST_FACTOR if now < self._burst_until else usual_s
 
 
@@ -82,7 +88,10 @@ class PaddedNumber(int):
 
 
 class PaddingClient:
-    """Passes the values of writes to a client as PaddedNumber. The history records plain numbers."""
+    """A client wrapper that pads each written number to `size` bytes, by passing it on as a `PaddedNumber`.
+
+    The history still records plain numbers.
+    """
 
     def __init__(self, client: Client, size: int) -> None:
         self._client = client

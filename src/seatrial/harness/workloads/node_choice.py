@@ -1,6 +1,7 @@
-"""Chooses the node for a client's requests. A client keeps its node until an error, unless a request names one.
+"""Chooses the node to which a client sends its requests.
 
-All choices come from the client's own random stream.
+A client uses the same node until an error occurs. A request that names a node goes to that node instead. Each client
+makes these choices with its own random number generator.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ class NodeChoice:
         self._current = rng.choice(list(endpoints)).node
 
     def pick(self, pinned: int | None) -> Endpoint:
-        """Return the pinned node's endpoint, or else the current node's."""
+        """Return the endpoint of the node with the id `pinned`, or of the client's current node if `pinned` is None."""
         return self._endpoints[self._current if pinned is None else pinned]
 
     def move_on(self) -> None:

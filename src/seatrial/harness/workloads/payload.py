@@ -19,14 +19,15 @@ SHOWN: Final = 40  # characters shown of an unrecognized value
 
 
 def digits_alone(number: int) -> int:
-    """Return the size for a value without filler."""
+    """Return 0 as the size of every value, so that a number is written as its digits without padding."""
     return 0
 
 
 def sometimes_large(rng: Rng, *, usual: int, largest: int, one_in: int) -> Callable[[int], int]:
-    """Return a deterministic function from a number to the size of its value.
+    """Return a function that gives each number the size, in bytes, to which it is padded when written.
 
-    The size is `usual` bytes, except for one number in `one_in`, whose size is log-uniform up to `largest`.
+    Most numbers get the size `usual`. With probability 1 / `one_in`, a number gets a log-uniform size between `usual`
+    and `largest`. The same number always gets the same size.
     """
 
     def size_of(number: int) -> int:
@@ -38,7 +39,10 @@ def sometimes_large(rng: Rng, *, usual: int, largest: int, one_in: int) -> Calla
 
 
 class Payload:
-    """An encoder and decoder of numbers. `size_of` returns a number's size in bytes, and its digits always fit."""
+    """Encodes numbers as padded byte strings, and decodes them.
+
+    `size_of(number)` returns the size in bytes to pad to. A number's digits are never cut off, even if they exceed it.
+    """
 
     def __init__(self, size_of: Callable[[int], int] = digits_alone) -> None:
         self.size_of = size_of

@@ -1,6 +1,7 @@
-"""The `queue` and `stream` workloads, which put numbers into a system through a user's client and read them back.
+"""The `queue` and `stream` workloads, which write numbers through a user-defined client and read them back.
 
-Each number is put in once. At the end, a queue is drained and a stream is read in full from every node.
+Each number is written once. At the end, `queue` removes all remaining values, and `stream` reads the whole stream from
+every node.
 """
 
 from __future__ import annotations
@@ -19,7 +20,11 @@ ENQUEUES: Final = 0.55  # The fraction of enqueues. It is above one half, so the
 
 
 class Queue(Workload):
-    """A queue. Its client has `enqueue(key, value)`, `dequeue(key)`, which returns None if empty, and `drain(key)`."""
+    """A workload that enqueues and dequeues unique numbers.
+
+    The client must have three methods. `enqueue(key, value)` adds a value. `dequeue(key)` removes and returns a value,
+    or returns None if the queue is empty. `drain(key)` removes and returns all remaining values.
+    """
 
     methods = (ENQUEUE, DEQUEUE, DRAIN)
     first = Request(DRAIN, NAME)
@@ -47,10 +52,10 @@ class Queue(Workload):
 
 
 class Stream(Workload):
-    """An append-only stream.
+    """A workload that appends unique numbers to a stream.
 
-    Its client has `append(key, value)`, which may return the record's offset, and `final_read(key)`, which returns all
-    values in order or (offset, value) pairs.
+    The client must have two methods. `append(key, value)` adds a record and may return its offset. `final_read(key)`
+    returns the whole stream in order, either as values or as (offset, value) pairs.
     """
 
     methods = ("append", "final_read")

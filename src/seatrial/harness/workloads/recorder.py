@@ -1,7 +1,7 @@
 """Records the operations of all workloads in one history, on one monotonic clock.
 
-Invariant: an invocation is recorded before it is sent, and a completion after it is known. A client number is never
-reused after an `info`.
+Invariant: an operation's invocation is recorded before the request is sent, and its completion after the outcome is
+known. A client number is never used again after one of its operations ends with an unknown outcome (`info`).
 """
 
 from __future__ import annotations
@@ -17,9 +17,11 @@ from seatrial.history import History, Json, Op, OpType
 class Recorder:
     """The only writer of a run's history. Use it from one event loop and never from a thread.
 
-    `sink` receives each event as it is recorded (`rundir.RecordWriter.write`). Times are nanoseconds since the recorder
-    was created, or since `begin_us` on the same clock. Without `keep`, the sink has the only copy and `history`
-    stays empty.
+    Args:
+        clock: The source of the events' times, which are recorded in nanoseconds.
+        sink: A function that is called with each event as it is recorded, such as `rundir.RecordWriter.write`.
+        begin_us: The reading of `clock` that counts as time 0. By default, it is the time of the recorder's creation.
+        keep: Whether to store the events in `history`. If False, they are only passed to `sink`.
     """
 
     def __init__(
@@ -43,7 +45,7 @@ class Recorder:
         return self.since_begin_ns(self._clock.now_us())
 
     def since_begin_ns(self, clock_us: int) -> int:
-        """Convert a reading of the clock to the time base of the records."""
+        """Convert a clock reading in microseconds to nanoseconds since the run began."""
         return (clock_us - self._begin_us) * 1000
 
     def new_client(self) -> int:

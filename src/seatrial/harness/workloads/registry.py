@@ -82,9 +82,9 @@ class Settings:
     """The options that apply to the chosen workloads.
 
     Attributes:
-        client: A reference to a user's client, for `kv` and user workloads.
-        clients: The system's own clients, by workload.
-        open_http: Opens the simulator's HTTP client. None means real sockets and threads.
+        client: A user-defined client class, named as `file.py:Name`, for `kv` and user-defined workloads.
+        clients: The client classes that come with the system under test, by workload name.
+        open_http: A function that opens an HTTP client in the simulator. If None, clients use real sockets and threads.
     """
 
     read_from: ReadFrom = "leader"
@@ -114,9 +114,16 @@ def by_names(
     client: str | None = None,
     clients: Mapping[str, type[UserClient]] | None = None,
 ) -> tuple[Workload, ...]:
-    """Return new workloads for a list such as "log,kv,mine.py:Sets". See `Settings` for the options.
+    """Create the workloads named in a comma-separated list such as "log,kv,mine.py:Sets".
 
-    `read_from` applies to `log`. Raises UnknownWorkload, also if the list is empty or repeats a name.
+    Args:
+        spec: The list of names.
+        read_from: The replicas from which the `log` workload reads.
+        client: A user-defined client class, named as `file.py:Name`.
+        clients: The client classes that come with the system under test, by workload name.
+
+    Raises:
+        UnknownWorkload: A name is unknown or repeated, or the list is empty.
     """
     return _chosen(spec, Settings(read_from=read_from, client=client, clients=clients or {}))
 
@@ -124,7 +131,10 @@ def by_names(
 def simulated(
     spec: str, open_http: Callable[[], Any], *, read_from: ReadFrom = "leader", client: str | None = None
 ) -> tuple[Workload, ...]:
-    """Build the named workloads for the simulator, with `open_http` as their HTTP client. Raises UnknownWorkload."""
+    """Create the workloads named in the comma-separated list `spec`, for a run in the simulator.
+
+    They open their HTTP clients with `open_http`. Raises UnknownWorkload.
+    """
     return _chosen(spec, Settings(read_from=read_from, client=client, open_http=open_http))
 
 
@@ -136,9 +146,11 @@ def set_load(
     value_size: int | None,
     open_fast_http: Callable[[], Any] | None = None,
 ) -> None:
-    """Override each workload's number of clients and its rate. Raises ValueError if a workload has fixed ones.
+    """Set the number of clients and the request rate of each workload. None keeps the workload's own setting.
 
-    The built-in key-value clients use `open_fast_http` if a rate is given.
+    If `rate` is given, the built-in key-value workloads open their HTTP clients with `open_fast_http`.
+
+    Raises ValueError if `clients` or `value_size` is given for a workload that does not support it.
     """
     for workload in workloads:
         if value_size is not None and workload.name not in _PADDED:
@@ -202,7 +214,10 @@ def _made(name: str, settings: Settings) -> Workload:
 
 
 def found(reference: str, base: type[T], what: str) -> type[T]:
-    """Load the class for a `file.py:Name` reference, which must extend `base`. Raises ValueError."""
+    """Load the class that a `file.py:Name` reference names, and check that it is a subclass of `base`.
+
+    `what` names the kind of class in error messages, such as "workload". Raises ValueError.
+    """
     if not plugins.is_reference(reference):
         raise UnknownWorkload(f"there is no {what} {reference!r}: write FILE.py:NAME")
     brought = plugins.find(reference)

@@ -32,7 +32,10 @@ FINAL_PAUSE_MAX_S = 1.0
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FinalOutcome:
-    """The number of completed final reads, and the missing ones with their last errors."""
+    """The result of the reads at the end of a run.
+
+    `complete` is the number of reads that succeeded. `missing` holds each of the other reads with its last error.
+    """
 
     complete: int
     missing: tuple[tuple[Request, str], ...] = ()
@@ -48,7 +51,10 @@ async def run_workload(
     shape: LoadShape | None = None,
     value_size: int | None = None,
 ) -> None:
-    """Run all clients of a prepared workload until `stop` is set, then wait for operations in flight.
+    """Run all clients of a workload until `stop` is set, then wait for the operations in flight.
+
+    The workload must already be set up. `shape` varies the request rate, and `value_size` pads the written values to
+    that many bytes.
 
     An exception in a client is a harness bug. The other clients are stopped and the exception is raised here.
     """
@@ -84,7 +90,7 @@ async def run_workload(
 
 
 async def _all_ended(tasks: Sequence[asyncio.Task[None]], stop: asyncio.Event) -> None:
-    """Return when all tasks have finished, one has failed, or the grace period after `stop` is over."""
+    """Wait until all tasks have finished or one has raised, but at most `GRACE_S` seconds after `stop` is set."""
 
     async def grace() -> None:
         await stop.wait()
@@ -104,7 +110,11 @@ async def _all_ended(tasks: Sequence[asyncio.Task[None]], stop: asyncio.Event) -
 
 @dataclass(slots=True, kw_only=True)
 class _Slot:
-    """Runs one client. It continues across reconnects, and after an `info` under a new client number."""
+    """The request loop of one client.
+
+    After an operation with an unknown outcome (`info`), the loop continues under a new client number in the history. It
+    also continues after a reconnect.
+    """
 
     number: int
     client: Client
@@ -138,12 +148,18 @@ class _Slot:
 
 
 def _pause_s(errors: int) -> float:
-    """Return the backoff after consecutive errors. It is short, so that a new leader is found quickly."""
+    """Return the seconds to wait after `errors` consecutive errors.
+
+    The backoff is short, so that the client finds a new leader quickly.
+    """
     return min(ERROR_PAUSE_MIN_S * 2 ** min(errors - 1, 10), ERROR_PAUSE_MAX_S) if errors else 0.0
 
 
 async def _attempt(client: Client, request: Request, record: Recorder, logical: int) -> Completion:
-    """Perform one request and always record its completion. An exception from the client propagates."""
+    """Perform one request, and record it in the history under the client number `logical`.
+
+    A completion is always recorded. If the client raises, the completion is `info` and the exception propagates.
+    """
     keyed = (
         [(record.new_client(), key, replace(request, key=key, keys=())) for key in request.keys]
         if request.keys
@@ -164,10 +180,10 @@ async def _attempt(client: Client, request: Request, record: Recorder, logical: 
 async def run_final(
     workload: Workload, endpoints: Sequence[Endpoint], *, record: Recorder, rng: Rng, timeout: float
 ) -> FinalOutcome:
-    """Perform the workload's final reads after all faults are healed.
+    """Perform the reads with which the workload ends, after all faults are healed.
 
-    Each read is retried until it is `ok` or no read has succeeded for `timeout` seconds, which tolerates slow hosts.
-    The outcome lists the missing reads with their last errors, because a run with incomplete final reads proves less.
+    A failed read is retried. The retries stop once no read at all has succeeded for `timeout` seconds, so a slow host
+    gets more time. The result lists the reads that never succeeded, because the checkers can prove less without them.
     """
     patience = _Patience(timeout)
     queues: dict[int | None, list[Request]] = {}
@@ -193,7 +209,7 @@ async def run_final(
 
 
 class _Patience:
-    """A deadline that restarts whenever any reader succeeds."""
+    """A deadline shared by the clients that perform the final reads. Each successful read restarts it."""
 
     def __init__(self, seconds: float) -> None:
         self._seconds = seconds
@@ -214,7 +230,10 @@ def _final_clients(reads: int) -> int:
 async def _read_all(
     client: Client, queue: list[Request], *, record: Recorder, patience: _Patience, missing: list[tuple[Request, str]]
 ) -> None:
-    """Perform requests from a queue shared with other readers until it is empty."""
+    """Take read requests from `queue`, which other clients share, and perform them until it is empty.
+
+    A read that does not succeed in time is added to `missing` with its last error.
+    """
     try:
         while queue:
             request = queue.pop(0)
@@ -226,7 +245,10 @@ async def _read_all(
 
 
 async def _read_until_ok(client: Client, request: Request, *, record: Recorder, patience: _Patience) -> str | None:
-    """Retry a read. Return None on success, or the last error when time runs out."""
+    """Retry a read until it succeeds or the deadline `patience` expires.
+
+    Return None on success, and otherwise the last error message.
+    """
     errors = 0
     last = "the time limit expired before the first attempt"
     while (left := patience.left()) > 0:

@@ -39,7 +39,8 @@ class Failed(Exception):
     """Raised by a client's method when the operation definitely did not happen, and never will.
 
     Args:
-        reconnect: Replace the client, as after any other error. By default its connection is used again.
+        reconnect: If True, the harness closes the client object and creates a new one, as it does after any other
+            exception. By default, the same object is used for the next operation.
     """
 
     reconnect = False
@@ -97,7 +98,10 @@ class Client:
 
 
 class Session:
-    """One logical client backed by a user's class, with a connection for each node that it uses."""
+    """Performs operations, one at a time, by calling the methods of a user-defined client class.
+
+    It keeps one instance of that class, and so one connection, for each node that it uses.
+    """
 
     def __init__(
         self,
@@ -147,7 +151,11 @@ class Session:
         return self.answered(request, answer, node=node, reads=reads)
 
     def answered(self, request: Request, answer: Any, *, node: int | None, reads: bool) -> Completion:
-        """Return the completion of an operation whose method returned."""
+        """Convert `answer`, the return value of the user's client method, to an `ok` completion.
+
+        `reads` is true if the operation only reads. For other operations, an answer of None or True is recorded as the
+        request's value. Raises BadExtension if the answer cannot be stored as JSON.
+        """
         answer = self._understood(request, answer)
         if not reads and (answer is None or answer is True):
             answer = request.value
@@ -177,7 +185,11 @@ class Session:
         return self._open[place]
 
     async def prepare(self, first: Callable[[Any], Any] | str, *arguments: Json) -> None:
-        """Connect to any node, then call `first` with the client or call the named method. Errors propagate."""
+        """Connect to any node and run one setup step, without recording it. Exceptions propagate.
+
+        If `first` is a function, it is called with the user's client object. If it is a string, the client's method of
+        that name is called with `arguments`.
+        """
         async with asyncio.timeout(self._kind.timeout):
             connection = await self._connected(self._choice.pick(None))
         if isinstance(first, str):

@@ -1,7 +1,7 @@
-"""User-defined workloads, and the `kv` workload on a user's client.
+"""Runs user-defined workloads, and runs the `kv` workload through a user-defined client.
 
-A user's workload uses plain key names. In the history, each key is prefixed with the workload's name and a dot, so that
-its checkers see only its own operations.
+The history stores each key of a user-defined workload as `WORKLOAD.KEY`, so that the workload's checkers see only its
+own operations. The workload itself uses its keys without this prefix.
 """
 
 from __future__ import annotations
@@ -159,7 +159,10 @@ def _checker_of(entry: Any) -> Checker:
 
 
 def check_at_level(workloads: Sequence[base.Workload], level: str | None) -> None:
-    """Check transactions at this level instead of their clients' own. Raises ValueError if that is not possible."""
+    """Set the consistency level at which the transactional workloads are checked, overriding their clients' level.
+
+    Does nothing if `level` is None. Raises ValueError if the level is unknown or no workload uses transactions.
+    """
     if level is None:
         return
     level = canonical(level)
@@ -171,7 +174,7 @@ def check_at_level(workloads: Sequence[base.Workload], level: str | None) -> Non
 
 
 class _Scripts:
-    """The generators of a user's workload, one for each client."""
+    """Supplies each client's requests from its own instance of the user's `Workload.requests` generator."""
 
     def __init__(self, brought: Workload, prefix: str, rng: Rng) -> None:
         self._brought = brought
@@ -250,7 +253,11 @@ class RegistersOnClient(KvWorkload):
 
 
 class _RegisterSession(Session):
-    """A session for integer registers. It parses text results as integers and ignores what a write returns."""
+    """Performs register operations through a user-defined client.
+
+    The result of a read is converted to an integer. A write that returns False has an unknown outcome, and any other
+    return value means success.
+    """
 
     def answered(self, request: Request, answer: Any, *, node: int | None, reads: bool) -> Completion:
         if reads:
@@ -286,7 +293,7 @@ def require_methods(workload: str, kind: type[Client], names: Sequence[str]) -> 
 
 
 class _WithoutCas:
-    """A generator wrapper that replaces compare-and-sets with writes."""
+    """Wraps a source of requests, and turns each compare-and-set into a plain write of the new value."""
 
     def __init__(self, inner: base.Generator) -> None:
         self._inner = inner
@@ -300,7 +307,11 @@ class _WithoutCas:
 
 
 async def prepared(session: Session, first: Callable[[], Awaitable[None]], workload: str, *, timeout: float) -> None:
-    """Retry `first` until it succeeds. Raises SetupFailed with its last error."""
+    """Retry the setup step `first` until it succeeds, and then close `session`.
+
+    The session reconnects between attempts. After `timeout` seconds, raises SetupFailed with the last error and the
+    name `workload`. Unsupported is raised at once.
+    """
     loop = asyncio.get_running_loop()
     deadline = loop.time() + timeout
     try:
@@ -325,7 +336,10 @@ def scoped(request: Request, prefix: str) -> Request:
 
 
 def _everywhere(request: Request, endpoints: Sequence[Endpoint], *, any_node: bool) -> list[Request]:
-    """Copy the request for every node, unless it already names a node or the client routes requests itself."""
+    """Return one copy of the request for each node, addressed to that node.
+
+    Return only the original if it already names a node, or if the client chooses nodes itself (`any_node`).
+    """
     if any_node or request.node is not None:
         return [request]
     return [replace(request, node=endpoint.node) for endpoint in endpoints]

@@ -43,10 +43,13 @@ class Outcome:
 
 
 def zoo_command(name: str | None, *, seeds: int | None, save: Path | None, json: bool) -> int:
-    """List the bugs or reproduce one, and return the exit status. Raises BadTrial.
+    """Reproduce the known bug `name`, or list all known bugs if it is None. Return the exit status.
 
-    The status is 0 if the bug was found and its control passed, 2 if it could not run, and 1 otherwise. With `seeds`,
-    both trials run that many times. Otherwise the trial runs until the bug is found.
+    Two trials are run: one that should show the bug, and a control without the bug. With `seeds`, each runs that many
+    times. Otherwise the first runs until it finds the bug, at most `TRIES` times, and the control runs once.
+
+    The status is 0 if the bug was found and the control passed, 2 if the trial could not run, and 1 otherwise. Raises
+    BadTrial for an invalid argument.
     """
     if name is None:
         _list(json=json)
@@ -108,7 +111,10 @@ def _list(*, json: bool) -> None:
 
 
 def _run(trial: Trial, packages: Packages, seed: int, out: Path, say: Callable[[str], None]) -> Outcome:
-    """Run one trial in a separate process, with the entry's packages installed. Raises CannotInstall."""
+    """Install `packages`, then run the trial with `seed` in a separate process and return its outcome.
+
+    `out` is the run directory, and `say` prints progress messages. Raises CannotInstall.
+    """
     where = environment(packages, say)
     out.parent.mkdir(parents=True, exist_ok=True)
     file = out.with_suffix(".toml")

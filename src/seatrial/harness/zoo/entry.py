@@ -1,4 +1,7 @@
-"""A known bug as data: the trial that reproduces it, and a control, which is the same trial without the bug.
+"""The TOML format that describes a known bug of a released system.
+
+A file defines a trial (a test run) that reproduces the bug. It also defines a control: the same trial, changed so that
+the bug does not occur.
 
 what = "with one node, a write is acknowledged before it is in the log"
 link = "https://github.com/etcd-io/etcd/issues/14370"
@@ -41,7 +44,10 @@ class Control(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
 
 
 class Entry(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """One known bug, as read from its TOML file. `documented` means that the maintainers document it as intended."""
+    """One known bug, as read from its TOML file.
+
+    `documented` is true if the affected system's documentation describes the behaviour as intended.
+    """
 
     name: str = ""  # from the file name
     what: str
@@ -61,7 +67,7 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             raise BadTrial(f"{path}: {error}") from error
 
     def trials(self) -> Mapping[str, tuple[Trial, Packages]]:
-        """Return the trial with the bug and its control, under the keys "bug" and "control"."""
+        """Return two (trial, required packages) pairs: "bug" should reproduce the bug, and "control" should pass."""
         options = {**self.trial.get("options", {}), **self.control.trial.get("options", {})}
         without = {**self.trial, **self.control.trial, **({"options": options} if options else {})}
         return {

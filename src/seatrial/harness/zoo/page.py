@@ -31,7 +31,11 @@ ROW = re.compile(r"^\| \[(\S+)\].*\|$", re.MULTILINE)
 
 
 class Figures(msgspec.Struct, frozen=True, kw_only=True):
-    """The measured numbers of runs that found the bug and of controls that passed."""
+    """The results of trying to reproduce one bug.
+
+    The bug was found in `found` out of `of` runs, and the slowest run took `seconds`. The control trial, which lacks
+    the bug, passed in `clean` out of `of_controls` runs.
+    """
 
     found: int
     of: int
@@ -41,7 +45,10 @@ class Figures(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def write(path: Path, entries: Iterable[Entry], measured: Mapping[str, Figures]) -> None:
-    """Rewrite the page, keeping the existing rows of entries that were not measured."""
+    """Rewrite the table of known bugs in the Markdown file at `path`.
+
+    A bug whose name is in `measured` gets a row with the new results. The others keep their existing rows.
+    """
     before = {row[1]: row[0] for row in ROW.finditer(path.read_text())} if path.exists() else {}
     rows = [
         _row(entry, measured[entry.name]) if entry.name in measured else before[entry.name]
