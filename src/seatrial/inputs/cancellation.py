@@ -29,7 +29,11 @@ _left_behind: set[asyncio.Task[Any]] = set()
 
 
 async def await_user_code(answer: Awaitable[T], context: Context | None = None) -> T:
-    """Await user code in its own task, in `context` if given, so that the caller can always be cancelled."""
+    """Await user code in a separate task, and return its result.
+
+    The caller can therefore be cancelled even if the user code ignores cancellation. If `context` is given, the task
+    runs in that `contextvars` context.
+    """
     work = answer if asyncio.iscoroutine(answer) else _as_coroutine(answer)
     task: asyncio.Task[T] = asyncio.create_task(work, context=context)
     try:

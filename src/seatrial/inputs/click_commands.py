@@ -25,10 +25,14 @@ class Argument:
 
 
 class Option:
-    """An option named after its parameter, or by `names`. A `bool` is a flag, and a list option is repeatable."""
+    """Marks a function parameter as a command-line option.
+
+    The option is named after the parameter unless `names` is given. A `bool` parameter becomes a flag, and a list
+    parameter becomes an option that can be repeated.
+    """
 
     def __init__(self, *names: str, help: str, envvar: str | None = None, if_bare: str | None = None) -> None:
-        """Describe an option. With `if_bare`, its value is optional, and `if_bare` is used if the value is omitted."""
+        """Describe an option. If `if_bare` is set, the option may be given without a value, and then has that value."""
         self.if_bare = if_bare
         self.names = names
         self.help = help

@@ -1,7 +1,7 @@
-"""Map between the two spellings of the faults that both `seatrial run` and `seatrial sim` can inject.
+"""Translates between the current and the old names of faults, such as "kill" and "crash".
 
-The name of a fault is the one that `seatrial list faults` prints. Format 1 of the case file stores five faults under
-older names. Every command accepts both spellings.
+`seatrial list faults` prints the current names. Format 1 of the simulator's case files, which store test cases for
+replay, uses old names for five faults. Every command accepts both names.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ _NAMES: Final = {old: name for name, old in CASE_FILE_NAMES.items()}
 
 
 def fault_name(spelling: str) -> str:
-    """Return the name of a fault that is given in either spelling."""
+    """Return a fault's current name, given either that name or its old name in simulator case files."""
     return _NAMES.get(spelling, spelling)
 
 

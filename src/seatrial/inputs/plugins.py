@@ -36,10 +36,10 @@ class CodeNotAllowed(BadExtension):
 
 @contextmanager
 def restricted(to: Collection[str], hint: str) -> Iterator[None]:
-    """Make `find` reject every reference except those in `to`.
+    """Allow only the `file.py:Name` references in `to` to be loaded during the block.
 
-    Wrap any code that resolves names from a request or from another user's files. `hint` ends the error message, and
-    names the option that allows the code.
+    Use this around code that resolves names from an HTTP request or from another user's files. For any other reference,
+    `find` raises CodeNotAllowed. The message ends with `hint`, which should name the option that allows the code.
     """
     token = _restriction.set((to, hint))
     try:
@@ -54,7 +54,10 @@ def is_reference(text: str) -> bool:
 
 
 def split(text: str) -> tuple[str, str]:
-    """Split "mine.py:Snapshots:leader" into ("mine.py:Snapshots", "leader"). The second part may be ""."""
+    """Split "mine.py:Snapshots:leader" into ("mine.py:Snapshots", "leader").
+
+    The second item is "" if nothing follows the name.
+    """
     match = _REFERENCE.fullmatch(text)
     if match is None:
         raise BadExtension(f"{text!r}: write file.py:Name or package.module:Name")
@@ -62,7 +65,7 @@ def split(text: str) -> tuple[str, str]:
 
 
 def find(reference: str) -> object:
-    """Return the object that the reference names. Raises BadExtension."""
+    """Load and return the object named by `file.py:Name` or `package.module:Name`. Raises BadExtension."""
     match = _REFERENCE.fullmatch(reference)
     if match is None or match["rest"]:
         raise BadExtension(f"{reference!r}: write file.py:Name or package.module:Name")

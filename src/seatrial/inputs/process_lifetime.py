@@ -21,9 +21,10 @@ _libc = ctypes.CDLL(None, use_errno=True) if sys.platform == "linux" else None
 
 
 def die_with_parent(parent: int, number: int = signal.SIGKILL) -> None:
-    """Have the kernel send this process a signal when the thread that created it exits.
+    """Have the kernel send the signal `number` to this process when the thread that created the process exits.
 
-    The process exits at once if `parent` is no longer its parent. Only Linux sends the signal.
+    `parent` is the expected parent's PID. If this process has a different parent by now, it exits at once. The signal
+    is sent only on Linux.
     """
     if _libc is not None:
         _libc.prctl(PR_SET_PDEATHSIG, number)

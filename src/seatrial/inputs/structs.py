@@ -52,7 +52,7 @@ def explained(error: msgspec.ValidationError, kind: type[Any]) -> str:
 
 
 def _names_at(kind: type[Any], place: str) -> tuple[str, ...]:
-    """Return the valid keys or choices at a location such as `faults[...].kind`."""
+    """Return the valid keys or values at the path `place`, such as `faults[...].kind`, within the type `kind`."""
     from msgspec import inspect
 
     here = inspect.type_info(kind)

@@ -17,5 +17,8 @@ def printable(text: str) -> str:
 
 
 def printable_line(text: str) -> str:
-    """Escape newlines as well, so that the text cannot imitate another line of output."""
+    """Replace control characters, including newlines but not tabs, with visible escapes.
+
+    The text then stays on one line and cannot imitate other output.
+    """
     return printable(text).replace("\n", "\\n")
