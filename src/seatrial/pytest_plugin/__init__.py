@@ -159,10 +159,10 @@ def pytest_runtest_protocol(item: pytest.Item, nextitem: pytest.Item | None) -> 
 
 @pytest.hookimpl(optionalhook=True, tryfirst=True)
 def pytest_timeout_set_timer(item: pytest.Item, settings: Any) -> bool | None:
-    """Store pytest-timeout's settings for `ClusterTestRunner`, which applies them to each run of the test.
+    """Store pytest-timeout's settings, so that `ClusterTestRunner` can apply them to each run of the test.
 
-    The timer is suppressed in simulator processes, and also here for simulated tests, because it would kill this
-    process.
+    Return True to stop pytest-timeout from starting its timer. That is done in the simulator's worker processes. It is
+    also done in the main pytest process for a simulated test, because the timer would kill the main process.
     """
     if item.config.pluginmanager.has_plugin("seatrial-collector"):
         return True
@@ -175,7 +175,10 @@ def pytest_timeout_set_timer(item: pytest.Item, settings: Any) -> bool | None:
 
 
 def _something_runs() -> bool:
-    """Return whether cluster tests run in this process. Simulated tests run in other processes."""
+    """Return whether this process has loaded the code that runs cluster tests.
+
+    Simulated tests run in worker processes, so they alone do not make this true in the main pytest process.
+    """
     return "seatrial.pytest_plugin.items" in sys.modules
 
 
@@ -208,7 +211,7 @@ def pytest_runtest_teardown(item: pytest.Item) -> Generator[None, object, object
 
 
 def _with_nothing_forgotten(item: pytest.Item) -> Generator[None, object, object]:
-    """Fail a phase of a cluster test if it created a coroutine that was never awaited."""
+    """Fail the setup, call or teardown of a cluster test if it created a coroutine and never awaited it."""
     if not _something_runs():
         return (yield)
     from seatrial.pytest_plugin.items import all_awaited
@@ -266,7 +269,10 @@ def check(cluster: ScenarioCluster) -> Any:
 
 @pytest.fixture
 def free_port() -> Iterator[Any]:
-    """A function that returns an unused "host:port" address for a port, reserved until the end of the test."""
+    """A function that returns an unused "host:port" address, which is reserved until the end of the test.
+
+    Its optional argument is the preferred port number. The address may have a different port.
+    """
     from seatrial.harness.cluster.ports import lease_addresses
 
     lease = lease_addresses()

@@ -43,9 +43,10 @@ def leave_behind(
     failure: str,
     error: BaseException | None,
 ) -> tuple[str, Path | None]:
-    """Write the run directory, and return the text to print and the path of the HTML report, if any.
+    """Write a test's run directory and HTML report. Return the console summary and the report's path.
 
-    `failure` is the failure text, or "" if the test passed. `error` is the exception that was raised.
+    The path is None if no report could be written. `failure` is pytest's failure text, or "" if the test passed.
+    `error` is the exception that the test raised, if any.
     """
     replay = wanted.replay(nodeid, seed)
     lines = [f"seed {seed}, {wanted.environment}, system {wanted.system}", f"replay with: {replay}"]
@@ -111,7 +112,11 @@ def _write_records(path: Path, records: Iterable[AnyRecord]) -> None:
 def _verdict(
     cluster: ScenarioCluster, wanted: ClusterRequest, judged: Verdict, *, seed: int, replay: str
 ) -> dict[str, Json]:
-    """Build the contents of verdict.json (see `report.summary`). The test itself counts as one of the checkers."""
+    """Build the contents of verdict.json (see `report.summary`).
+
+    `judged` is the result of the test's own assertions, and is listed with the checkers' verdicts. `replay` is the
+    command that reruns the test.
+    """
     verdicts = [judged, *cluster.records.verdicts]
     ended = Counter(op.type.value for op in cluster.records.history if op.type is not OpType.INVOKE)
     injected = Counter(event.fault for event in cluster.records.faults if event.type == "inject")
@@ -144,7 +149,10 @@ def _verdict_of_test(failure: str, error: BaseException | None, directory: Path)
 
 
 def _why_unknown(error: BaseException | None, directory: Path) -> str | None:
-    """Return the reason why the failure is not evidence against the system, or None if it is."""
+    """Return why a failed test's verdict is UNKNOWN, for example because the host's disk is full.
+
+    Return None if an assertion failed, which counts against the system under test.
+    """
     if _is_full(error, directory):
         return "this host's disk is full"
     if isinstance(error, CheckFailed) and all(verdict.validity is Validity.UNKNOWN for verdict in error.verdicts):

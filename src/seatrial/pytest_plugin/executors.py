@@ -45,7 +45,10 @@ class TestDeadlineExceeded(AssertionError):
 
 
 class Executor(Protocol):
-    """The environment of one test. `given` is the `cluster` fixture's value, and `directory` holds the nodes' files."""
+    """Runs one test's cluster and coroutines, either in the simulator or with real processes.
+
+    `given` is the object that the test receives as its `cluster` fixture. `directory` holds the nodes' files.
+    """
 
     cluster: ScenarioCluster
     given: Any
@@ -55,10 +58,10 @@ class Executor(Protocol):
         """Run a coroutine to completion and return its result. Raises its exception, or TestDeadlineExceeded."""
 
     def beside(self) -> None:
-        """Keep background work running while a synchronous function is called."""
+        """Keep the event loop running in the background. Call this before a synchronous test or fixture runs."""
 
     def sample_statuses(self) -> str | None:
-        """Refresh `cluster.last_state()` from every node. Return an error message if that fails."""
+        """Query and record every node's status. Return None on success, or an error message."""
 
     def digest(self) -> str | None:
         """Return the trace digest of a simulation, or None for real processes."""
@@ -68,8 +71,9 @@ class Executor(Protocol):
 
 
 def open_executor(wanted: ClusterRequest, *, seed: int, directory: Path) -> Executor:
-    """Create the cluster. A real one is started now, and a simulated one with the first coroutine.
+    """Create the cluster that a test requests, and return the executor that runs the test on it.
 
+    Real processes are started immediately. A simulated cluster starts when the executor runs its first coroutine.
     Raises ValueError or ClusterError.
     """
     return SimulatedExecutor(wanted, seed) if wanted.environment == "sim" else LocalExecutor(wanted, seed, directory)
@@ -101,7 +105,7 @@ class SimulatedExecutor:
             raise TestDeadlineExceeded(_overdue(begun[0], timeout_s)) from error
 
     def beside(self) -> None:
-        """Do nothing. A simulated cluster cannot run while a synchronous function does."""
+        """Do nothing, because a simulated cluster cannot run in the background of synchronous code."""
 
     def sample_statuses(self) -> str | None:
         if not self._overdue:  # a failed simulated run has already sampled the nodes, or reported why not
@@ -168,7 +172,10 @@ class LocalExecutor:
 
 
 def _why_not(action: Callable[[], object]) -> str | None:
-    """Call `action` and describe any exception, to be shown with the test's existing failure."""
+    """Call `action`, which queries the nodes' final status. Return an error message if it raises, or else None.
+
+    The exception is not propagated, so that it does not hide the test's own failure.
+    """
     try:
         action()
     except Exception as error:
@@ -202,7 +209,7 @@ async def _until(coroutine: Coroutine[Any, Any, Any], timeout_s: float) -> Any:
 
 
 def _overdue(coroutine: Coroutine[Any, Any, Any], timeout_s: float) -> str:
-    """Build the timeout message, with the chain of awaiting coroutines and the innermost last."""
+    """Return a timeout message with a traceback of where the coroutine is waiting, innermost call last."""
     lines: list[str] = []
     waiting: Any = coroutine
     while (frame := getattr(waiting, "cr_frame", None) or getattr(waiting, "ag_frame", None)) is not None:

@@ -17,7 +17,7 @@ SEEDS_SHOWN: Final = 5
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Hunted:
-    """The runs of one test. `failing` holds the seeds that failed, in run order."""
+    """The results of repeating one test with different seeds. `failing` lists the seeds that failed, in run order."""
 
     test: str
     runs: int
@@ -54,7 +54,10 @@ def table(hunted: Iterable[Hunted]) -> list[str]:
 
 
 def hunted_in(test: str, properties: Iterable[tuple[str, object]]) -> Hunted | None:
-    """Read a test's runs from its report's properties (see `runner`). Return None if it was not repeated."""
+    """Read a repeated test's number of runs and its failing seeds from the properties of its pytest report.
+
+    Return None if the test was not repeated.
+    """
     told = dict(properties)
     if "runs" not in told:
         return None

@@ -30,7 +30,7 @@ def of_test(stack: str) -> str:
 
 
 class Watch:
-    """The hang detector for one process. `stacks` is the file to which it dumps its stack."""
+    """Detects when the process `pid` hangs. `stacks` is the file to which that process dumps its stack on request."""
 
     def __init__(self, pid: int, stacks: Path) -> None:
         self._pid = pid
@@ -39,7 +39,10 @@ class Watch:
         self._asleep = 0
 
     def poll(self) -> str | None:
-        """Return the process's stack if it is blocked in simulated code. Call this every LOOK_EVERY_S."""
+        """Return the process's stack dump if it is blocked while running a simulation, or else None.
+
+        Call this every `LOOK_EVERY_S` seconds.
+        """
         try:
             used_s = self._used()
             self._asleep = self._asleep + 1 if used_s == self._used_s else 0
@@ -59,7 +62,11 @@ class Watch:
         return None
 
     def _used(self) -> float:
-        """Return the main thread's CPU time. If the thread is not asleep, encode the time as a negative number."""
+        """Return a value that stays the same between calls while the process's main thread sleeps.
+
+        The value is the thread's CPU time in seconds if it is asleep. Otherwise it is a negative number derived from
+        that time, so that it differs from every reading taken during sleep.
+        """
         process = psutil.Process(self._pid)
         used_s = next(one.user_time + one.system_time for one in process.threads() if one.id == self._pid)
         return float(used_s) if process.status() == psutil.STATUS_SLEEPING else -2.0 - used_s

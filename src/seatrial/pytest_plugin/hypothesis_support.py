@@ -3,8 +3,9 @@
     @given(value=st.integers())
     async def test_any_value(cluster, value): ...
 
-The run's seed determines the examples unless Hypothesis has its own seed, and every example's cluster uses the run's
-seed, so a failing example is reproducible. A failure during teardown counts against the example that preceded it.
+The test's cluster seed also seeds Hypothesis, unless the user has seeded Hypothesis separately. Every example's cluster
+uses that same cluster seed, so a failing example is reproducible. If tearing down an example's fixtures fails, the
+failure is reported for that example.
 """
 
 from __future__ import annotations
@@ -27,7 +28,10 @@ def is_given(item: pytest.Function) -> bool:
 
 @contextmanager
 def examples_anew(item: pytest.Function, *, seed: int, on_executor: Wrap) -> Generator[None]:
-    """Give each example new fixtures within this context. `on_executor` makes a test function synchronous."""
+    """Give each Hypothesis example of the test its own function-scoped fixtures during the block.
+
+    `seed` seeds Hypothesis. `on_executor` wraps the test function so that Hypothesis can call it synchronously.
+    """
     function: Any = getattr(item.obj, "__func__", item.obj)
     inner, before = function.hypothesis.inner_test, dict(vars(function))
     function.hypothesis.inner_test = _Examples(item, on_executor(inner)).as_function(inner)
@@ -40,7 +44,11 @@ def examples_anew(item: pytest.Function, *, seed: int, on_executor: Wrap) -> Gen
 
 
 def _settle(function: Any, seed: int, given: object) -> None:
-    """Seed Hypothesis, and disable its default deadline and its health check for function-scoped fixtures."""
+    """Adjust the Hypothesis settings of a test function for use with a cluster.
+
+    This disables the default deadline, the explain phase and the health check for function-scoped fixtures. It also
+    applies `seed`, unless the test has its own seed, is derandomized, or `given` holds a `--hypothesis-seed`.
+    """
     import hypothesis
 
     settings: Any = function._hypothesis_internal_use_settings

@@ -54,7 +54,10 @@ RUNNING: Final = pytest.StashKey[Running]()
 def run_protocol(
     item: pytest.Item, nextitem: pytest.Item | None, *, wanted: ClusterRequest, seed: int, directory: Path, keep: bool
 ) -> list[pytest.TestReport]:
-    """Run the setup, call and teardown phases, and return their reports without logging them."""
+    """Run a test's setup, call and teardown once with `seed`, and return their pytest reports without logging them.
+
+    The run's files are written to `directory`. They are deleted afterwards, unless the test failed or `keep` is set.
+    """
     running = item.stash[RUNNING] = Running(wanted=wanted, seed=seed, directory=directory, keep=keep)
     shared = item.stash.get(SHARED, None)
     if shared is not None:
@@ -74,7 +77,10 @@ def run_protocol(
 
 
 def _set_up(item: pytest.Item, running: Running, shared: Shared) -> None:
-    """Replace `item.setup` for a test that shares its cluster."""
+    """Set up a test that shares its cluster with other tests. This is installed in place of `item.setup`.
+
+    The shared cluster is prepared and reseeded before pytest's usual setup runs.
+    """
     shared.set_up(item)
     if shared.executor is not None:
         running.executor = shared.executor
@@ -83,7 +89,10 @@ def _set_up(item: pytest.Item, running: Running, shared: Shared) -> None:
 
 
 def _prepared(item: pytest.Item, running: Running) -> AbstractContextManager[None]:
-    """Return the context that must be active during the test, which matters only for Hypothesis tests."""
+    """Return a context manager that gives each example of a Hypothesis test new fixtures.
+
+    For any other test, the context manager does nothing.
+    """
     if not isinstance(item, pytest.Function) or not is_given(item):
         return nullcontext()
 
@@ -124,7 +133,10 @@ def _run_test(item: pytest.Function, running: Running) -> None:
 
 
 def _run_unittest(item: pytest.Function) -> None:
-    """Run a unittest test, which is synchronous by now, with its setUp and tearDown."""
+    """Run a `unittest.TestCase` method with its setUp and tearDown.
+
+    The caller has already wrapped an async method in a synchronous function.
+    """
     assert item.cls is not None
     if issubclass(item.cls, unittest.IsolatedAsyncioTestCase):
         told = f"{item.cls.__name__} runs its own event loop, which is not the cluster's"
@@ -168,7 +180,10 @@ def all_awaited(item: pytest.Item) -> AbstractContextManager[None]:
 
 
 def provide_executor(item: pytest.Item) -> Iterator[Executor]:
-    """Yield the executor for the `cluster` fixture, until the end of the test or of the last test that shares it."""
+    """Start the cluster for the `cluster` fixture and yield its executor.
+
+    The cluster is stopped when the test ends. A shared cluster is stopped after the last test that uses it.
+    """
     running = item.stash[RUNNING]
     shared = item.stash.get(SHARED, None)
     directory = running.directory
@@ -196,7 +211,10 @@ def provide_executor(item: pytest.Item) -> Iterator[Executor]:
 
 
 def make_fixture_synchronous(fixturedef: Any, request: Any) -> Callable[[], None]:
-    """Make a cluster test's async fixture run on its executor, and return a function that undoes this."""
+    """Wrap an async fixture of a cluster test in a synchronous function that runs it on the cluster's event loop.
+
+    Return a function that restores the original fixture.
+    """
     original = fixturedef.func
     item = request._pyfuncitem
     if RUNNING not in item.stash or SCOPES.index(fixturedef.scope) > SCOPES.index(item.stash[RUNNING].wanted.scope):
@@ -214,7 +232,10 @@ def make_fixture_synchronous(fixturedef: Any, request: Any) -> Callable[[], None
 
 
 def _as_written(function: Callable[..., Any]) -> Callable[..., Any]:
-    """Return the original fixture function if pytest-asyncio (before 1.1) has wrapped it to run on its own loop."""
+    """Undo the wrapper with which pytest-asyncio (before 1.1) runs an async fixture on its own event loop.
+
+    A function without that wrapper is returned unchanged.
+    """
     written = inspect.unwrap(function)
     if not getattr(function, "__globals__", {}).get("__name__", "").startswith("pytest_asyncio"):
         return function
@@ -261,7 +282,11 @@ def _generator_fixture(function: Callable[..., Any], request: Any) -> Callable[.
 
 
 def complete(report: pytest.TestReport, item: pytest.Item, error: BaseException | None) -> None:
-    """Add the trace digest to a report, and write the artifacts of a failed or kept run. `error` is its exception."""
+    """Add Seatrial's details to the pytest report of one test phase. `error` is the phase's exception, if any.
+
+    A simulated test's report gets the digest of the simulator's trace. If the test failed or its files are to be kept,
+    the run directory is written and its summary is added to the report.
+    """
     running = item.stash[RUNNING]
     if report.when == "call" and running.executor is not None and (digest := running.executor.digest()) is not None:
         _add_property(report, item, "trace", digest)

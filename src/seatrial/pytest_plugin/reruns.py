@@ -1,7 +1,8 @@
 """Apply pytest-rerunfailures' settings (`--reruns=2`, `@pytest.mark.flaky(reruns=2)` and its error filters).
 
-That plugin runs tests itself and cannot run cluster tests, so its settings are applied here and it only reports the
-reruns. A rerun uses the next seed, because the same seed would fail again in the simulator.
+pytest-rerunfailures has its own test loop, which cannot run cluster tests. This module therefore does the rerunning,
+and pytest-rerunfailures only reports the reruns. A rerun uses the next seed, because the same seed would fail again in
+the simulator.
 """
 
 from __future__ import annotations
@@ -20,7 +21,11 @@ RAISED: Final = "seatrial_raised"  # an attribute of a failed report, such as "K
 
 @dataclass(slots=True, kw_only=True)
 class Reruns:
-    """The rerun settings of one test. `only` and `never` filter errors by regular expression or class."""
+    """The pytest-rerunfailures settings of one test. `left` is the number of reruns that remain.
+
+    If `only` is not empty, an error must match one of its items to cause a rerun. An error that matches an item of
+    `never` causes no rerun. Each item is a regular expression or an exception class.
+    """
 
     left: int = 0
     delay_s: float = 0.0

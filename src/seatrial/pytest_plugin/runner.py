@@ -33,7 +33,10 @@ TIMER: Final = pytest.StashKey[Any]()  # the test's pytest-timeout settings, if 
 
 @dataclass(slots=True)
 class Runs:
-    """The results of all runs of one test. `shown` holds the reports that represent it."""
+    """The results of all runs of a test that is repeated with different seeds.
+
+    `shown` holds the reports that are passed to pytest: those of the first failed run, or else those of the last run.
+    """
 
     seeds: list[int] = field(default_factory=list)
     failing: list[int] = field(default_factory=list)
@@ -91,7 +94,11 @@ class ClusterTestRunner:
         item.ihook.pytest_runtest_logfinish(nodeid=item.nodeid, location=item.location)
 
     def _runs(self, item: pytest.Item, following: Any, wanted: ClusterRequest) -> Runs:
-        """Run the test with consecutive seeds. Fixtures that `following` needs stay set up afterwards."""
+        """Run the test the requested number of times, with consecutive seeds.
+
+        The first failure ends the runs, except with `--flake-hunt`. `following` is the next test. The fixtures that it
+        shares with this test are not torn down.
+        """
         runs = Runs()
         for number in range(self._settings.repeat):
             if number > 0:
@@ -105,9 +112,10 @@ class ClusterTestRunner:
         return runs
 
     def _torn_down(self, item: pytest.Item, nextitem: pytest.Item | None) -> list[pytest.TestReport]:
-        """Tear down leftover fixtures, and return a report if that fails.
+        """Tear down the active fixtures that `nextitem` does not need. Return a list with the error report, if any.
 
-        Fixtures are left over from ordinary tests before a simulated one, or from a test that stopped early.
+        Such fixtures remain when an ordinary test is followed by a simulated one, or when a test's repetitions stop
+        early.
         """
         call = pytest.CallInfo.from_call(lambda: item.session._setupstate.teardown_exact(nextitem), when="teardown")
         return [] if call.excinfo is None else [item.ihook.pytest_runtest_makereport(item=item, call=call)]
@@ -146,7 +154,10 @@ class ClusterTestRunner:
         return [hook.pytest_report_from_serializable(config=self._config, data=data) for data in result.reports]
 
     def _without_result(self, item: pytest.Item, order: Order, lost: Lost, stacks: Path) -> pytest.TestReport:
-        """Build a report for a run that produced none: a failure if the test hung or exited, otherwise an error."""
+        """Build the pytest report for a simulated run whose process returned no result.
+
+        pytest shows it as a failure if the test hung or exited the process, and as an error otherwise.
+        """
         said = stacks.read_text() if stacks.exists() else ""
         reason, by_test = lost.reason, lost.by_test or bool(said)
         if said:

@@ -34,9 +34,10 @@ SCOPES = ("function", "class", "module", "package", "session")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Settings:
-    """The command-line settings.
+    """The plugin's command-line settings.
 
-    If `environment` is None, each test uses the first one that it supports, `sim` first.
+    If `environment` is None, each test runs in the simulator if it can, and otherwise in the first other environment
+    that it supports.
     """
 
     environment: str | None
@@ -70,7 +71,10 @@ class ClusterRequest:
     skip: str | None = None
 
     def setting(self) -> str:
-        """Return a file name component for these settings, so that runs with other settings are not overwritten."""
+        """Return the environment, system, version and mutant as one string for use in a directory name.
+
+        Runs of the same test with different settings then do not overwrite each other's files.
+        """
         named = [self.system, self.version, self.mutant] if self.system != "own" or self.version else [self.mutant]
         name = "-".join([self.environment, *filter(None, named)])
         if re.fullmatch(r"[\w.-]+", name):
@@ -124,7 +128,11 @@ def settings_of(config: pytest.Config) -> Settings:
 
 
 def _of_mutants(name: str, environment: str | None, system: str | None) -> str:
-    """Validate a mutant and return its environment. Raises pytest.UsageError if it is unknown or cannot be used."""
+    """Check that the mutant `name`, a deliberate bug in the built-in server, can be used with these options.
+
+    Return "sim", the only environment that supports mutants. Raises pytest.UsageError if the mutant is unknown, or if
+    another environment or system was requested.
+    """
     from seatrial.simtest.mutants.registry import MUTANTS
 
     if name not in MUTANTS:
@@ -137,7 +145,10 @@ def _of_mutants(name: str, environment: str | None, system: str | None) -> str:
 
 
 def wanted_by(item: pytest.Item, settings: Settings) -> ClusterRequest:
-    """Return the test's cluster settings. Raises pytest.UsageError, naming the test, for an invalid mark."""
+    """Return the cluster that a test requests, by combining its pytest marks with the command-line settings.
+
+    Raises pytest.UsageError, with the test's name, if a mark is invalid.
+    """
     asked = _asked(item)
     can = _environments(item)
     system = settings.system or asked.get("system", "own")

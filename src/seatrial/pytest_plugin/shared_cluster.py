@@ -30,7 +30,11 @@ COLLECTORS: Final[dict[str, type[pytest.Item | pytest.Collector]]] = {
 
 @dataclass(slots=True, eq=False)
 class Shared:
-    """A shared cluster. `is_over` means that it is unusable, and `has_failed` that one of its tests failed."""
+    """A cluster that several tests share.
+
+    `is_over` is true if the cluster must be replaced before the next test. `has_failed` is true if one of its tests
+    failed.
+    """
 
     fixture: pytest.FixtureDef[Any]
     executor: Executor | None = None
@@ -38,7 +42,11 @@ class Shared:
     has_failed: bool = False
 
     def set_up(self, item: pytest.Item) -> None:
-        """Replace an unusable cluster and register the check after the test. This runs before the test's fixtures."""
+        """Prepare the shared cluster for a test, before the test's fixtures are set up.
+
+        If healing or checking the cluster failed after the previous test, it is torn down so that pytest creates a new
+        one. A finalizer is added that heals and checks the cluster after this test.
+        """
         if self.is_over:
             # Also finishes the fixtures that depend on it.
             self.fixture.finish(item._request)  # type: ignore[attr-defined]
@@ -58,7 +66,10 @@ SHARED: Final = pytest.StashKey[Shared]()
 
 
 def share(items: Iterable[tuple[pytest.Function, ClusterRequest]], is_ours: Callable[[Any], bool]) -> None:
-    """Give tests that request the same cluster in the same scope one fixture. `is_ours` identifies the plugin's."""
+    """Make the tests that request identical clusters within one scope, such as a module, share a `cluster` fixture.
+
+    `is_ours` returns whether a fixture definition is this plugin's `cluster` rather than a user's override.
+    """
     found: dict[object, Shared] = {}
     for item, wanted in items:
         if wanted.scope == "function" or wanted.environment == "sim":

@@ -1,10 +1,10 @@
 """Runs simulated tests from the main pytest process, using one worker process per test file and one fork per run.
 
-The per-file processes are forked from a common warmed process. A run that hangs or whose process dies becomes an
-ordinary failed report. The other side is in `sim_worker`.
+The workers are forked from one parent process that has already imported and warmed up the simulator. A run that hangs
+or whose process dies becomes an ordinary failed report. The workers' own code is in `sim_worker`.
 
-Invariant: a run depends only on its file, its test's name and its seed. The per-file process therefore collects the
-whole file, whichever tests were selected, and has no terminal or xdist settings.
+Invariant: a run depends only on its file, its test's name and its seed. A worker therefore collects the whole file,
+whichever tests were selected, and has no terminal or xdist settings.
 """
 
 from __future__ import annotations
@@ -86,9 +86,10 @@ class Lost:
 
 
 class Zygotes:
-    """The processes of the most recently used test files. `close` stops them.
+    """A cache of worker processes, one for each recently used test file. `close` stops them.
 
-    `paths` is their module search path, and `passed_on` lists the environment variables that they inherit.
+    Each worker is a zygote: it collects its file once and then forks for every run. `paths` is the workers' module
+    search path, and `passed_on` lists the environment variables that they inherit.
     """
 
     def __init__(
@@ -110,7 +111,10 @@ class Zygotes:
         self._numbers = count()
 
     def run(self, file: Path, order: Order) -> Ran | Lost:
-        """Run one test and return its result, or the reason why there is none."""
+        """Run one test of `file` in that file's worker process.
+
+        Return the test's reports, or `Lost` if it produced no reports.
+        """
         zygote = self._of(file)
         if isinstance(zygote, str):
             return Lost(reason=zygote)

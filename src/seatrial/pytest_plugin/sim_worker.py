@@ -3,9 +3,11 @@
 Each worker is forked from a process that has imported and warmed up the code that all files need. The main pytest
 process controls it through `sim_client`.
 
-Invariant: these processes only warm up and collect. All test and fixture code runs in the per-run fork, which skips any
-cleanup that its exit makes unnecessary. Modules that a mutant may change are imported after it is applied.
-Configuration problems are not reported here, because the main pytest process has reported them.
+Invariant: a worker and its parent only warm up and collect tests. All test and fixture code runs in the fork for one
+run. The fork exits afterwards, so it skips unnecessary cleanup.
+
+A mutant (a deliberate bug in the server) is applied before the modules that it may change are imported. Configuration
+problems are not reported here, because the main pytest process has reported them.
 """
 
 from __future__ import annotations
@@ -49,7 +51,10 @@ class Preparation:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Order:
-    """A request for one run. If it exceeds `real_timeout_s`, its stack is dumped to the file `stacks`."""
+    """A request to a worker process to run one test with one seed.
+
+    If the run takes more than `real_timeout_s` seconds of real time, its stack is dumped to the file `stacks`.
+    """
 
     nodeid: str
     wanted: ClusterRequest
@@ -61,7 +66,7 @@ class Order:
 
     @property
     def waits(self) -> Path:
-        """The file to which the stack is dumped on request (see `hang_detector`)."""
+        """The file to which the run dumps its stack when the hang detector signals it."""
         return Path(self.stacks).with_suffix(".waits")
 
 
@@ -84,7 +89,10 @@ class Ran:
 
 
 class _Collector:
-    """The worker's pytest plugin. After collection it calls `go_on`, which does not return."""
+    """The pytest plugin of a worker process. It stores the collected tests, so that forks can run them.
+
+    In place of pytest's test loop, it calls `go_on`, which never returns.
+    """
 
     def __init__(self, go_on: Callable[[], NoReturn]) -> None:
         self._go_on = go_on
@@ -149,7 +157,11 @@ _collected: Final[list[_Collector]] = []
 
 
 def get_ready(mutant: str | None, go_on: Callable[[], NoReturn]) -> NoReturn:
-    """Import and warm up the code that all test files need, then call `go_on`. Workers are forked from this state."""
+    """Prepare the parent of all worker processes, and then call `go_on`, which never returns.
+
+    This imports and warms up the code that all test files need. If `mutant` names a deliberate bug in the server, that
+    bug is applied first and the warm-up is skipped.
+    """
     if mutant is not None:
         from seatrial.simtest.mutants.mutation import plant
         from seatrial.simtest.mutants.registry import MUTANTS
@@ -167,7 +179,7 @@ def get_ready(mutant: str | None, go_on: Callable[[], NoReturn]) -> NoReturn:
 
 
 def import_all() -> None:
-    """Import everything that every run needs, with any mutant applied."""
+    """Import the modules that every simulated test needs. Apply any mutant (a deliberate bug) before calling this."""
     librdkafka.watch_imports()
     import seatrial.pytest_plugin.items  # noqa: F401
     from seatrial import scenario
@@ -176,7 +188,10 @@ def import_all() -> None:
 
 
 def collect(preparation: Preparation, go_on: Callable[[], NoReturn]) -> NoReturn:
-    """Collect a file with pytest, and then call `go_on` with the session in memory."""
+    """Collect one test file with pytest, and call `go_on` while the pytest session is still open.
+
+    `go_on` never returns. Raises RuntimeError if pytest ends before it is called.
+    """
     warnings.showwarning = _said_already
     left_out = [word for name in LEFT_OUT for word in ("-p", name)]
     config = pytest.Config.fromdictargs(preparation.option, [*left_out, preparation.file])
@@ -188,11 +203,14 @@ def collect(preparation: Preparation, go_on: Callable[[], NoReturn]) -> NoReturn
 
 
 def _said_already(*_: object, **__: object) -> None:
-    """Discard a warning. This replaces `warnings.showwarning`, and does not affect the warnings recorded for tests."""
+    """Discard a warning that the main pytest process has already shown.
+
+    This replaces `warnings.showwarning`. The warnings that pytest records for each test are not affected.
+    """
 
 
 def _rehearse() -> None:
-    """Warm up the code paths that the forks will run."""
+    """Run a warm-up scenario, so that the test processes forked from this one run faster. Errors are ignored."""
     from seatrial.scenario.warmup import rehearse
 
     # The tests will hit and report the same problem, and skipping the warm-up only costs time.
@@ -205,7 +223,7 @@ def _no_debugger(*_: object, **__: object) -> NoReturn:
 
 
 def run_item(order: Order) -> Ran:
-    """Run one test in this process, which must be a fork."""
+    """Run one test in this process and return its reports. Call this only in a fork of the worker process."""
     (collector,) = _collected
     item = collector.items.get(order.nodeid)
     if item is None:

@@ -1,10 +1,10 @@
-"""One event loop shared by the coroutines and the synchronous functions of a test on real processes.
+"""Lets a test on a real cluster use one event loop from both async and synchronous code.
 
-Coroutines run in the test's thread, as in any program. While a synchronous function runs, the loop continues in a
-helper thread, so that background work such as sending records continues too.
+While a coroutine of the test runs, the loop runs in the test's thread, as in any program. While a synchronous function
+runs, the loop moves to a helper thread, so that background work such as sending records continues.
 
-Invariant: the helper thread lives as long as the loop, because the kernel kills a node when the thread that started it
-exits (`die_with_parent`).
+Invariant: the helper thread lives as long as the loop. A node's process may have been started from that thread, and the
+kernel kills the node when that thread exits (`die_with_parent`).
 """
 
 from __future__ import annotations
@@ -43,7 +43,10 @@ class TestLoop:
         return self._runner.run(coroutine)
 
     def go_on(self) -> None:
-        """Run the loop in the helper thread until the next call of `run`."""
+        """Run the event loop in a background thread and return immediately.
+
+        The next call of `run` moves the loop back to the calling thread.
+        """
         if self._thread is None:
             self._thread = Thread(target=self._take_turns, args=[self._runner.loop], name="cluster", daemon=True)
             self._thread.start()

@@ -33,9 +33,10 @@ class NeverAwaited(Failed):
 
 @contextmanager
 def nothing_forgotten(instead: str) -> Generator[None]:
-    """Raise NeverAwaited if a coroutine is never awaited, or add a note if another exception is being raised.
+    """Raise NeverAwaited if the block creates a coroutine and never awaits it.
 
-    `instead` is the advice to include in the message.
+    If the block raises an exception of its own, the message is added to that exception as a note. `instead` is advice
+    for the user, and is included in the message.
     """
     warned: list[warnings.WarningMessage] = []
     try:
@@ -82,7 +83,10 @@ def _format_warnings(warned: list[warnings.WarningMessage], instead: str) -> str
 
 
 def _place(said: warnings.WarningMessage) -> str:
-    """Describe where the coroutine was created. Return "" for other warnings and for library coroutines."""
+    """Turn a "coroutine was never awaited" warning into a message with the line that created the coroutine.
+
+    Return "" for any other warning, and for a coroutine that an installed library created.
+    """
     coroutine: Any = said.source
     origin = getattr(coroutine, "cr_origin", None)
     if said.category is not RuntimeWarning or not origin or "never awaited" not in str(said.message):
