@@ -37,7 +37,11 @@ EXTRA_OUTPUTS_MAX = 100  # Outputs beyond this many per input no longer count as
 
 
 class Applications:
-    """Checks the applications of one cluster. `journal` is the file of `--test-journal`, if the nodes keep one."""
+    """Checks the Kafka applications that run against one cluster.
+
+    `journal` is the file in which the brokers log every append and offset commit (`--test-journal`). It is None if they
+    write no such file.
+    """
 
     def __init__(self, records: Records, journal: Path | None) -> None:
         self.watch = CommitWatch()
@@ -45,12 +49,14 @@ class Applications:
         self._journal = journal
 
     def begin(self, servers: str) -> None:
-        """Start sampling commits if the nodes keep no journal."""
+        """Start polling the consumer groups' committed offsets, unless the brokers log every commit to a file."""
         if self._journal is None:
             self.watch.begin(servers)
 
     async def verdict(self, servers: str, shape: Shape) -> Verdict:
-        """Wait until the application has finished or has made no progress for `settle_s`, and check it.
+        """Wait for a Kafka application to process its input, and then check its outputs and offset commits.
+
+        `shape` describes the application. The wait also ends after `shape.settle_s` seconds without progress.
 
         Raises:
             ValueError: A topic or the group does not exist, or a record has no id.
@@ -87,10 +93,11 @@ class Applications:
         return replace(verdict, stats={**verdict.stats, "stood_still_ms": stalls})
 
     def _faults_since(self, first_input_ms: int) -> list[tuple[int, str]]:
-        """Return the start time and description of each fault that was active after the first input.
+        """Return (start time in ms, description) for each fault that had not been healed by `first_input_ms`.
 
-        A fault that began earlier is given the time of that input. On a shared cluster, this omits the faults of
-        earlier tests. Times are on the journal's clock.
+        That is the time of the application's first input record, so the faults of earlier tests on a shared cluster are
+        omitted. An earlier start time is raised to `first_input_ms`. All times are on the host's monotonic clock, like
+        the brokers' append times.
         """
         since_ms = self._records.recorder.since_begin_ns(0) // 1_000_000
         timed = [(event.time_ns // 1_000_000 - since_ms, event) for event in self._records.faults]
@@ -114,13 +121,16 @@ def _is_settled(shape: Shape, seen: Observation, verdict: Verdict) -> bool:
 
 
 def _checks_of_the_end(shape: Shape) -> list[str]:
-    """Return the requested checks that one more output could still cause to fail."""
+    """Return the names of the enabled checks that can pass only provisionally until the application has finished.
+
+    For example, one more output record could be a duplicate.
+    """
     requested = {"duplicated": shape.exactly_once, "wrong-value": shape.final is not None}
     return [name for name, is_on in (requested | {"unexpected": shape.expect is not None}).items() if is_on]
 
 
 def _is_fixed(shape: Shape) -> bool:
-    """Return whether the outputs are a snapshot that the test took before it asked for the verdict."""
+    """Return whether the test passed the application's outputs as a fixed collection, which waiting cannot change."""
     return shape.results is not None and not callable(shape.results)
 
 
@@ -155,7 +165,7 @@ async def wait_for_commits(servers: str, topics: Sequence[str], group: str, time
 
 
 class _Observer:
-    """Collects the evidence for one verdict."""
+    """Reads an application's input topics, outputs and committed offsets for one check."""
 
     def __init__(self, servers: str, shape: Shape, journal: Journal | None, watch: CommitWatch) -> None:
         self._servers, self._shape, self._journal, self._watch = servers, shape, journal, watch
@@ -175,9 +185,10 @@ class _Observer:
             self._inputs.append(replace(_passed(record, id), routes=route(record, id)))
 
     async def backlog(self, seen: Observation) -> list[str]:
-        """Return the group's other topics that have uncommitted records, such as a repartition topic of Streams.
+        """Return the topics, apart from the inputs, in which the consumer group has not yet committed every record.
 
-        The application has committed its input before it has processed those records, so outputs may still follow.
+        An example is a repartition topic of Kafka Streams. While such records remain, the application may produce more
+        outputs, even though it has committed all of its input.
         """
         if not seen.committed or not _checks_of_the_end(self._shape) or _is_fixed(self._shape):
             return []
@@ -186,7 +197,10 @@ class _Observer:
         return [topic.name for topic in topics if await topic.read_on() or topic.has_open_transaction]
 
     async def _without_later_inputs(self, outputs: list[TrackedRecord]) -> list[TrackedRecord]:
-        """Omit the outputs of inputs that arrived after the check began, so that they are not reported as invented."""
+        """Remove the outputs that belong to input records written after the check began.
+
+        The checker does not know those inputs, so it would report their outputs as having no input.
+        """
         known = {record.id for record in self._inputs}
         if all(output.id in known for output in outputs):
             return outputs
@@ -197,7 +211,11 @@ class _Observer:
         return [output for output in outputs if output.id not in later]
 
     def progress(self, seen: Observation) -> object:
-        """Return a value that changes while the application makes progress. Endless duplicates stop counting."""
+        """Return a value that changes whenever the application commits an input or writes an output.
+
+        Outputs beyond `EXTRA_OUTPUTS_MAX` per input are not counted, so that endless duplicates do not look like
+        progress.
+        """
         committed = seen.committed or {}
         offsets = {record.place: committed.get(record.place) for record in self._inputs}
         return offsets, min(self._output_count, EXTRA_OUTPUTS_MAX * len(self._inputs))
@@ -272,7 +290,10 @@ class _Observer:
         return None if append is None else append.position
 
     def append_times_ms(self) -> tuple[set[int], set[int]]:
-        """Return when the broker acknowledged the inputs and the outputs. Only a journal has these times."""
+        """Return two sets of times: when the brokers acknowledged the input records, and the output records.
+
+        Both are empty unless the brokers log their appends to a file (`--test-journal`).
+        """
         if (journal := self._journal) is None:
             return set(), set()
 
@@ -284,9 +305,9 @@ class _Observer:
         return times_ms(self._sources), times_ms(self._sinks)
 
     def _without_superseded(self, seen: Observation) -> Observation:
-        """Stop requiring the outputs that compaction may have removed.
+        """Return the observation, changed so that outputs removed by log compaction are not reported as lost.
 
-        These are the outputs of inputs for which a later input with the same key has an output.
+        If an output topic is compacted, an input need not have an output when a later input with the same key has one.
         """
         if seen.outputs is None or not any(self._compacted.get(name) for name in self._shape.outputs):
             return seen
@@ -305,7 +326,7 @@ class _Observer:
         )
 
     def _with_limits(self, seen: Observation) -> Observation:
-        """Return the observation with notes on the checks that are impossible or only approximate."""
+        """Return a copy of the observation that says which checks are skipped or only approximate, and why."""
         shape = self._shape
         skipped, approximate, incomplete = dict(seen.not_checked), dict(seen.approximate), ""
         if shape.group is None:

@@ -18,7 +18,10 @@ Results: TypeAlias = Callable[[], Any] | Mapping[Any, Any] | Collection[Any]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Shape:
-    """The arguments of `ScenarioCluster.check_application`, which documents them. Raises ValueError."""
+    """A description of a Kafka application: its topics, its consumer group and the outputs that it should produce.
+
+    The fields are the arguments of `ScenarioCluster.check_application`. Raises ValueError if they are invalid.
+    """
 
     inputs: tuple[str, ...]
     outputs: tuple[str, ...]
@@ -55,7 +58,11 @@ class Shape:
                 raise ValueError(f"expect: {unknown_name_message('output topic', topic, self.outputs)}")
 
     def router(self) -> Callable[[Any, str], Collection[str] | None]:
-        """Return a function that maps an input record and its id to the topics in which it must have an output."""
+        """Return a function `route(record, id)` that says where an input record must have an output.
+
+        `route` returns the names of the output topics, or None if any one output topic will do. An empty result means
+        that the record should have no output.
+        """
         expect = self.expect
         if expect is None:
             return lambda record, id: None
@@ -95,13 +102,17 @@ def _is_json(value: Any) -> bool:
 
 
 def as_value(value: Any) -> Json:
-    """Return a final value in the form in which it is compared."""
+    """Normalize a key's expected or actual last value for comparison. Bytes are converted to text."""
     found: Json = as_id(value) if isinstance(value, bytes) else value
     return found
 
 
 def extractor(how: str | Identify) -> Identify:
-    """Return the function that `value`, `key`, `header:NAME` or `json:FIELD` stands for. Raises ValueError."""
+    """Return a function that extracts one part of a Kafka record.
+
+    `how` is `value`, `key`, `header:NAME` or `json:FIELD`. If it is already a function, it is returned unchanged.
+    Raises ValueError for any other string.
+    """
     if not isinstance(how, str):
         return how
     kind, _, name = how.partition(":")
@@ -123,7 +134,10 @@ def _field(document: Any, path: str) -> Any:
 
 
 def extract(how: Identify, record: Any, what: str) -> Any:
-    """Apply an extractor. Raises ValueError that names the record."""
+    """Return `how(record)`, which extracts one part of a Kafka record, such as its id.
+
+    If that fails or returns None, raise ValueError with the record's location. `what` names the part in the message.
+    """
     try:
         if (found := how(record)) is None:
             raise ValueError("it is missing")

@@ -64,7 +64,10 @@ class Brokers:
         return self._cluster.addresses(node).kafka_login
 
     async def client(self, via: int | None = None, *, renew: bool = False) -> AIOKafkaClient:
-        """Return a client with metadata from node `via`, or from any node. `renew` refreshes it. Raises NoAnswer."""
+        """Return a Kafka client that gets its metadata from the node `via`, or from any node if `via` is None.
+
+        Clients are cached. With `renew`, a cached client refreshes its metadata first. Raises NoAnswer.
+        """
         try:
             async with asyncio.timeout(CONTROL_S):
                 client = self._clients.get(via)
@@ -112,7 +115,10 @@ class Brokers:
         return int(leader)
 
     async def send(self, node: int, request: Any, seconds: float, *, client_id: str = CLIENT_ID) -> Any:
-        """Send a request to a node and return its response. Raises NoAnswer, which is definite if nothing was sent."""
+        """Send a Kafka request to a node, and wait up to `seconds` for its response.
+
+        Raises NoAnswer on failure. Its `definite` attribute is true if the request was never sent.
+        """
         loop = asyncio.get_running_loop()
         deadline = loop.time() + seconds
         try:

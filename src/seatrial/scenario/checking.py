@@ -1,7 +1,10 @@
 """Selects and runs the checkers for the history that a scenario recorded.
 
-A checker that is named always runs, and UNKNOWN is not a pass. If none is named, every checker that has something to
-check runs. The linearizability checker ignores stale reads, and the sessions checker treats them as reads.
+If the test names checkers, exactly those run. Otherwise every checker that applies to the recorded data runs. A verdict
+of UNKNOWN does not count as a pass.
+
+Reads that the test requested with `consistency="stale"` are ignored by the linearizability checker. The checker of
+session guarantees treats them as ordinary reads.
 """
 
 from __future__ import annotations
@@ -35,9 +38,10 @@ CHECKERS: Mapping[str, Callable[[], Checker]] = {
 
 
 def by_name(name: Any, *, atomic: bool) -> Checker:
-    """Return a built-in checker, or a user's given as a function or `file.py:Name`.
+    """Return the checker for `name`, which is a built-in checker's name, a `file.py:Name` reference or a function.
 
-    See `RaftInvariants` for `atomic`. Raises ValueError, listing the valid names.
+    `atomic` tells the Raft invariant checker whether each node status is a snapshot taken at one instant. Raises
+    ValueError, listing the valid names, for an unknown name.
     """
     if not isinstance(name, str):
         return as_checker(name)
@@ -52,7 +56,7 @@ def by_name(name: Any, *, atomic: bool) -> Checker:
 
 
 def fitting(evidence: Evidence) -> list[str]:
-    """Return the names of the checkers that have something to check."""
+    """Return the names of the checkers that apply to the recorded operations and node statuses."""
     acknowledged = {op.f for op in evidence.history if op.type is OpType.OK}
     names = ["linearizability"] if acknowledged & REGISTER_OPERATIONS else []
     names += ["partition-log"] if "append" in acknowledged else []
@@ -63,9 +67,10 @@ def fitting(evidence: Evidence) -> list[str]:
 def judge(
     evidence: Evidence, names: Sequence[Any], *, atomic: bool, hosts: Collection[tuple[int, str]]
 ) -> list[Verdict]:
-    """Return the verdicts of the named checkers, or of those that apply if none is named.
+    """Run the checkers in `names`, or all applicable checkers if it is empty, and return their verdicts.
 
-    `hosts` holds the current (node, group) pairs. A node that no longer hosts a group does not have to keep up with it.
+    `atomic` says whether each node status is a snapshot taken at one instant. `hosts` holds a (node, Raft group) pair
+    for each current replica, so that removed replicas are left out when replicas are compared.
     """
     verdicts: list[Verdict] = []
     for name in names or fitting(evidence):

@@ -113,9 +113,10 @@ class ScenarioCluster(RecordedCluster):
         """Run workloads in the background during a block: `async with cluster.traffic(log=True) as traffic`.
 
         Args:
-            own: User workloads, each as an object or `file.py:Name`.
-            kv: Whether to run the key-value workload, or the workload to use. It runs by default unless `own` is given.
-            log: Whether to run the log workload, or the workload to use.
+            own: User-defined workloads, each given as an object or as `file.py:Name`.
+            kv: True to run the standard key-value workload, or a workload object to run in its place. The default is
+                True unless user-defined workloads are given.
+            log: True to run the standard log workload, or a workload object to run in its place.
             rate: Operations per second for each workload.
         """
         self._traffics += 1
@@ -134,7 +135,7 @@ class ScenarioCluster(RecordedCluster):
 
     @contextlib.asynccontextmanager
     async def _watched(self, traffic: Traffic) -> AsyncIterator[Traffic]:
-        """Run traffic while sampling node statuses, which a user's checkers may need."""
+        """Run the background workloads during the block, and sample node statuses for user-defined checkers."""
         async with self.watch(), traffic.running():
             yield traffic
 
@@ -291,16 +292,16 @@ class ScenarioCluster(RecordedCluster):
             source: The input topics.
             output: The output topics. By default, each input must have an output in any one of them.
             group: The application's consumer group. The check waits until it has committed the whole input.
-            id: The part that an input and its output have in common: `value`, `key`, `header:NAME`, `json:FIELD`, or a
-                function of the record.
+            id: The part of a record that matches an output to its input: `value`, `key`, `header:NAME`, `json:FIELD`,
+                or a function of the record.
             output_id: The part of an output that holds the id, if it differs from `id`.
             expect: The inputs that should have an output: a list of ids, a mapping from output topic to ids, or a
                 function of the input record that returns a boolean or the names of output topics.
             results: In place of `output`, the ids that reached a sink outside Kafka, or a function that returns them.
-                With `final`, it maps each key to its value.
+                If `final` is given, this is a mapping from each key to its value in the sink.
             final: The expected last value of each key, for aggregates and tables. Ids are not compared then.
-            final_key: The part of an output that holds the key of `final`, in the forms of `id`.
-            final_value: The part of an output that holds the value of `final`.
+            final_key: The part of an output to look up in `final`. It takes the same forms as `id`.
+            final_value: The part of an output to compare with the value in `final`.
             exactly_once: Whether a second output of one input is an anomaly.
             settle_s: How long to wait without a new output or commit before giving up.
 
@@ -387,7 +388,11 @@ class ScenarioCluster(RecordedCluster):
         demand_valid(bad)
 
     async def _compare_replicas(self, timeout: float) -> None:
-        """Compare the nodes' digests. Retry until two are at the same index, because etcd appends entries by itself."""
+        """Check that the replicas have the same state, by comparing hashes of it.
+
+        Hashes are comparable only at the same log index, and etcd appends entries even without clients. The nodes are
+        therefore queried again, for up to `timeout` seconds, until two report the same index.
+        """
         loop = asyncio.get_running_loop()
         deadline = loop.time() + timeout
         await self.statuses(digest=True, timeout=DIGEST_TIMEOUT_S)

@@ -1,8 +1,10 @@
-"""Samples the offsets that consumer groups commit, on brokers that keep no journal (see `journal`).
+"""Polls the committed offsets of consumer groups, for brokers that do not log each commit (see `journal`).
 
-Invariant: a sample reads the committed offsets first and the end offsets second. An output beyond a sample's end
-offset therefore did not exist when the sample's offsets were committed. Sampling can miss an early commit, so the
-verdict calls the checks that rest on it approximate.
+The samples can show that an application committed an input before it wrote the output. Polling can miss such a commit,
+so the verdict marks the checks that use the samples as approximate.
+
+Invariant: each sample reads the committed offsets first and the partitions' end offsets second. A record at or beyond a
+sampled end offset was therefore written after the sampled commits.
 """
 
 from __future__ import annotations
@@ -27,16 +29,20 @@ SAMPLES_KEPT = 5000
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Sample:
-    """The committed offsets of each group, and the end offsets that were read afterwards."""
+    """The result of one poll: each consumer group's committed offsets, and the partitions' end offsets.
+
+    The end offsets are read after the committed offsets.
+    """
 
     committed: dict[str, dict[Place, int]]
     ends: dict[Place, int]
 
 
 class CommitWatch:
-    """Keeps the latest samples in which a group's committed offsets changed.
+    """Polls the consumer groups' committed offsets, and keeps the most recent samples in which they changed.
 
-    Commits and outputs are ordered by position. Sample N has the position 2N, and outputs get the odd positions.
+    To put commits and output records in one order, each gets an integer position. The commits in sample N have the
+    position 2N. A record written between two samples has the odd position between theirs.
     """
 
     def __init__(self) -> None:
@@ -57,7 +63,7 @@ class CommitWatch:
             await cancel_and_wait([task])
 
     def describe(self) -> str:
-        """Return how much was sampled."""
+        """Return a message that says how many samples of the committed offsets exist, and how many attempts failed."""
         failed = (
             f"; {plural(self._failures, 'attempt')} failed, the last with {self._last_failure}"
             if self._failures
@@ -73,7 +79,10 @@ class CommitWatch:
         ]
 
     def position_of(self, place: Place, offset: int) -> int:
-        """Return the position of an output: just after the last sample that was taken before the record existed."""
+        """Return a number that orders the record at `offset` of the partition `place` relative to the sampled commits.
+
+        The number is 2N + 1, where N is the index of the last sample that was taken before the record was written.
+        """
         return 2 * bisect_right(self._samples, offset, key=lambda sample: sample.ends.get(place, 0)) - 1
 
     async def _watch(self, servers: str) -> None:

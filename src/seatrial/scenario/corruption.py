@@ -23,7 +23,7 @@ def is_log_file(path: str) -> bool:
 
 
 def newest(paths: Collection[str], rng: Rng) -> str:
-    """Return the newest log file of a random group."""
+    """Choose a random Raft group among the log files in `paths`, and return the path of its newest file."""
     newest_of: dict[str, str] = {}
     for path in sorted(paths):
         newest_of[path.rpartition("/")[0]] = path
@@ -31,17 +31,24 @@ def newest(paths: Collection[str], rng: Rng) -> str:
 
 
 def end_of(content: bytes) -> int:
-    """Return the end of the written data. It may be too high by up to `GAP_BYTES`."""
+    """Return an offset in a log file's content that is at or just past the end of the written data.
+
+    Unused space reads as zeros, but a write may also end in zeros. The result is therefore `GAP_BYTES` past the last
+    nonzero byte.
+    """
     return len(content.rstrip(b"\0")) + GAP_BYTES
 
 
 def torn_write(rng: Rng) -> bytes:
-    """Return the random start of an incomplete write. It contains no zero byte."""
+    """Return a short string of random nonzero bytes that imitates the beginning of an interrupted write."""
     return bytes(rng.integer(1, 255) for _ in range(rng.integer(*TORN_BYTES)))
 
 
 def truncated(content: bytes, rng: Rng) -> bytes:
-    """Replace the end of the written data with zeros, as a file system returns lost data."""
+    """Return a log file's content with the last 20 to 80 % of its written data replaced by zeros.
+
+    This imitates a file system that has lost the data.
+    """
     used = len(content.rstrip(b"\0"))
     kept = int(used * rng.uniform(0.2, 0.8))
     return content[:kept] + bytes(len(content) - kept)

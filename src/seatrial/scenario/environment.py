@@ -18,7 +18,7 @@ OWN_OPTIONS = {"auto_create_topics": "true"}
 
 
 class EnvironmentOps(Protocol):
-    """The environment of one cluster."""
+    """The cluster operations that are implemented differently for real processes and for the simulator."""
 
     @property
     def env(self) -> Environment: ...
@@ -39,5 +39,5 @@ class EnvironmentOps(Protocol):
     async def add_node(self, node: int) -> dict[str, str]:
         """Create and start a new node with empty storage, which then waits to be added as a member.
 
-        Returns its addresses in the format of `POST /api/v1/members`.
+        Return the node's addresses as fields for the body of `POST /api/v1/members`.
         """

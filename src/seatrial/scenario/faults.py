@@ -1,7 +1,9 @@
-"""Records every fault of a scenario, in the same form as a trial's nemesis.
+"""Records the faults of a scenario test, in the same format as the nemesis of `seatrial run`.
 
-Invariant: each `inject` event has a `heal` event with the evidence, ordered by one clock. A node that is down counts as
-a fault until it is started.
+A node that is down counts as a fault until it is started again.
+
+Invariant: each `inject` event is followed by a `heal` event, which says whether the fault took effect. All events are
+timed by one clock.
 """
 
 from __future__ import annotations
@@ -28,7 +30,11 @@ NAMES: Mapping[str, str] = {
 
 
 class FaultLog:
-    """The fault log of one cluster. `majority` returns the nodes of a live, fully connected majority, or None."""
+    """Records when each fault of one cluster is injected and healed.
+
+    `majority` is a function that returns the ids of a majority of nodes that are running and can all reach each other.
+    It returns None if there is no such majority.
+    """
 
     def __init__(self, records: Records, majority: Callable[[], tuple[int, ...] | None]) -> None:
         self._records = records
@@ -43,16 +49,20 @@ class FaultLog:
         return self._numbers
 
     def heal(self, number: int, fault: str, description: str, targets: Sequence[int], **evidence: Any) -> None:
-        """Record the healing of a fault. `evidence` holds the `bit` and `evidence` fields of `FaultEvent`."""
+        """Record that a fault was healed. `number` is the value that `inject` returned for it.
+
+        The keyword arguments are `bit`, which says whether the fault took effect, and `evidence`, which has the
+        details.
+        """
         self._note("heal", number, fault, description=description, targets=tuple(targets), **evidence)
 
     def begin(self, fault: str, node: int) -> None:
-        """Record a fault that lasts until `end`, unless it is already active."""
+        """Record that `fault` began on the node, unless it is already active there. Call `end` when it is over."""
         if (fault, node) not in self._open:
             self._open[fault, node] = self.inject(fault, f"{fault} node {node}", (node,))
 
     def end(self, faults: Sequence[str], node: int) -> None:
-        """Record the end of those of these faults that are active on the node."""
+        """Record that each of `faults` was healed on the node. Faults that are not active there are skipped."""
         for fault in faults:
             number = self._open.pop((fault, node), None)
             if number is not None:
@@ -66,7 +76,7 @@ class FaultLog:
 
     @contextlib.asynccontextmanager
     async def recorded(self, fault: str, context: AbstractAsyncContextManager[Injection]) -> AsyncIterator[Injection]:
-        """Enter a fault's context and record its injection and healing."""
+        """Wrap `context`, a context manager that keeps a fault active, and record when the fault begins and ends."""
         injection: Injection | None = None
         number = 0
         try:

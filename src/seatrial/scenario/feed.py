@@ -33,7 +33,11 @@ class Record(NamedTuple):
 def numbered(
     *, count: int, first: int, value: Part, key: Part, keys: int | None, headers: Mapping[str, Part]
 ) -> Iterator[Record]:
-    """Return the records of a feed; see `ScenarioCluster.feed`. Raises ValueError."""
+    """Return `count` Kafka records, numbered from `first`.
+
+    `value`, `key` and the header values are templates or functions of the record's number. In a template, `{n}` is that
+    number and `{k}` is the number modulo `keys`. Raises ValueError for invalid arguments.
+    """
     if count < 1 or (keys is not None and keys < 1):
         raise ValueError("count and keys must be at least 1")
     if keys is not None and key is None:
@@ -65,11 +69,13 @@ def numbered(
 
 
 class Records(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
-    """The body of `POST /records`. It has the arguments of `ScenarioCluster.feed`, and two more.
+    """The body of `POST /records`, which produces numbered records to a topic.
+
+    Its fields are the arguments of `ScenarioCluster.feed` and the two below.
 
     Attributes:
-        values: The value of each record, in place of `count` and `value`. Null is a tombstone.
-        encoding: How `values` are written.
+        values: An explicit value for each record, in place of `count` and `value`. Null is a tombstone.
+        encoding: Whether the items of `values` are plain text or base64.
     """
 
     topic: str
@@ -84,7 +90,7 @@ class Records(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     encoding: Literal["text", "base64"] = "text"
 
     def build(self) -> Iterator[Record]:
-        """Return the records. Raises ValueError."""
+        """Return the Kafka records that this request describes. Raises ValueError if its fields are invalid."""
         value: Part = self.value
         count = self.count
         if self.values is not None:
@@ -103,14 +109,17 @@ class Records(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
 
 
 class Sending:
-    """The feeds in progress."""
+    """The background tasks that produce test records to topics."""
 
     def __init__(self, servers: str) -> None:
         self._servers = servers
         self._tasks: list[asyncio.Task[None]] = []
 
     async def begin(self, topic: str, records: Iterable[Record], rate: float) -> None:
-        """Start sending `rate` records per second. Raises ValueError, ClusterError."""
+        """Start producing `records` to the topic in the background, at `rate` records per second.
+
+        Raises ValueError for an invalid rate, and ClusterError if the topic does not accept records.
+        """
         if not 0 < rate <= RATE_MAX:
             raise ValueError(f"rate must be more than 0 and at most {RATE_MAX} records per second, not {rate}")
         producer = AIOKafkaProducer(

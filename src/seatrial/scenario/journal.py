@@ -14,7 +14,10 @@ from seatrial.checkers.kafka.application import Commit, Place
 
 
 class Append(NamedTuple):
-    """An acknowledged batch. `position` is its place in the file, and `time_ms` is on the host's monotonic clock."""
+    """A batch of records that a broker acknowledged, as logged in the `--test-journal` file.
+
+    `position` is the byte offset of the end of its line in that file. `time_ms` is on the host's monotonic clock.
+    """
 
     base_offset: int
     end_offset: int
@@ -23,9 +26,10 @@ class Append(NamedTuple):
 
 
 class Journal:
-    """The commits of one group and the appends to some topics.
+    """A reader of the file in which the brokers log every append and offset commit (`--test-journal`).
 
-    A damaged line is skipped. The checker reports the records and commits that then have no position.
+    It keeps the commits of the consumer group `group` and the appends to `topics`. A damaged line is skipped. The
+    checker later reports any record or commit whose line is missing.
     """
 
     def __init__(self, path: Path, group: str | None, topics: Collection[str]) -> None:
@@ -81,7 +85,10 @@ class Journal:
                 del self._appends[place]
 
     def append_of(self, place: Place, offset: int) -> Append | None:
-        """Return the first acknowledgement of the batch that holds this record."""
+        """Return the logged append that contains the record at `offset` of the partition `place`, or None.
+
+        If the batch was acknowledged more than once, return the first acknowledgement.
+        """
         appends = self._appends.get(place, [])
         index = bisect_right(appends, offset, key=lambda append: append.base_offset) - 1
         return appends[index] if index >= 0 and offset < appends[index].end_offset else None

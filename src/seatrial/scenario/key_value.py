@@ -1,10 +1,11 @@
 """`cluster.kv`, the key-value client for tests. It records every operation in the history.
 
 An operation is retried until its deadline, on the requested node or on each running node in turn. With `retries=False`
-it is attempted once. A write is resent only if the system deduplicates it by session and sequence number.
+it is attempted once. A write with an unknown outcome is resent only if the system deduplicates it by session and
+sequence number.
 
-Invariant: the exception and the history both say whether an operation definitely failed. A logical client has one
-operation at a time, so concurrent operations use separate clients.
+Invariant: when an operation raises, both the exception and the history say whether it definitely failed. Each client in
+the history runs one operation at a time, so concurrent operations are recorded under different clients.
 """
 
 from __future__ import annotations
@@ -52,14 +53,14 @@ class ClusterView(Protocol):
 
 
 def protocol_of(system: str) -> KeyValueProtocol | None:
-    """Return the key-value protocol of a system, or None if it is unknown."""
+    """Return the key-value protocol for a system name such as "etcd", or None if that system is not supported."""
     known: dict[str, KeyValueProtocol] = {"own": OwnApi(), "etcd": EtcdApi()}
     return known.get(system)
 
 
 @dataclass(slots=True)
 class _Client:
-    """One logical client: its number in the history, its session and its connections."""
+    """The state of one sequential client: its id in the history, its session for deduplication and its HTTP client."""
 
     number: int
     session: str
@@ -97,7 +98,10 @@ class KeyValue:
 
     @property
     def group(self) -> str | None:
-        """The store's Raft group, for `wait_for_leader`. None means the system's default group."""
+        """The name of the Raft group that holds the key-value store, to pass to `wait_for_leader`.
+
+        It is None for systems other than the built-in server, which selects their default group.
+        """
         return "kv" if self._system == "own" else None
 
     def session(self, via: int | None = None) -> KeyValue:
@@ -281,9 +285,10 @@ class KeyValue:
         again: bool,
         answer: Callable[[T], Json],
     ) -> T:
-        """Run and record an operation.
+        """Run a key-value operation by calling `attempt`, record it in the history, and return its result.
 
-        `again` allows retrying an attempt with an unknown outcome. `answer` maps the result to the recorded value.
+        If `retries` is true, failed attempts are repeated for up to `timeout` seconds. An attempt with an unknown
+        outcome is repeated only if `again` is also true. `answer` converts the result to the value that is recorded.
         """
         self._keys[request.key or ""] = None
         operation = self._cluster.records.operation(client.number, request)
@@ -317,7 +322,10 @@ class KeyValue:
         return await until_done(what, at_a_node, timeout=timeout, attempt_s=ATTEMPT_S, retries=retries, again=again)
 
     def _node(self, pinned: int | None, turn: int) -> int:
-        """Return the pinned node, or else each running node in turn."""
+        """Return the node for attempt number `turn`.
+
+        This is `pinned` if the caller chose a node. Otherwise the attempts cycle through the running nodes.
+        """
         if pinned is not None:
             return pinned
         running = self._cluster.running()

@@ -36,7 +36,10 @@ class Found:
 
 
 class KeyValueProtocol(Protocol):
-    """Single attempts of each operation on the node with a given base URL."""
+    """One system's HTTP API for reading and writing keys.
+
+    Each method makes one attempt, without retries, on the node whose base URL is `base`.
+    """
 
     resends: bool  # an unanswered write may be resent in its session
 
@@ -45,7 +48,10 @@ class KeyValueProtocol(Protocol):
     async def write(
         self, http: Any, base: str, key: str, text: str | None, version: str | None, session: Session, timeout_s: float
     ) -> bool:
-        """Set the key, or delete it if `text` is None. Return False if a given `version` does not match."""
+        """Set the key to `text`, or delete it if `text` is None, and return True.
+
+        If `version` is given and the key has a different version, change nothing and return False.
+        """
 
 
 class OwnApi:

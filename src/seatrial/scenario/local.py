@@ -1,6 +1,7 @@
 """Runs a scenario on real local processes, with proxies between them.
 
-As with `local.spawn`, nothing is left behind. Faults that only a simulated host supports are rejected with a reason.
+All processes and temporary files are removed at the end. A fault that only the simulator supports is rejected with an
+explanation.
 """
 
 from __future__ import annotations
@@ -39,18 +40,20 @@ async def local(
     well_known: bool = False,
     directory: Path | None = None,
 ) -> AsyncIterator[ScenarioCluster]:
-    """Start a cluster of real processes. Nodes of the built-in server accept message filters.
+    """Start a cluster of real processes. The built-in server is started with message faults enabled.
 
     Args:
         environment: "netns" gives each node its own network namespace.
         boot: Whether to start all nodes. Otherwise none is started.
-        needs: With "power", a power failure covers all writes of the nodes, not only those just before it.
-        well_known: Whether clients reach the nodes at their conventional ports (`ClusterSpec.well_known`).
+        needs: Extra capabilities. With "power", the nodes' writes are tracked from the start, so that `power_failure`
+            can discard every write that was not synced.
+        well_known: Whether the nodes serve clients on the system's standard ports (`ClusterSpec.well_known`).
         directory: The directory for the nodes' data and logs. By default it is temporary.
 
     Raises:
         ValueError: An argument is invalid.
-        Unavailable: The system or environment is not available. This is the class in `cluster.errors`.
+        Unavailable: The system or environment is not available. This is `cluster.errors.Unavailable`, not the scenario
+            error of the same name.
         NodeExited: A node exited during startup.
         DeadlineExceeded: A node did not become ready in time.
     """
@@ -79,7 +82,7 @@ async def local(
 
 
 class LocalOps:
-    """The `EnvironmentOps` of local processes."""
+    """The clock, node logs, data corruption and node creation for a cluster of local processes."""
 
     env: Environment = "local"
 

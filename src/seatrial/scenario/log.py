@@ -1,10 +1,10 @@
 """`cluster.log("t")`, the topic client for tests. It creates its topic on first use and records every operation.
 
-An append is retried until its deadline on the current leader, with the same producer ID and sequence, so it is applied
-once. With `retries=False` it is attempted once, without a producer ID. A read ends at the high watermark of the leader
-or of the requested node.
+An append is sent to the current leader and retried until its timeout. Retries have the same producer ID and sequence
+number, so the record is appended at most once. With `retries=False` there is one attempt, without a producer ID. A read
+ends at the high watermark of the leader or of the requested node.
 
-Invariant: the exception and the history both say whether a record was definitely not appended.
+Invariant: when an append raises, both the exception and the history say whether it definitely failed.
 """
 
 from __future__ import annotations
@@ -62,7 +62,7 @@ class ClusterView(brokers.ClusterView, Protocol):
 
 @dataclass(slots=True)
 class _Appender:
-    """One logical producer: its client numbers in the history, its producer ID and its sequence numbers."""
+    """The state of one idempotent producer: its producer ID, its sequence numbers and its client ids in the history."""
 
     numbers: list[int] = field(default_factory=list)  # one per record of a batch
     producer: tuple[int, int] | None = None  # id and epoch
@@ -234,7 +234,10 @@ class Log:
     def _appends(
         self, appender: _Appender, values: Sequence[Value], partition: int, via: int | None
     ) -> list[RecordedOperation]:
-        """Invoke an operation for each value. Each needs its own client, because clients are sequential."""
+        """Record the invocation of one append for each value of a batch, and return these operations.
+
+        Each gets its own client id, because a client in the history runs only one operation at a time.
+        """
         records = self._cluster.records
         while len(appender.numbers) < len(values):
             appender.numbers.append(records.recorder.new_client())
@@ -279,11 +282,14 @@ class Log:
         max_bytes: int = FETCH_BYTES,
         timeout: float = TIMEOUT_S,
     ) -> Fetched:
-        """Send one Fetch request to the node `via` without retries, and return its response, even an error or redirect.
+        """Send one Fetch request to the node `via`, without retries, and return the response.
+
+        A response with an error code or a redirect to another replica is returned, not raised.
 
         Args:
             rack: The client's rack (KIP-392).
-            demand: A suffix for the client ID, such as "?read=linearizable".
+            demand: The required read consistency, such as "?read=linearizable". It is appended to the client ID, from
+                which the built-in server reads it.
             wait_ms: How long the node may wait for `min_bytes` of data.
 
         Raises:
@@ -314,7 +320,9 @@ class Log:
             return found
 
     async def read_everywhere(self, *, timeout: float = TIMEOUT_S) -> None:
-        """Read every partition up to the leader's end from each of its replicas, recorded as `final-read`.
+        """Read every partition from each of its replicas, up to the leader's high watermark.
+
+        Each read is recorded in the history as a `final-read` operation.
 
         Args:
             timeout: The time limit in seconds.
@@ -372,7 +380,10 @@ class Log:
         return sorted(client.cluster._partitions[self.topic][partition].replicas)
 
     async def _connected(self, what: str, partition: int, timeout: float) -> AIOKafkaClient:
-        """Return a client whose fresh metadata has a leader for the partition."""
+        """Refresh the metadata until the partition has a leader, and return the Kafka client that has this metadata.
+
+        `what` names the operation in the error that is raised after `timeout` seconds.
+        """
 
         async def attempt(turn: int, seconds: float) -> AIOKafkaClient:
             client = await self._brokers.client(renew=True)
@@ -412,9 +423,11 @@ class Log:
     async def _read_once(
         self, client: AIOKafkaClient, partition: int, start: int, via: int | None, *, from_leader: bool
     ) -> tuple[list[tuple[int, Value]], int]:
-        """Read a partition in one attempt.
+        """Read a partition from the offset `start`, without retries.
 
-        With `from_leader`, read up to the leader's high watermark even on a follower.
+        Return the (offset, value) pairs and the node that served them. The records are fetched from the node `via`, or
+        from the leader if it is None. The read ends at the leader's high watermark if `from_leader` is true, and
+        otherwise at the high watermark of `via`.
         """
         place = TopicPartition(self.topic, partition)
         end: int | None = None

@@ -38,7 +38,7 @@ class ClusterView(Protocol):
     def open_http(self) -> Any: ...
 
     async def new_node(self) -> tuple[int, Mapping[str, str]]:
-        """Start a node that waits to be added, and return its new number and its addresses."""
+        """Start a new node that is not yet a member of the cluster, and return its id and its addresses."""
 
     def member_came(self, node: int) -> None:
         """Add the node to the cluster's list of nodes."""
@@ -204,7 +204,7 @@ class Members:
         via: int | None = None,
         timeout: float = TIMEOUT_S,
     ) -> None:
-        """Change a partition's replicas. All nodes must be members.
+        """Change a partition's replicas. The nodes that are named must already be members of the cluster.
 
         Args:
             partition: The partition, such as "topic/0".
@@ -321,7 +321,11 @@ class Members:
         path: str = "/api/v1/members",
         not_from: int | None = None,
     ) -> None:
-        """Poll until the condition holds and no replica is being moved. Raises Unavailable with the pending step."""
+        """Poll `GET path` until `condition` holds for the response and no replica is being moved.
+
+        If `not_from` is a node id, other nodes are queried instead of that one. After `timeout` seconds, raise
+        Unavailable with `what`, the name of the change, and the step that the cluster is waiting for.
+        """
         loop = asyncio.get_running_loop()
         deadline = loop.time() + timeout
         while True:

@@ -1,7 +1,7 @@
-"""Message-level faults, which use the built-in server's filter rules by name (see `cluster.message_filters`).
+"""Faults that drop, delay or alter individual Raft messages, using the built-in server's message filters.
 
-The node lists its rules at `GET /api/v1/test/filters`, including which of them model a real network. It rejects an
-unknown rule with the list of valid ones.
+A filter applies a named rule, such as "drop-votes" (see `cluster.message_filters`). `GET /api/v1/test/filters` lists a
+node's rules and says which of them model a real network. A node rejects an unknown rule and lists the valid ones.
 """
 
 from __future__ import annotations
@@ -24,7 +24,10 @@ SIDES: Mapping[Direction, tuple[str, ...]] = {"out": ("send",), "in": ("receive"
 async def broken_messages(
     cluster: Cluster, requests: Mapping[int, Sequence[Mapping[str, Any]]], description: str
 ) -> AsyncIterator[Injection]:
-    """Attach filters to each node. The evidence is their counters."""
+    """Attach message filters to nodes during the block. `requests` maps each node id to its filters.
+
+    Afterwards, the yielded `Injection` holds the filters' counters as evidence of whether the fault took effect.
+    """
     injection = Injection(description=description, targets=tuple(sorted(requests)))
     faults: list[FilterFault] = []
     try:
@@ -41,7 +44,11 @@ async def broken_messages(
 def by_rule(
     cluster: Cluster, rule: str, *, at: Sequence[int], value: float, direction: Direction, group: str | None, rng: Rng
 ) -> contextlib.AbstractAsyncContextManager[Injection]:
-    """Apply one rule at these nodes."""
+    """Return a context manager that applies a message filter rule, such as "drop-votes", on the nodes in `at`.
+
+    `value` is the rule's parameter. `direction` selects sent messages, received messages or both. If `group` is given,
+    only that Raft group is affected.
+    """
     seed = rng.integer(0, 1 << 30)
     requests = [
         {"rule": rule, "value": value, "side": side, "seed": seed, "group": group or ""} for side in SIDES[direction]
@@ -56,7 +63,10 @@ def by_rule(
 def on_links(
     cluster: Cluster, rule: str, links: Sequence[Link], value: float, rng: Rng
 ) -> contextlib.AbstractAsyncContextManager[Injection]:
-    """Apply one rule to the messages from the first node of each link to the second."""
+    """Return a context manager that applies a message filter rule, such as "drop-votes", on directed links.
+
+    Each link is a (sender, receiver) pair of node ids. `value` is the rule's parameter.
+    """
     targets: dict[int, list[int]] = {}
     for source, target in links:
         targets.setdefault(source, []).append(target)

@@ -1,6 +1,7 @@
 """A cluster wrapper that forwards every call and records faults and node statuses.
 
-It is independent of the environment and the system, which are behind `EnvironmentOps` and `Driver`.
+It works with any system, on real processes or in the simulator. Code specific to a system is in its `Driver`, and code
+specific to an environment is in its `EnvironmentOps`.
 """
 
 from __future__ import annotations
@@ -38,10 +39,10 @@ STATUS_FIELDS = tuple(field.name for field in fields(NodeStatus))
 
 
 class RecordedCluster(Cluster):
-    """A `Cluster` that records what is done to it.
+    """A `Cluster` that records its faults and the node statuses that it queries.
 
     Attributes:
-        rng: The seeded random source. Use `rng.child("purpose")` for each purpose.
+        rng: The seeded random number generator. `rng.child("name")` derives an independent one for each use.
         clock: The test's clock, which is virtual in the simulator.
         records: The recorded events, for checkers and reports.
     """
@@ -83,7 +84,7 @@ class RecordedCluster(Cluster):
 
     @property
     def nodes(self) -> tuple[int, ...]:  # type: ignore[override]
-        """The members. A removed node may still be running."""
+        """The ids of the cluster's current members. A removed node is omitted, even if its process is still running."""
         return self._members
 
     @property
@@ -162,7 +163,7 @@ class RecordedCluster(Cluster):
     # -- membership changes (`members`)
 
     async def new_node(self) -> tuple[int, Mapping[str, str]]:
-        """Start a node that waits to be added, and return its new number and its addresses."""
+        """Start a new node that is not yet a member of the cluster, and return its id and its addresses."""
         node = max(self._inner.nodes) + 1
         return node, await self._surroundings.add_node(node)
 
@@ -171,7 +172,7 @@ class RecordedCluster(Cluster):
         self._members = tuple(sorted({*self._members, node}))
 
     def member_left(self, node: int) -> None:
-        """Remove the node from `nodes`. It can still be killed, started and isolated by its number."""
+        """Remove the node from `nodes`, the list of members. Its id can still be used to kill, start or isolate it."""
         self._members = tuple(other for other in self._members if other != node)
 
     # -- process lifecycle

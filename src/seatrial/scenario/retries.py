@@ -33,14 +33,22 @@ async def until_done(
     retries: bool,
     again: bool,
 ) -> T:
-    """Call `attempt(number, seconds)` until it succeeds, and return its result. Attempts are numbered from 0.
+    """Call `attempt(number, seconds)` until it succeeds, and return its result.
+
+    `number` counts the attempts from 0, and `seconds` is that attempt's time limit. An attempt is retried only if it
+    raises NoAnswer.
 
     Args:
-        attempt_s: The timeout of the first attempt. It doubles after an attempt that uses all of it.
-        retries: If false, there is one attempt, which gets the whole timeout.
-        again: Whether an attempt with an unknown outcome may be repeated. If not, no attempt is cut short.
+        what: The operation's name, for error messages.
+        timeout: The time limit in seconds for all attempts together.
+        attempt_s: The time limit of the first attempt. The limit doubles whenever an attempt times out.
+        retries: If false, there is only one attempt, which gets the whole timeout.
+        again: Whether an attempt with an unknown outcome may be repeated. If false, each attempt gets all of the
+            remaining time.
 
-    Raises Refused, or Unavailable on timeout. Exceptions other than NoAnswer and Refused propagate.
+    Raises:
+        Refused: The system rejected the operation, and no earlier attempt can have taken effect.
+        Unavailable: No attempt succeeded, and no further attempt is allowed.
     """
     loop = asyncio.get_running_loop()
     deadline = loop.time() + timeout

@@ -26,7 +26,10 @@ CUT_OFF = Completion(type=OpType.INFO, error="interrupted: the scenario ended, o
 
 
 def recorded(value: Json | bytes) -> Json:
-    """Return a value as the history stores it. Bytes and long strings become a short unique string."""
+    """Return a value in the form that the history stores.
+
+    Short byte strings are written in hex. Long strings and long byte strings are replaced by their length and a hash.
+    """
     if isinstance(value, str) and len(value) <= TEXT_MAX:
         return value
     if isinstance(value, bytes | str):
@@ -38,28 +41,32 @@ def recorded(value: Json | bytes) -> Json:
 
 
 class Operation:
-    """An operation in progress. Report its outcome, or it is recorded as `info`."""
+    """An operation in progress. Call `ok`, `fail` or `info` to report its outcome.
+
+    If no outcome is reported, it is recorded as unknown (`info`).
+    """
 
     def __init__(self) -> None:
         self.completion = CUT_OFF
 
     def ok(self, value: Json = None, *, node: int | None = None) -> None:
-        """Report that it took effect. `value` is the result and defaults to the request's value."""
+        """Report that the operation took effect. `value` is its result, and defaults to the request's value."""
         self.completion = Completion(type=OpType.OK, value=value, node=node)
 
     def fail(self, error: object, *, node: int | None = None) -> None:
-        """Report that it did not and never will take effect."""
+        """Report that the operation did not take effect and never will."""
         self.completion = Completion(type=OpType.FAIL, error=str(error), node=node)
 
     def info(self, error: object, *, node: int | None = None) -> None:
-        """Report that it may take effect at any time, or never."""
+        """Report that the outcome is unknown: the operation may take effect at any time, or never."""
         self.completion = Completion(type=OpType.INFO, error=str(error), node=node)
 
 
 class RecordedOperation(Operation):
-    """An operation of the cluster's own clients, from its creation to the end of its `with` block.
+    """A context manager that records one operation of `cluster.kv` or `cluster.log` in the history.
 
-    An OperationError says whether the operation definitely failed. Any other exception leaves the outcome unknown.
+    The invocation is recorded on creation, and the completion when the `with` block ends. If the block raises an
+    OperationError with `definite` set, the operation is recorded as failed. Other exceptions leave the outcome unknown.
     """
 
     def __init__(self, recorder: Recorder, number: int, request: Request) -> None:
@@ -81,7 +88,7 @@ class RecordedOperation(Operation):
 
 @dataclass(slots=True)
 class Records:
-    """Everything that was recorded, including the verdict of every check."""
+    """The recorded data of one scenario: its operations, faults, node statuses, messages and checker verdicts."""
 
     clock: Clock
     recorder: Recorder = field(init=False)
@@ -102,7 +109,10 @@ class Records:
         return self.recorder.now_ns()
 
     def operation(self, number: int, request: Request) -> RecordedOperation:
-        """Record an invocation. Use the result in a `with` block and report the outcome on it."""
+        """Record that the client with the id `number` invoked `request`, and return the operation.
+
+        Use the operation as a context manager, and call its `ok`, `fail` or `info` method before the block ends.
+        """
         return RecordedOperation(self.recorder, number, request)
 
 
@@ -124,11 +134,12 @@ class HistoryHandle:
     ) -> Iterator[Operation]:
         """Record an operation that lasts until the end of the block.
 
-        An exception makes its outcome `info`, unless an outcome was already reported.
+        Call `ok` or `fail` on the yielded object to report the outcome. If the block raises before that, the outcome is
+        recorded as unknown (`info`).
 
         Args:
             f: The operation's name. The checkers know read, write and cas for registers, and append and poll for logs.
-            client: The logical client. Each performs one operation at a time.
+            client: A name for the client that performs the operation. Concurrent operations need different names.
         """
         recorder = self._records.recorder
         number = self._clients.get(client)

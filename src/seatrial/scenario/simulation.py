@@ -1,10 +1,11 @@
-"""Runs a scenario in the simulator, with the cluster in its own world and the test on the harness's host.
+"""Runs a scenario in the deterministic simulator. The nodes and the test each run on a simulated host.
 
     simulation = Simulation(seed=7, nodes=5)
     simulation.run(test)          # test: async def (cluster) -> …
 
-Invariant: the seed determines everything. A violation that the observer finds at any step fails the scenario, whatever
-the test does. A run is exactly reproducible only as the single run of a process started by `sim.launch`.
+Invariant: the seed determines everything. The simulator checks Raft's invariants at every step, and a violation fails
+the scenario whatever the test does. To reproduce a run exactly, start its process with `sim.launch` and run no other
+simulation in that process.
 """
 
 from __future__ import annotations
@@ -32,10 +33,12 @@ CLOSE_S = 10.0
 
 
 class Simulation:
-    """A simulated world with a cluster. `cluster` is available at once, but nothing happens before the first `run`.
+    """A deterministic simulation of a cluster.
+
+    `cluster` is available at once, but nothing happens before the first `run`.
 
     Raises:
-        ValueError: The server does not have one of the options.
+        ValueError: `options` contains a name that is not an option of the built-in server.
     """
 
     def __init__(
@@ -50,9 +53,10 @@ class Simulation:
         self._overdue: asyncio.Task[Any] | None = None  # The task that timed out, which stays suspended for inspection.
 
     def run(self, body: Body[T], *, virtual_s: float = VIRTUAL_S) -> T:
-        """Run `body` with the cluster and return its result. The first call also boots the nodes, if `boot` is set.
+        """Run `body` with the cluster and return its result.
 
-        It can be called again, for example for setup and teardown. Virtual time continues from where it stopped.
+        The first call also starts the nodes, unless the simulation was created with `boot=False`. This method can be
+        called again, for example for setup and teardown. Virtual time continues from where it stopped.
 
         Args:
             body: An async function that takes the cluster.
@@ -64,8 +68,8 @@ class Simulation:
         Raises:
             DeadlineExceeded: The body did not finish within `virtual_s` virtual seconds. It stays suspended for
                 inspection until `close`.
-            InvariantViolation: The observer found a violation.
-            SimEscape: Simulated code tried to leave the simulation.
+            InvariantViolation: The simulator found a violation of Raft's invariants or a server failure.
+            SimEscape: Simulated code tried to use a real resource, such as a thread or a socket.
             EventStorm: The run exceeded its event limit.
         """
         hosts = self.hosts
@@ -98,7 +102,10 @@ class Simulation:
         return result
 
     async def _wind_up(self, failure: BaseException) -> None:
-        """Record the final statuses and close the clients. Errors in doing so are added to `failure` as notes."""
+        """Record the nodes' final statuses and close the clients, after the scenario has raised `failure`.
+
+        An error in either step is added to `failure` as a note.
+        """
         for what, doing in (
             ("sampling the nodes' final status", self.cluster.sample_statuses),
             ("hanging up", self.cluster.close),
@@ -146,7 +153,7 @@ def simulated(
 
 
 class SimulatedOps:
-    """The `EnvironmentOps` of simulated hosts."""
+    """The clock, node logs, data corruption and node creation for a simulated cluster."""
 
     env: Environment = "sim"
 

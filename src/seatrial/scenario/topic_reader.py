@@ -28,7 +28,10 @@ TRANSIENT = (KafkaError, TimeoutError, Incomplete)
 
 
 async def _patiently(what: str, action: Callable[[], Awaitable[T]]) -> T:
-    """Retry while a partition has no leader or a node does not respond. Raises Unavailable."""
+    """Call `action` and return its result, retrying while a partition has no leader or a node does not respond.
+
+    After `READ_TIMEOUT_S` seconds, raise Unavailable. Its message says that `what` could not be read.
+    """
     try:
         return await retry(action, TRANSIENT, READ_TIMEOUT_S)
     except TRANSIENT as error:
@@ -60,7 +63,11 @@ async def administered(servers: str) -> AsyncIterator[AIOKafkaAdminClient]:
 async def list_offsets(
     client: AIOKafkaClient, leaders: dict[Place, int], which: int = LATEST, *, read_committed: bool = False
 ) -> dict[Place, int]:
-    """Return an offset of each partition, with one request to each leader. Raises KafkaError, Incomplete."""
+    """Return the latest or earliest offset of each partition, as selected by `which`.
+
+    `leaders` maps each (topic, partition) to its leader, and each leader gets one ListOffsets request. Raises
+    KafkaError if a request fails, and Incomplete if a partition has no leader.
+    """
     offsets = {}
     for node in sorted(set(leaders.values())):
         wanted: dict[str, list[tuple[int, int]]] = {}
@@ -124,7 +131,7 @@ class Topic:
 
     @property
     def has_gaps(self) -> bool:
-        """Whether any offset up to the read position has no record, for example because of compaction."""
+        """Whether the part of the topic read so far has offsets without a record, for example because of compaction."""
         return len(self.records) < sum(self._positions.values())
 
     async def read_on(self) -> int:

@@ -46,7 +46,10 @@ class Performance:
 
 
 class Traffic:
-    """The background load that `cluster.traffic` starts. Its keys begin with one of `prefixes`."""
+    """The background workloads that `cluster.traffic` starts.
+
+    Every key that they use begins with one of `prefixes`, which identifies their operations in the cluster's history.
+    """
 
     def __init__(
         self,
@@ -70,7 +73,7 @@ class Traffic:
 
     @property
     def history(self) -> History:
-        """The traffic's own operations."""
+        """The part of the cluster's history that these background workloads produced."""
         return self._records.history.select(lambda op: op.key is not None and op.key.startswith(self._prefixes))
 
     @property
@@ -89,9 +92,9 @@ class Traffic:
             await asyncio.sleep(0.05)
 
     def gaps(self) -> dict[str, float]:
-        """Return each service's longest time, in seconds, without an acknowledgement while a majority was connected.
+        """Return the longest outage, in seconds, of the key-value store and of each partition.
 
-        The registers together are one service, and so is each partition.
+        An outage is a period in which no operation was acknowledged although a majority of the nodes was connected.
         """
         ended_ns = self._records.now_ns() if self.ended_ns is None else self.ended_ns
         evidence = Evidence(history=self.history, faults=self._records.faults, duration_ns=ended_ns)
@@ -100,8 +103,9 @@ class Traffic:
         return by_service
 
     def performance(self, since_ns: int = 0, until_ns: int | None = None) -> Performance:
-        """Return the throughput and latency of the operations that ended in this range of
-        `cluster.records.now_ns()`.
+        """Return the throughput and latency of the operations that ended between `since_ns` and `until_ns`.
+
+        Both times are values of `cluster.records.now_ns()`. By default, all operations so far are included.
         """
         began_ns = max(since_ns, self.began_ns)
         ended_ns = min(until_ns or self._records.now_ns(), self.ended_ns or self._records.now_ns())

@@ -3,8 +3,9 @@
 First executions are slow: the interpreter specializes code (PEP 659), and libraries fill their caches of patterns,
 routes and classes. Otherwise each forked run would repeat that work.
 
-Invariant: the warm-up is always the same, so a run is still determined by its file, name and seed. Its objects are
-never freed, because that would finalize its pending tasks at an unpredictable time.
+Invariant: the warm-up is always the same, so a test's run still depends only on its file, its name and its seed. The
+warm-up's simulation is never freed, because garbage collection would finalize its pending tasks at an unpredictable
+time.
 """
 
 from __future__ import annotations
@@ -21,7 +22,10 @@ _kept: Final[list[Simulation]] = []
 
 
 def rehearse() -> None:
-    """Run clients, isolate a leader, kill and restart it, and check the result. Raises as `Simulation.run` does."""
+    """Run the warm-up scenario, which uses the clients, isolates, kills and restarts a leader, and checks the result.
+
+    It raises the same exceptions as `Simulation.run`.
+    """
     simulation = Simulation(seed=SEED)
     _kept.append(simulation)
     simulation.run(_everything_once, virtual_s=VIRTUAL_S)

@@ -1,4 +1,6 @@
-"""Faults that one request starts and that end by another request, by their duration or with the cluster.
+"""Manages the faults that are injected through the control API.
+
+A fault lasts until a request heals it, its duration expires or the cluster stops.
 
 Invariant: each fault is healed exactly once, by the task that injected it.
 """
@@ -30,7 +32,10 @@ class ActiveFault:
     over: asyncio.Event = field(default_factory=asyncio.Event)
 
     def to_json(self) -> dict[str, Any]:
-        """Describe the fault for a response. `bit` and `evidence` are included after it has ended."""
+        """Describe the fault for an API response.
+
+        After the fault has ended, the result also has `bit` (whether the fault took effect) and `evidence`.
+        """
         described: dict[str, Any] = {"id": self.id, "fault": self.fault}
         if self.injection is not None:
             described |= {"description": self.injection.description, "targets": list(self.injection.targets)}
@@ -59,9 +64,12 @@ class ActiveFaults:
         settings: Mapping[str, Any],
         duration_s: float | None,
     ) -> ActiveFault:
-        """Start a fault on nodes, a target word, a role or links, and return once it is active.
+        """Inject the named fault, and return once it is active.
 
-        It lasts until it is ended if `duration_s` is None. Raises ValueError or ClusterError if it cannot be started.
+        `target` is a node id, a list of node ids, a name such as "leader", or a list of (source, destination) links.
+        The fault is healed after `duration_s` seconds. If that is None, it lasts until `end` is called.
+
+        Raises ValueError or ClusterError if the fault cannot be injected.
         """
         if target == []:
             raise ValueError(f"{fault} requires at least one node or link")
@@ -120,7 +128,10 @@ class ActiveFaults:
 async def _on_links(
     cluster: ScenarioCluster, fault: str, links: Sequence[Link], settings: Mapping[str, Any]
 ) -> AsyncIterator[Injection]:
-    """Apply `cut` or `latency` to individual links. Raises ValueError."""
+    """Cut or delay the given directed links during the block.
+
+    Raises ValueError unless `fault` is "cut" or "latency".
+    """
     if fault == "cut":
         if "direction" in settings:
             raise ValueError("the setting direction cannot be combined with links, because each link has a direction")

@@ -53,7 +53,11 @@ MESSAGES_KEPT = 5000
 
 
 class FaultRequest(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
-    """The body of `POST /faults`. `links` replaces `target`. Without `duration_s`, the fault lasts until deleted."""
+    """The body of `POST /faults`.
+
+    If `links` is given, the fault applies to those links and `target` is ignored. Without `duration_s`, the fault lasts
+    until a DELETE request heals it.
+    """
 
     fault: str
     target: str | int | list[int] = "one"
@@ -63,7 +67,10 @@ class FaultRequest(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
 
 
 class VerdictRequest(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
-    """The body of `POST /verdict`, with the parameters of `ScenarioCluster.check_application`."""
+    """The body of `POST /verdict`, which checks a Kafka application's outputs and offset commits.
+
+    The fields are the arguments of `ScenarioCluster.check_application`.
+    """
 
     input: str | list[str]
     output: str | list[str] | None = None
@@ -80,7 +87,7 @@ class VerdictRequest(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
 
 
 class DrainRequest(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
-    """The body of `POST /drain`; see `ScenarioCluster.wait_for_commits`."""
+    """The body of `POST /drain`, which waits until the consumer group has committed all records of the input topics."""
 
     input: str | list[str]
     group: str
@@ -146,15 +153,16 @@ class ControlApi:
         return interruptible
 
     def stop(self) -> None:
-        """Cancel the feeds, and make the requests that wait for an application respond with an error."""
+        """Stop producing records, and fail the `/drain` and `/verdict` requests that are still waiting."""
         while self._waits:
             self._waits.pop().reschedule(0)
         self.sending.cancel()
 
     async def _nodes(self) -> list[tuple[dict[str, Any], Sequence[NodeStatus]]]:
-        """Return each node's description and statuses.
+        """Query every node, and return a (JSON description, Raft group statuses) pair for each.
 
-        Discard the recorded statuses, which would grow with each poll.
+        The cluster records every status that it queries. That list is cleared here, because it would grow with each
+        poll.
         """
         statuses = await self._cluster.statuses()
         self._cluster.records.statuses.clear()
@@ -168,7 +176,10 @@ class ControlApi:
         ]
 
     async def _sample(self) -> list[dict[str, Any]]:
-        """Return each node with its groups for the page, and record their total commit index."""
+        """Query the nodes, and return their state and Raft groups for the web page.
+
+        This also records the sum of the groups' commit indexes, from which the page's commit rate is computed.
+        """
         nodes = [
             described
             | {
@@ -184,9 +195,9 @@ class ControlApi:
         return nodes
 
     async def keep_rates(self) -> None:
-        """Sample the commit rate forever, so that a page opened later shows the last minute.
+        """Sample the commit rate until cancelled, so that the web page can show the last minute when it is opened.
 
-        With thousands of partitions a sample is slow, so the interval grows in proportion.
+        The pause between samples grows with the time that a sample takes, which is long with thousands of partitions.
         """
         pause_s, now = 0.0, asyncio.get_running_loop().time
         while True:
@@ -254,14 +265,20 @@ class ControlApi:
         return JSONResponse({}, 202)
 
     async def drain(self, request: Request) -> Response:
-        """Respond once all feeds have ended and the group has committed the whole input."""
+        """Handle `POST /drain`, which waits until a consumer group has committed its whole input.
+
+        It first waits until all records requested by `POST /records` have been sent.
+        """
         body = parse_struct_json(await request.body(), DrainRequest)
         await self.sending.wait()
         await self._cluster.wait_for_commits(body.input, body.group, body.timeout_s)
         return JSONResponse({})
 
     async def verdict(self, request: Request) -> Response:
-        """Check an application once all feeds have ended."""
+        """Handle `POST /verdict`, which checks a Kafka application's outputs and offset commits.
+
+        It first waits until all records requested by `POST /records` have been sent.
+        """
         body = msgspec.structs.asdict(parse_struct_json(await request.body(), VerdictRequest))
         shape = Shape(inputs=as_topics(body.pop("input")), outputs=as_topics(body.pop("output")), **body)
         await self.sending.wait()

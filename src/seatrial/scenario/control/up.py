@@ -39,12 +39,12 @@ STOP_TIMEOUT_S = 6.0
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class UpOptions:
-    """The command's options.
+    """The options of `seatrial up`.
 
     Attributes:
         tls: Serve Kafka clients over TLS, with certificates generated for this cluster.
         users: A file of the users who may log in.
-        topics: The number of partitions of each topic to create.
+        topics: The topics to create, each with its number of partitions.
         control: The address of the control API.
         command: A command to run against the cluster.
     """
