@@ -251,7 +251,7 @@ class Broker:
 
     @property
     def refused_groups(self) -> dict[str, str]:
-        """Maps the name of each rejected group to the reason why its stored log is unusable."""
+        """The Raft groups whose stored logs this node could not use, as a mapping from group name to reason."""
         return self.hosting.refused
 
     def partitions(self) -> Sequence[HostedPartition]:
@@ -371,9 +371,9 @@ class Broker:
         return all(node == self.config.node_id or node in knowing for node in self.alive_nodes())
 
     def may_compact(self, hosted: HostedPartition) -> bool:
-        """Return whether all replicas support compaction.
+        """Return whether every replica of the partition is known to run a release that supports log compaction.
 
-        Older releases lack it, and a node that is down may be running one of them.
+        A node that is down does not count as supporting it, because it may have an older release.
         """
         if hosted.machine.compacted.end:
             return True

@@ -127,7 +127,7 @@ class ServerConfig:
 
     @property
     def voters(self) -> tuple[NodeId, ...]:
-        """The cluster's initial voters, or none on a node that joins an existing cluster."""
+        """The ids of the cluster's initial voters. The tuple is empty on a node that joins an existing cluster."""
         if self.join is not None:
             return ()
         return tuple(sorted({self.node_id, *self.peers}))

@@ -65,7 +65,10 @@ class TimedFiles:
         self._files.sync_directory(path)
 
     def side_by_side(self, jobs: Sequence[Callable[[], None]]) -> None:
-        """Run the jobs concurrently. The histogram has no lock, so simultaneous syncs may lose a count."""
+        """Run the jobs, possibly in parallel threads, and wait for all of them.
+
+        The histogram of sync latencies has no lock, so it may miss a sync that ends at the same time as another.
+        """
         self._files.side_by_side(jobs)
 
     def when_short(self, told: Callable[[], None]) -> None:

@@ -1,7 +1,7 @@
 """The errors of requests that this node could not carry out.
 
-A request error's `definite` attribute tells whether the operation definitely did not happen. The two proposal errors
-come from `kafka.backend`, so they need no translation for Kafka clients.
+A request error's `definite` attribute is true if the operation definitely did not happen. The two errors for failed
+Raft proposals are imported from `kafka.backend`, so that the Kafka handlers can catch them without translation.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The file behind `--test-journal` (see `kafka.journal`)."""
+"""Writes the `--test-journal` file, in which nodes log every append and offset commit (see `kafka.journal`)."""
 
 from __future__ import annotations
 

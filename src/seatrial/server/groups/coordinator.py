@@ -89,10 +89,10 @@ class Coordinator:
         consumer_limits: Callable[[str], ConsumerLimits],
         may_have_consumers: Callable[[], bool],
     ) -> None:
-        """Restore the groups that have members.
+        """Create the coordinator, and restore each consumer group that has members from the replicated state.
 
-        `consumer_limits` returns a group's limits. `may_have_consumers` returns whether all nodes support the consumer
-        protocol.
+        `consumer_limits(group_id)` returns a group's settings for the KIP-848 consumer protocol. `may_have_consumers()`
+        returns whether all nodes support that protocol.
         """
         self._log = log
         self._machine = machine
@@ -277,9 +277,10 @@ class Coordinator:
         return self._machine.groups
 
     def expire(self, group_id: str, offsets: Sequence[tuple[str, int, int]]) -> asyncio.Future[ErrorCode]:
-        """Remove expired offsets, given as (topic, partition, commit time), and delete the group if it is then empty.
+        """Remove a group's expired offsets, each given as (topic, partition, commit time).
 
-        The result is NON_EMPTY_GROUP if the group's first member is joining and has not been replicated yet.
+        The group is deleted too if it then has neither members nor offsets. If its first member is just joining,
+        nothing is removed and the future resolves to NON_EMPTY_GROUP.
         """
         stored = self._machine.groups.get(group_id)
         is_empty = stored is None or not stored.has_members
@@ -380,15 +381,19 @@ class Coordinator:
         return MixedGroup.restored(group_id, stored.consumers, self._limits, limits, self._topics, self._new_id, now_ms)
 
     def _new_classic(self, group_id: str, epoch: int = 0) -> ClassicGroup:
-        """Create a classic group that continues from `epoch`, so that no generation number is reused."""
+        """Create a consumer group that uses the classic (JoinGroup and SyncGroup) protocol.
+
+        Its generation starts at `epoch`, so that a group that changes protocols does not reuse a generation number.
+        """
         group = ClassicGroup(group_id, self._limits, self._new_id)
         group.generation = epoch
         return group
 
     def _consumers(self, group_id: str, *, may_begin: bool) -> MixedGroup | ErrorCode:
-        """Return the group as a consumer protocol (KIP-848) group, or an error code.
+        """Return the group for a request of the KIP-848 consumer protocol, or the error code to respond with.
 
-        With `may_begin`, a missing group is created and a classic group is converted.
+        If `may_begin` is true, a group that does not exist is created, and a group that uses the classic protocol is
+        converted. Otherwise both cases give an error.
         """
         group = self._group(group_id)
         if isinstance(group, MixedGroup):
@@ -411,7 +416,7 @@ class Coordinator:
         return mixed
 
     def _follow(self, group: ClassicGroup | MixedGroup) -> None:
-        """Carry out the effects that the group has queued, by sending its responses and replicating its records."""
+        """Send the responses and replicate the state changes that the consumer group's state machine has queued."""
         for effect in group.take_effects():
             if isinstance(effect, Answer):
                 self._answer(group.group_id, effect)
@@ -432,7 +437,10 @@ class Coordinator:
         self._watch(group)
 
     def _watch(self, group: ClassicGroup | MixedGroup) -> None:
-        """Schedule the group's next deadline, or drop the group from memory if all of its state is replicated."""
+        """Set a timer for the consumer group's next timeout.
+
+        If the group is empty or deleted and all of its changes are committed, remove it from memory instead.
+        """
         is_over = group.is_forgettable or group.is_dead
         if is_over and self._decisions.under_way(group.group_id) is None:
             self._groups.pop(group.group_id, None)
@@ -477,9 +485,9 @@ class Coordinator:
             self._watch(group)
 
     def _append(self, command: Command) -> asyncio.Future[ErrorCode]:
-        """Replicate a command directly, bypassing the ordered queue of group decisions.
+        """Propose a command to Raft directly, without queueing it behind the groups' pending state changes.
 
-        If Raft cannot accept the command now, the future resolves to an error code immediately.
+        Return a future for the error code. If Raft cannot accept the command now, the future is already resolved.
         """
         answer = self._promise(LOST)
         if answer.done():
@@ -497,7 +505,10 @@ class Coordinator:
     # ---- responding ------------------------------------------------------------------------------------------------
 
     def _promise(self, lost: Any) -> asyncio.Future[Any]:
-        """Create the future for a response. It resolves to `lost` if this node is no longer the leader."""
+        """Create the future for a request's response.
+
+        If this node loses or has already lost leadership, the future resolves to the value `lost`.
+        """
         future: asyncio.Future[Any] = self._loop.create_future()
         if self.is_closed:
             future.set_result(lost)

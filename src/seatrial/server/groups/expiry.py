@@ -14,9 +14,9 @@ from seatrial.server.state.groups import NEVER, StoredGroup
 def expired(
     group: StoredGroup, wall_ms: int, retention_ms: int, topic_ids: Collection[bytes]
 ) -> Iterator[tuple[str, int, int]]:
-    """Yield (topic, partition, commit time) for each expired offset.
+    """Yield (topic, partition, commit time) for each of the group's committed offsets that has expired by `wall_ms`.
 
-    `topic_ids` holds the ids of all existing topics.
+    An offset also counts as expired if its topic was deleted, which means that its id is not in `topic_ids`.
     """
     is_empty = not group.has_members
     for (topic, partition), offset in sorted(group.offsets.items()):

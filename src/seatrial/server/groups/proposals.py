@@ -19,10 +19,10 @@ RETRY_S: Final = 0.02  # retry interval when Raft drops a proposal
 
 
 class Decisions:
-    """The uncommitted decisions of one shard.
+    """The consumer group state changes that a coordinator has made but Raft has not yet committed.
 
-    `propose` appends to the Raft log and raises like `RaftNode.propose`. `on_committed` is called with a group's id
-    once all of its records are committed.
+    `propose` appends a command to the Raft log, and raises the same errors as `RaftNode.propose`. `on_committed` is
+    called with a consumer group's id once all of that group's changes are committed.
     """
 
     def __init__(
@@ -43,7 +43,7 @@ class Decisions:
         self._is_closed = True
 
     def under_way(self, group_id: str) -> asyncio.Future[bool] | None:
-        """Return a future for the commit of the group's last record, or None if all are committed."""
+        """Return a future that resolves when the group's latest change is committed, or None if it already is."""
         return self._last.get(group_id)
 
     def write(self, group_id: str, command: bytes) -> asyncio.Future[bool]:

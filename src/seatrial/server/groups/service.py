@@ -88,7 +88,11 @@ class Groups:
         return next((node for node in hosts if node in alive), -1)
 
     def led_unknown_to_others(self) -> list[tuple[int, int]]:
-        """Return (shard, term) for each shard that this node leads and must announce to nodes without a replica."""
+        """Return (shard number, term) for each consumer group shard whose leadership this node must announce.
+
+        These are the shards that this node leads and that some node has no replica of. Such a node cannot learn the
+        leader from Raft.
+        """
         nodes = self._cluster.metadata.nodes
         return [
             (shard.partition, shard.leader_epoch)
@@ -97,7 +101,10 @@ class Groups:
         ]
 
     def heard_of_leader(self, node: NodeId, number: int, term: int) -> None:
-        """Record another node's announcement that it leads a shard."""
+        """Record that `node` announced itself as the leader of the consumer group shard `number` in `term`.
+
+        An announcement is ignored if one with a newer term was already recorded.
+        """
         if term >= self._heard.get(number, (0, None))[0]:
             self._heard[number] = (term, node)
 

@@ -51,7 +51,10 @@ class HostedShard(HostedReplica):
         return ErrorCode.COORDINATOR_LOAD_IN_PROGRESS if self.is_leader else ErrorCode.NOT_COORDINATOR
 
     def _look(self, _: asyncio.Future[None] | None = None) -> None:
-        """Start or stop the coordinator as needed, and repeat this on the replica's next change."""
+        """Start the coordinator if this replica has become an established leader, and stop it if that term has ended.
+
+        The method registers itself to run again whenever the replica's state changes.
+        """
         if self._is_closed:
             return
         if self.replica.closed:

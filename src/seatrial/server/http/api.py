@@ -93,9 +93,10 @@ class AdminApi:
 
         Args:
             warnings: Permanent warnings for the operator, returned by the health routes.
-            known_callers: Wraps the application to authenticate users, in addition to the token.
-            on_loopback: Whether the server listens on a loopback address. If it does and there is no token, the `Host`
-                header is checked.
+            known_callers: ASGI middleware that authenticates requests by user name and password, or by the token. By
+                default, only the token is accepted.
+            on_loopback: Whether the server listens on a loopback address. If it does and there is no token, a request's
+                `Host` header must name a loopback host, which prevents DNS rebinding.
         """
         self._status = status
         self._warnings = warnings

@@ -25,11 +25,12 @@ KEYS: Final = "/api/v1/kv/"
 
 
 class KnownCallers:
-    """ASGI middleware that passes on authorized requests.
+    """ASGI middleware that authenticates each request and rejects those that are not authorized.
 
     Args:
-        users: The password checker, or None if only the token is accepted.
-        access: Returns the permissions of a principal from an address, or None if everything is allowed.
+        users: The store that verifies user names and passwords. If None, only the bearer token is accepted.
+        access: A function that takes a principal and its host, and returns that client's ACL permissions. It returns
+            None if everything is allowed.
     """
 
     def __init__(
@@ -84,7 +85,7 @@ class KnownCallers:
 
 
 def right_for(method: str, path: str) -> tuple[Operation, Resource, str]:
-    """Return the permission that a request needs."""
+    """Return the ACL permission that an HTTP request needs, as (operation, resource type, resource name)."""
     only_looks = method in ("GET", "HEAD")
     if path.startswith(KEYS):
         return Operation.READ if only_looks else Operation.WRITE, Resource.TOPIC, f"kv/{path.removeprefix(KEYS)}"

@@ -155,7 +155,10 @@ class HttpConnection(asyncio.Protocol):
         self._transport.abort()
 
     def _refuse(self, reason: str, answer: bytes = b"") -> None:
-        """Log the reason and close the connection. Send `answer` first unless a response is in progress."""
+        """Close the connection and log `reason`.
+
+        `answer` is a raw HTTP response. It is sent first, unless another response is already in progress.
+        """
         assert self._transport is not None
         self._is_refused = True
         self._connections.refused += 1

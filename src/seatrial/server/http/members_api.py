@@ -9,11 +9,11 @@
     POST   …/members {"add": […], "remove": […], "learners": […], "override": false}
 
 Any node accepts these requests. A change is a command to the metadata group and is forwarded to its leader. The
-response is sent when the change is committed, not when it is complete. GET reports what an incomplete change is waiting
-for.
+response is sent once that command is committed, which may be before the replicas have moved. GET reports what an
+incomplete change is waiting for.
 
-Invariant: repeating a request that has already taken effect gives the same response. A change, or a "not found" error,
-is based on everything committed before the request arrived, however far this node lags.
+Invariant: repeating a request that has already taken effect gives the same response. Even on a lagging node, a change
+or a "not found" error takes into account all metadata that was committed before the request arrived.
 """
 
 from __future__ import annotations
@@ -213,7 +213,10 @@ class MembersApi:
         return json_response(202, {**self._members_json(), "message": result.message})
 
     async def _removal(self, node_id: NodeId, by: int = 0) -> RemoveNode:
-        """Build the RemoveNode command, including for an initial member that never started and so never registered."""
+        """Build the metadata command that removes a node. `by` is the id of its replacement, or 0 for no replacement.
+
+        This also works for an initial member that never started, and that the metadata therefore does not list.
+        """
         broker = self._broker
         if node_id not in broker.metadata.nodes and node_id not in broker.metadata.removed:
             await self._be_current()

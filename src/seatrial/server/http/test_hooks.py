@@ -71,7 +71,7 @@ def _parse(body: bytes) -> FilterRequest | RequestRule:
 
 
 class TestHooks:
-    """The filters that tests attached to this node, with IDs starting at 1."""
+    """The message filters and Kafka request faults that tests have attached to this node. Their IDs start at 1."""
 
     __test__ = False  # stops pytest from collecting this class
 
@@ -92,7 +92,10 @@ class TestHooks:
         self._active: dict[int, ActiveFilter | RequestFault] = {}
 
     def attach(self, body: bytes) -> dict[str, Any]:
-        """Attach the message filter or request fault that the JSON describes. Raises BadFilter."""
+        """Attach the Raft message filter or Kafka request fault that the JSON `body` describes.
+
+        Return its description, including its new ID. Raises BadFilter if the body is invalid.
+        """
         request = _parse(body)
         active: ActiveFilter | RequestFault
         if isinstance(request, RequestRule):
@@ -134,7 +137,11 @@ class TestHooks:
         return self._filter_json(number)
 
     def detach(self, number: int, *, release: bool) -> dict[str, Any]:
-        """Detach the filter and return its final counters. Raises NoSuchFilter."""
+        """Detach the message filter with the ID `number`, and return its description with its final counters.
+
+        Messages that the filter is holding back are delivered if `release` is true, and dropped otherwise. Raises
+        NoSuchFilter.
+        """
         active = self._find(number)
         active.remove(release=release)
         told = self._filter_json(number)

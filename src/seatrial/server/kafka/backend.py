@@ -27,7 +27,7 @@ Buffer: TypeAlias = bytes | bytearray | memoryview
 
 
 class InFile(Protocol):
-    """A part of a response that is sent from a file."""
+    """A region of a log file that is sent as part of a response, without first being read into memory."""
 
     def __len__(self) -> int: ...
 
@@ -65,9 +65,10 @@ class ProposalDropped(BackendError):
 
 
 class PredecessorAwaited(ProposalDropped):
-    """A batch was rejected because its producer's earlier batches may still be in flight.
+    """A batch was rejected because earlier batches of its producer may still be in flight.
 
-    This happens when an idempotent producer's first batch for a partition has a sequence number other than 0.
+    This happens when the first batch that a partition receives from an idempotent producer has a sequence number other
+    than 0.
     """
 
     def __init__(self, producer_id: int, sequence: int) -> None:
@@ -91,7 +92,10 @@ class ProposalLost(BackendError):
 
 
 class OutcomeUnknown(BackendError):
-    """Leadership or the quorum was lost, or the request timed out, during replication. It may still be applied."""
+    """The command may or may not be applied.
+
+    While it was being replicated, the node lost its leadership or its quorum, or the request timed out.
+    """
 
     definite = False
 
@@ -114,9 +118,9 @@ class TransactionalBatch:
     """A batch that is part of a transaction.
 
     Attributes:
-        may_join: Whether the partition may be added to the transaction if it is not yet part of it.
-        knows_abortable: Whether the client understands TRANSACTION_ABORTABLE, the error for a partition that may not be
-            added.
+        may_join: Whether this batch may add its partition to the transaction implicitly.
+        knows_abortable: Whether the client understands the error code TRANSACTION_ABORTABLE. That code is returned if
+            the partition is not in the transaction and may not be added.
     """
 
     transactional_id: str
@@ -210,47 +214,63 @@ class PartitionBackend(Protocol):
         """Return the aborted transactions to exclude from a read of the offsets [first, end)."""
 
     def producers(self) -> Sequence[ProducerView]:
-        """Return the idempotent producers that this replica knows, including transactional ones."""
+        """Return the state of each idempotent or transactional producer that has written to this partition."""
 
     @property
     def size_bytes(self) -> int:
         """The size of the records that this replica stores."""
 
     def append(self, command: bytes, *, may_wait: bool = True) -> asyncio.Future[AppendOutcome]:
-        """Start replicating a `partition_log.encode_append` command, or queue it behind appends waiting for log space.
+        """Start replicating an append, and return a future for its result.
 
-        Raises NotLeader or DiskNearlyFull, or ProposalDropped if it would have to wait and `may_wait` is false. The
-        future may fail with NotLeader, ProposalLost or OutcomeUnknown. Cancelling it withdraws a queued command.
+        `command` comes from `partition_log.encode_append`. If the Raft log has too much uncommitted data, the command
+        waits in a queue, and cancelling the future removes it from that queue. If `may_wait` is false, ProposalDropped
+        is raised instead.
+
+        Also raises NotLeader or DiskNearlyFull. The future may fail with NotLeader, ProposalLost or OutcomeUnknown.
         """
 
     def append_in_transaction(
         self, batch: TransactionalBatch, *, may_wait: bool = True
     ) -> asyncio.Future[AppendOutcome]:
-        """Append like `append`. Both the call and the future may also fail with TransactionRefused."""
+        """Start replicating a batch that is part of a transaction, and return a future for its result.
+
+        Queueing and errors are the same as for `append`. In addition, the call or the future may raise
+        TransactionRefused.
+        """
 
     def known_as(self, producer_id: int, epoch: int, sequence: int) -> tuple[int, int]:
-        """Return the (producer ID, sequence) to store for the producer's next batch (see `state.producer_aliases`).
+        """Return the (producer ID, sequence number) under which to log a batch of an idempotent producer.
 
-        Raises PredecessorAwaited, or TransactionRefused while the producer has an open transaction here.
+        They differ from the arguments if the producer's first batch here had a sequence number other than 0. Such a
+        producer is logged under an alias ID, with sequence numbers from 0 (see `state.producer_aliases`).
+
+        Raises PredecessorAwaited if an earlier batch may still arrive. Raises TransactionRefused if the producer has an
+        open transaction in this partition.
         """
 
     def waits_for(self) -> asyncio.Future[None] | None:
-        """Return a future that resolves once the appends queued so far have left the queue, or None if it is empty."""
+        """Return a future that resolves when the appends now waiting for room in the Raft log have left their queue.
+
+        Return None if no append is waiting.
+        """
 
     def trim(self, offset: int) -> asyncio.Future[TrimOutcome]:
-        """Delete the records before `offset` on every replica. The future returns the new log start offset.
+        """Delete the records before `offset` on every replica, and return a future for the new log start offset.
 
-        It waits, raises and fails like `append`.
+        The deletion is replicated like an append. It may be queued, and has the same errors as `append`.
         """
 
     def read(self, offset: int, max_bytes: int, *, end: int, from_files: bool = False) -> RecordsRead:
-        """Return whole batches in wire format, starting with the one that contains `offset`.
+        """Return whole record batches in wire format, starting with the batch that contains `offset`.
 
-        `end` is the high watermark or the last stable offset. The result has at least one batch if there is any before
-        `end`, and then as many as fit in `max_bytes`. `from_files` means that the caller can send directly from the
-        storage files. The base offset and leader epoch are filled in by `records.patched_batch`.
+        The read stops at `end`, which is the high watermark or the last stable offset. The first batch is returned even
+        if it exceeds `max_bytes`, and further batches only if they fit. With `from_files`, the result may contain file
+        regions for zero-copy sending. Each batch's base offset and leader epoch are filled in
+        (`records.patched_batch`).
 
-        Raises LogUnreadable, as do the methods that look up an offset by time.
+        Raises LogUnreadable if the data cannot be read from disk. The methods that look up an offset by time raise it
+        too.
         """
 
     def changed(self) -> asyncio.Future[None]:
@@ -266,30 +286,40 @@ class PartitionBackend(Protocol):
         """Return (offset, timestamp) of the committed record with the greatest timestamp, or (-1, -1) if none."""
 
     def end_offset_for_epoch(self, epoch: int) -> tuple[int, int]:
-        """Return (epoch, end offset) of the last epoch at or below `epoch`, as `PartitionLog.end_offset_for_epoch`."""
+        """Find the latest leader epoch that is at most `epoch`, and return that epoch and the offset at which it ends.
+
+        See `PartitionLog.end_offset_for_epoch` for epochs outside the log's range.
+        """
 
     def epoch_at(self, offset: int) -> int:
         """Return the leader epoch of the record at this offset, or -1 if unknown."""
 
     @property
     def vouched_us(self) -> int:
-        """The time up to which this replica is confirmed to be up to date, or -1 if unknown.
+        """The latest time at which this replica is known to have been up to date, or -1 if there is no such time.
 
-        Everything that was committed by this time, on the backend's clock, is visible here.
+        Every record that was committed by then can be read here. The time is a value of `Backend.now_us`.
         """
 
     def want_vouched(self, since_us: int, until_us: int) -> None:
-        """Ask the leader to confirm that this replica has everything that was committed by `since_us`.
+        """Ask the leader to confirm that this replica has every record that was committed by the time `since_us`.
 
-        Attempts continue until `until_us`. On success, `vouched_us` advances and the future from `changed` resolves.
-        `since_us` must not be in the future.
+        The request is retried in the background until the time `until_us`. When the leader confirms, `vouched_us`
+        advances and the future returned by `changed()` resolves. `since_us` must not be in the future.
         """
 
     def replica_views(self, client: str) -> Sequence[ReplicaView]:
-        """Return the leader's view of all replicas. `client` is not counted as a reader."""
+        """Return each replica's state as the leader sees it, for choosing the replica that a consumer should read from.
+
+        The state includes the replica's number of consumers. The requesting consumer, `client`, is left out of that
+        count.
+        """
 
     def reader_told(self, client: str, node: int) -> None:
-        """Record that the client was directed to read from `node`."""
+        """Record that the consumer `client` was redirected to the replica on `node`.
+
+        It then counts as one of that replica's consumers in `replica_views`.
+        """
 
 
 class Backend(Protocol):
@@ -324,7 +354,7 @@ class Backend(Protocol):
         """Return whether all live nodes can read a log with transactions. Older releases cannot."""
 
     def knows_security(self) -> bool:
-        """Return whether all live nodes can read users and ACLs in the metadata."""
+        """Return whether all live nodes run a release that supports users and ACLs in the cluster metadata."""
 
     @property
     def is_joining(self) -> bool:
@@ -341,10 +371,13 @@ class Backend(Protocol):
 
     @property
     def replicas_max(self) -> Mapping[int, int]:
-        """The maximum number of partitions for each node that has reported its limit."""
+        """The maximum number of partitions that each node can host, by node ID.
+
+        Nodes that reported no limit are omitted.
+        """
 
     def leadership(self, topic: str, partition: int) -> Leadership:
-        """Return a partition's leadership, even if this node has no replica of it."""
+        """Return a partition's leader and leader epoch as this node knows them, even without a local replica."""
 
     @property
     def log_directory(self) -> str:

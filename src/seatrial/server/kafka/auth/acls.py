@@ -114,7 +114,10 @@ class Access:
         return any(_allows(acl, operation) and not any(_hides(no, acl) for no in denying) for acl in told)
 
     def operations(self, resource: Resource, name: str, all_of_them: int) -> int:
-        """Return the operations in the bitmask `all_of_them` that the client may perform (KIP-430)."""
+        """Return the bitmask of the operations that the client may perform on the named resource (KIP-430).
+
+        Only the operations in the bitmask `all_of_them` are considered.
+        """
         allowed = (one for one in Operation if all_of_them >> one & 1 and self.allows(one, resource, name))
         return sum(1 << one for one in allowed)
 

@@ -42,9 +42,10 @@ _NOWHERE: Final = {"node_id": -1, "host": "", "port": -1}
 
 @dataclass(frozen=True, slots=True)
 class Need:
-    """A permission without which the whole request is rejected.
+    """A permission that a request requires. Without it, the whole request is rejected.
 
-    `named_by` is the request field that names the resource. If that field is null, no permission is required.
+    `named_by` is the request field that holds the resource's name, or None for the cluster resource. If a request
+    leaves that field null, the permission is not required.
     """
 
     operation: Operation
@@ -72,10 +73,13 @@ class PerItemPermission:
 def _guarded(
     *needs: Need, each: PerItemPermission | None = None, elements: str = "topics", answers: str = "topics"
 ) -> Guard:
-    """Build a guard, the function that authorizes one kind of request.
+    """Build a guard: a function that authorizes one kind of Kafka request and then calls its handler.
 
-    If one of `needs` is not met, the whole request is rejected. Each element of the request array `elements` then gets
-    an error result in the response array `answers`.
+    Args:
+        needs: The permissions that the whole request requires. If one is missing, the request is rejected.
+        each: A permission to check separately for each item of the request, such as each topic.
+        elements: The name of the request field that lists the items.
+        answers: The name of the response field that gets an error for each item if the whole request is rejected.
     """
 
     async def guard(access: Access, call: Call, key: ApiKey, serve: Serve) -> Any:
@@ -96,7 +100,11 @@ def _guarded(
 
 
 async def _without(call: Call, stem: str, serve: Serve, each: PerItemPermission, allowed: Callable[[Any], bool]) -> Any:
-    """Serve the allowed elements and add error results for the others."""
+    """Remove the unauthorized items, such as topics, from a request, and call the handler `serve` for the rest.
+
+    `allowed` tests one item, and `each` names the request and response fields that list the items. Return the response,
+    with an error added for each removed item. `stem` is the API's message name, such as "DeleteTopics".
+    """
     left, refused = _split(getattr(call.request, each.elements) or (), allowed)
     if not refused:
         return await serve()
@@ -152,7 +160,11 @@ def _answers(stem: str, array: str, elements: Sequence[Any], error: ErrorCode) -
 
 
 def _answer(stem: str, field: Field, element: Any, error: ErrorCode) -> Any:
-    """Build one result by copying the fields that it shares with the request and setting every error field."""
+    """Build the error result for one rejected item of a request, such as a topic.
+
+    `field` describes the response array that the result belongs in, and `stem` is the API's message name. Fields that
+    identify the item are copied from `element`, and every error code is set to `error`.
+    """
     values: dict[str, Any] = {}
     for part in field.fields:
         if part.name in _ERRORS:
@@ -317,7 +329,10 @@ async def _add_partitions(access: Access, call: Call, key: ApiKey, serve: Serve)
 
 
 async def _offset_fetch(access: Access, call: Call, key: ApiKey, serve: Serve) -> Any:
-    """Authorize each group (several from version 8 on). A request for all topics omits the unauthorized ones."""
+    """Authorize an OffsetFetch request for each of its groups and topics. From version 8, it can name several groups.
+
+    An unauthorized topic gets an error if the request names it. If the request is for all topics, it is omitted.
+    """
     request, codec, many = call.request, message("OffsetFetchResponse"), call.version >= 8
     groups, refused_groups = _split(
         request.groups if many else [request], lambda g: access.allows(Operation.DESCRIBE, Resource.GROUP, g.group_id)
@@ -374,7 +389,10 @@ async def _describe_groups(access: Access, call: Call, key: ApiKey, serve: Serve
 
 
 async def _describe_consumer_groups(access: Access, call: Call, key: ApiKey, serve: Serve) -> Any:
-    """Hide the members of any group that is assigned a topic that the client may not describe."""
+    """Authorize a ConsumerGroupDescribe request for each of its groups.
+
+    If a group is assigned a topic that the client may not describe, the response has an error in place of its members.
+    """
     each = PerItemPermission(Operation.DESCRIBE, Resource.GROUP, "group_ids", "groups")
     answer = await _without(
         call, "ConsumerGroupDescribe", serve, each, lambda name: access.allows(Operation.DESCRIBE, Resource.GROUP, name)
@@ -434,7 +452,11 @@ async def _alter_credentials(access: Access, call: Call, key: ApiKey, serve: Ser
 
 
 def _configs(operation: Operation, answers: str) -> Guard:
-    """Build a guard that checks topics and groups individually, and brokers against the cluster resource."""
+    """Build the function that authorizes a request to describe or alter configs.
+
+    For a topic or a group, the client needs `operation` on that resource. For a broker, it needs `operation` on the
+    cluster. `answers` names the response field that holds the results.
+    """
 
     async def guard(access: Access, call: Call, key: ApiKey, serve: Serve) -> Any:
         stem = APIS[key].message

@@ -65,7 +65,7 @@ class SaslSession:
 
     @property
     def takes_tokens(self) -> bool:
-        """Whether the next frame is a bare token instead of a request."""
+        """Whether the client's next frame is a raw SASL token instead of a Kafka request, as after SaslHandshake v0."""
         return self._wants_raw and bool(self._mechanism)
 
     @property
@@ -74,7 +74,10 @@ class SaslSession:
         return self._known is not None
 
     def why_early(self, key: ApiKey) -> str | None:
-        """Return why the client must authenticate (again) before sending this request, or None if it need not."""
+        """Return an error message if the client must authenticate before it sends a request of the API `key`, or None.
+
+        This also applies when the client's SASL session has expired.
+        """
         if key in _BEFORE:
             return None
         if self._known is None:
@@ -84,7 +87,10 @@ class SaslSession:
         return None
 
     def begin(self, mechanism: str, *, raw: bool) -> ErrorCode:
-        """Negotiate a mechanism."""
+        """Start a login with the SASL mechanism that the client chose, and return the handshake's error code.
+
+        `raw` is true if the client will send its tokens without SaslAuthenticate requests, as in SaslHandshake v0.
+        """
         if self._known is not None and not self._settings.session_s:
             return ErrorCode.ILLEGAL_SASL_STATE
         if mechanism not in self._settings.mechanisms:
@@ -131,7 +137,7 @@ class SaslSession:
 
     @property
     def is_agreed(self) -> bool:
-        """Whether a mechanism has been negotiated for the next login."""
+        """Whether the client has chosen a SASL mechanism in a handshake and has not yet completed that login."""
         return bool(self._mechanism)
 
     @property
@@ -143,7 +149,10 @@ class SaslSession:
         return self._settings.mechanisms
 
     async def answer_raw(self, client: ClientContext, token: bytes) -> list[Any]:
-        """Process a bare token and return the response frame. A failure can only be signalled by CloseConnection."""
+        """Process a SASL token that was sent without a Kafka request header, and return the framed response.
+
+        This exchange has no error codes, so wrong credentials raise CloseConnection.
+        """
         mechanism = self._mechanism
         try:
             told, _ = await self.answer(client, token)
