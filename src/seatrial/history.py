@@ -92,7 +92,10 @@ class StatusSample:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MessageSeen:
-    """Traffic between two nodes as seen by the proxy. Bytes sent and delivered together form one record."""
+    """Data that one node sent to another, as observed by the proxy between them.
+
+    Bytes that were sent together and delivered together form one record.
+    """
 
     time_ns: int  # send time
     source: int
@@ -119,8 +122,9 @@ Record = TypeVar("Record", Op, FaultEvent, StatusSample, MessageSeen, Standstill
 class History:
     """An append-only list of operation events in time order.
 
-    A complete history has the indexes 0, 1, 2, … A selection (see `select`) keeps the original indexes, so that a
-    checker's findings refer to the run's records. `history[i]` is the event whose `index` is i.
+    The events of a whole run have the indexes 0, 1, 2, … In a filtered history (see `select`), events keep their
+    original indexes, so that a checker's findings point to the right events of the run. `history[i]` is the event whose
+    `index` is i.
     """
 
     __slots__ = ("_first_of", "_ops", "_partial", "_requests")
@@ -142,11 +146,13 @@ class History:
         requests: Sequence[int] | None,
         first_of: Mapping[tuple[str, str | None], int] | None = None,
     ) -> Self:
-        """Build a complete or partial history in which each completion's invocation is already known.
+        """Build a history from events whose invocations and completions have already been matched.
 
-        `requests[completion.index]` is the index of the invocation, or -1. If `requests` is None, each client is
-        assumed to run one operation at a time. `first_of` is an optional precomputed result for the method of that
-        name.
+        Args:
+            ops: All events of a run, or a subset of them.
+            requests: For the index of each completion, the index of its invocation, or -1 if it has none. If None,
+                events are matched by assuming that each client runs one operation at a time.
+            first_of: The result of `History.first_of()`, if the caller has already computed it.
         """
         history = cls()
         # `ops` may be a lazy sequence that reads each event on access.
@@ -190,7 +196,10 @@ class History:
         return map(self._ops.__getitem__, range(first, len(self._ops)))
 
     def answered(self) -> Iterator[tuple[Op, Op | None]]:
-        """Yield (event, invocation) in order. The invocation is None unless the event is a matched completion."""
+        """Yield every event in order, paired with the invocation that it completes.
+
+        The second item is None if the event is itself an invocation, or if no matching invocation was recorded.
+        """
         requests, invoke = self._requests, OpType.INVOKE
         open_ops: dict[int, Op] = {}  # keyed by client, or by index if `requests` is known
         for op in self._ops:
@@ -212,7 +221,10 @@ class History:
                 yield op, completions.get(op.index)
 
     def first_of(self) -> Mapping[tuple[str, str | None], int]:
-        """Map each (operation, key) to the index of its first event, in order of first occurrence."""
+        """Map each pair of operation name and key, such as ("read", "x"), to the index of its first event.
+
+        The mapping is ordered by that index.
+        """
         if self._first_of is not None:
             return self._first_of
         found: dict[tuple[str, str | None], int] = {}
@@ -254,7 +266,10 @@ def load_records(path: Path, kind: type[Record]) -> list[Record]:
 
 
 def parse_record(line: str | bytes, kind: type[Record], *, index: int | None = None) -> Record:
-    """Decode one line. `index` is the index that an operation's event must have. Raises ValueError."""
+    """Decode one line of JSON as a record of the class `kind`. Raises ValueError.
+
+    If `index` is given and the record is an operation's event, the event must have that index in the history.
+    """
     try:
         return _from_json(json.loads(line), kind, index)
     except (TypeError, KeyError, AttributeError, RecursionError) as error:
