@@ -47,7 +47,11 @@ _XERIAL_VERSIONS: Final = b"\0\0\0\1\0\0\0\1"
 
 
 class Record(NamedTuple):
-    """A record's byte range in its batch, including its length prefix, and its offset and timestamp deltas."""
+    """One parsed record of a batch.
+
+    `start` and `end` delimit its bytes, including its length prefix, in the uncompressed records of the batch.
+    `offset_delta` and `time_delta` are relative to the batch's base offset and base timestamp.
+    """
 
     start: int
     end: int
@@ -60,7 +64,8 @@ class Record(NamedTuple):
 class Kept(NamedTuple):
     """The part of a batch that survives compaction, in wire format.
 
-    `max_timestamp` is in ms. For `tombstones_until`, see `state.compacted_log.KeptBatch`.
+    `tombstones_until` is the Unix time after which its tombstones or transaction marker may be removed, or NEVER if no
+    such time is set. Times are in milliseconds.
     """
 
     tombstones_until: int
@@ -130,7 +135,10 @@ class Compaction:
         return len(self._latest)
 
     def note_all(self, batches: Iterable[tuple[int, memoryview]]) -> None:
-        """Record the keys of new (base offset, batch) pairs. Their records supersede older ones with the same key."""
+        """Index the keys in `batches`, which are (base offset, batch) pairs that have not been compacted yet.
+
+        Each of their records supersedes all older records with the same key.
+        """
         for base_offset, batch in batches:
             self._note(base_offset, batch)
 
@@ -149,7 +157,8 @@ class Compaction:
     def kept(self, base_offset: int, leader_epoch: int, batch: memoryview, until: int = NEVER) -> Kept | None:
         """Return the part of a batch that survives compaction, or None if no record does.
 
-        If an earlier pass already compacted this batch, `until` is the `tombstones_until` that it assigned.
+        `until` is the time after which the batch's tombstones may be removed, as set by an earlier compaction pass. It
+        is NEVER if no pass has set it.
         """
         fields = HEADER.unpack_from(batch)
         attributes, base_time, latest_time, producer_id, count = (fields[i] for i in (5, 7, 8, 9, 12))
@@ -192,7 +201,10 @@ class Compaction:
         return Kept(until, (head, body), latest_time)
 
     def _kept_whole(self, count: int, buffers: tuple[Readable, ...], latest_time: int) -> Kept:
-        """Keep a batch unchanged. It may contain superseded records, so all later tombstones must be kept too."""
+        """Return a batch unfiltered, because it cannot be parsed or would be too large when recompressed.
+
+        The batch may contain a record that a later tombstone deletes, so all later tombstones must be kept too.
+        """
         self._met_unreadable = True
         self.records_kept += count
         return Kept(NEVER, buffers, latest_time)
@@ -218,7 +230,11 @@ def _digest(key: bytes) -> bytes:
 
 
 def _head(fields: tuple[int, ...], base_offset: int, epoch: int, latest_time: int, count: int, body: bytes) -> bytes:
-    """Build the header of a compacted batch from the original header."""
+    """Build the header of a compacted batch whose records are `body`.
+
+    `fields` is the unpacked original header. The other arguments replace its base offset, leader epoch, maximum
+    timestamp and record count. The length and the CRC are recomputed.
+    """
     changed = list(fields)
     changed[0], changed[1], changed[2] = base_offset, HEADER.size - LENGTH_END + len(body), epoch
     changed[8], changed[12] = latest_time, count

@@ -29,7 +29,10 @@ class CloseConnection(Exception):
 
 @dataclass(slots=True)
 class HeldBytes:
-    """The total size of the records, over all clients of a listener, that are waiting for space in partition logs."""
+    """The bytes of produced records that are queued because their Raft leader has too much uncommitted data.
+
+    All clients of a listener share one instance. `bytes_max` is the limit.
+    """
 
     bytes_max: int = 256 << 20
     bytes: int = 0
@@ -40,12 +43,13 @@ class ClientContext:
     """The state of one client connection. The dispatcher updates it as requests arrive.
 
     Attributes:
-        holds: The number of this client's appends that wait for log space. Reading pauses while it is not zero.
+        holds: The number of this client's appends that are queued because a Raft leader cannot accept them yet. The
+            connection is not read while any are queued.
         on_release: Called when `holds` drops to zero.
         access: The client's permissions. None allows everything.
         sasl: The authentication session. None means that no authentication is required.
-        farewell: If set, the reason to close the connection after the response is sent.
-        takes_files: Whether parts of responses may be sent from files.
+        farewell: If not empty, the connection is closed for this reason after the response is sent.
+        takes_files: Whether responses may include file regions, which are sent with `sendfile`.
     """
 
     peer: str  # address, for the log
@@ -61,11 +65,17 @@ class ClientContext:
     takes_files: bool = False
 
     def may_hold(self, size: int) -> bool:
-        """Return whether `size` more bytes of records can be queued without exceeding the listener's limit."""
+        """Return whether `size` more bytes of produced records may be queued for appending.
+
+        The limit applies to all clients of the listener together.
+        """
         return self.held.bytes + size <= self.held.bytes_max
 
     def hold(self, size: int, until: asyncio.Future[None]) -> None:
-        """Account for `size` bytes of records that wait for log space until the future resolves."""
+        """Count a queued append of `size` bytes against this client and its listener.
+
+        The append stops counting when the future `until` resolves.
+        """
         self.holds += 1
         self.held.bytes += size
 

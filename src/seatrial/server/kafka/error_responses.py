@@ -15,9 +15,10 @@ Builder = Callable[[str, Any, ErrorCode], dict[str, Any]]  # response name, requ
 
 
 def _topics(response: str, topics: Sequence[Any], names: tuple[str, str], **fields: Any) -> list[Any]:
-    """Build one result with `fields` for each requested partition.
+    """Build the topic list of an error response, with the same `fields` in the result of every partition.
 
-    This works for the APIs that use the usual field names `name`, `partitions` and `partition_index`.
+    `response` is the name of the message, and `names` are the names of its topic and partition structures. This works
+    only for APIs that use the usual field names `name`, `partitions` and `partition_index`.
     """
     topic_result, result = map(message(response).structure, names)
     return [
@@ -144,7 +145,10 @@ BUILDERS: Final[Mapping[str, Builder]] = {
 
 
 def error_response(api: str, request: Any, version: int, error: ErrorCode) -> bytearray:
-    """Return the encoded body of the response. `api` must be one of `BUILDERS`."""
+    """Return the encoded body of a response that rejects all of `request` with `error`.
+
+    `api` is an API name such as "Produce", and must be a key of `BUILDERS`.
+    """
     name = f"{api}Response"
     codec = message(name)
     return codec.encode(codec.new(**BUILDERS[api](name, request, error)), version)

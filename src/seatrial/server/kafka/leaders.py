@@ -31,7 +31,10 @@ def leader_hint(backend: Backend, topic: str, index: int) -> LeaderHint | None:
 
 
 def epoch_error(replica: PartitionBackend, epoch: int) -> ErrorCode:
-    """Compare the client's leader epoch (-1 for none) with the replica's (KIP-320)."""
+    """Return the error for a client whose leader `epoch` is older or newer than the replica's (KIP-320).
+
+    Return NONE if the epochs are equal, or if the client sent no epoch (-1).
+    """
     if epoch < 0 or epoch == replica.leader_epoch:
         return ErrorCode.NONE
     return ErrorCode.FENCED_LEADER_EPOCH if epoch < replica.leader_epoch else ErrorCode.UNKNOWN_LEADER_EPOCH

@@ -33,14 +33,17 @@ class TopicPartitions(Encoded):
 
 
 class PartitionAnswers:
-    """One broker's cache, shared by all clients. `built` counts the cache misses."""
+    """A cache of the encoded partition lists of Metadata responses, shared by all clients of a broker.
+
+    `built` counts the cache misses.
+    """
 
     def __init__(self) -> None:
         self._kept: dict[tuple[str, int], tuple[Topic, int, TopicPartitions]] = {}  # the int is the expiry time
         self.built = 0
 
     def of(self, backend: Backend, version: int, topic: Topic) -> TopicPartitions:
-        """Return the topic's partitions, encoded for this version of the Metadata response."""
+        """Return the topic's partition list, encoded for this Metadata version, from the cache if possible."""
         now_us, key = backend.now_us(), (topic.name, version)
         kept = self._kept.get(key)
         if kept is not None and kept[0] is topic and now_us < kept[1]:

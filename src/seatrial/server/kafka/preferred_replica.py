@@ -1,7 +1,8 @@
 """Chooses the replica that a consumer should read from: nearby, up to date and with few readers (KIP-392).
 
-The choice is a pure function of the queried node's view. If that node chooses itself, the response carries -1, because
-clients treat any other value as an instruction to switch replicas.
+The node that receives a Fetch request makes the choice, as a pure function of what it knows about the replicas. If it
+chooses itself, the Fetch response must carry -1, because clients treat any other value as an instruction to switch
+replicas.
 """
 
 from __future__ import annotations
@@ -15,12 +16,12 @@ NEVER_S: Final = float("inf")  # the lag of a replica whose freshness was not co
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ReplicaView:
-    """The queried node's view of one replica.
+    """One replica of a partition, as seen by the node that received a Fetch request.
 
     Attributes:
         start_offset, end_offset: The range of records that the replica is known to have.
-        lag_s: An upper bound on the age of its newest data, or 0 if it is up to date.
-        readers: The estimated number of consumers that read from it, excluding the requester.
+        lag_s: An upper bound on how far the replica is behind, in seconds, or 0 if it is up to date.
+        readers: The estimated number of other consumers that read from the replica.
     """
 
     node: int
@@ -34,12 +35,12 @@ class ReplicaView:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Limits:
-    """Limits on replica lag.
+    """Limits on how far a replica may lag, in seconds, if a consumer is to be directed to it.
 
     Attributes:
-        lag_s: A replica with more lag is never chosen.
-        moment_s: A replica within this lag may be chosen for an offset that it does not have yet, because it will have
-            it before the consumer arrives.
+        lag_s: A replica that lags more than this is never chosen.
+        moment_s: A replica that lags at most this much may be chosen even if it lacks the requested offset. It is
+            expected to catch up before the consumer's request arrives.
     """
 
     lag_s: float = 10.0
@@ -56,14 +57,14 @@ def preferred_replica(
     spread: bool = False,
     limits: Limits,
 ) -> int:
-    """Return the node to read from.
+    """Return the node from which a consumer should read at `offset`. `asked` is the node that it sent the Fetch to.
 
-    If `asked` is a follower, the result is that follower unless it lags too much, and otherwise the leader (-1 if
-    unknown).
+    If `asked` is a follower, the consumer stays there. If that follower lags too much, the consumer is sent to the
+    leader instead (-1 if unknown).
 
-    If `asked` is the leader, the result is the leader by default. For a consumer with a rack, it is the replica in that
-    rack with the fewest readers. With `spread`, a consumer with no rack or no usable replica in its rack gets the
-    replica with the fewest readers overall.
+    If `asked` is the leader, it picks the usable replica with the fewest readers in the consumer's `rack`. Without
+    `spread`, the leader picks itself if it is in that rack, or if the rack has no usable replica. With `spread`, a
+    consumer with no usable replica in its rack gets the replica with the fewest readers overall.
     """
     if asked != leader:
         own = next(replica for replica in replicas if replica.node == asked)

@@ -1,10 +1,11 @@
 """Preserves the order of one connection's appends to a partition, even if some are rejected.
 
-A pipelining client learns late that a batch was rejected, and its retry would land after the batches accepted in the
-meantime. Every batch that follows a rejected one is therefore rejected too, until the client has seen the error. The
-server cannot observe that directly, so it waits for the pause that clients make before they retry (`retry.backoff.ms`).
+A client may send several batches without waiting for responses. If one is rejected and the next is accepted, the retry
+of the first would be appended out of order. After a retriable error, later batches for the same connection and
+partition are therefore rejected too, until the client has seen the error.
 
-The state is per connection and partition. A non-retriable error blocks nothing.
+The server cannot observe when the client sees the error. It waits instead for the pause that clients make before they
+retry (`retry.backoff.ms`). A non-retriable error does not affect later batches.
 """
 
 from __future__ import annotations
@@ -37,7 +38,7 @@ _OF_ONE_BATCH: Final = frozenset({ErrorCode.CORRUPT_MESSAGE, ErrorCode.REQUEST_T
 
 
 class Refusal:
-    """The error for all batches that follow a rejected one."""
+    """The error returned for batches that follow a rejected batch on the same connection and partition."""
 
     __slots__ = ("error", "first_left_s", "left_s", "message", "request")
 
@@ -65,9 +66,10 @@ _NONE: Final = _Appended(0, 0)
 
 
 class SendOrder:
-    """The ordering state of one connection.
+    """Tracks one connection's appends and rejections, so that a client's retries cannot reorder its batches.
 
-    `begun` and `answered` count its requests. The code that sends the responses keeps them up to date.
+    `begun` is the number of requests started, and `answered` the number of responses sent. The connection keeps both up
+    to date.
     """
 
     __slots__ = ("_appended", "_keeps", "_left_s", "_refusals", "answered", "begun")
@@ -81,7 +83,7 @@ class SendOrder:
         self._left_s = 0.0  # when the last response was sent
 
     def answers_left(self, count: int, now_s: float) -> None:
-        """Record that `count` more responses were sent."""
+        """Record that `count` more responses were sent to the client at the time `now_s`."""
         self.answered += count
         self._left_s = now_s
         for refusal in self._refusals.values():
@@ -91,7 +93,12 @@ class SendOrder:
                     refusal.first_left_s = now_s
 
     def refusal_behind(self, key: Key, epoch: int, now_s: float) -> Refusal | None:
-        """Return the rejection for a new batch if an earlier batch for this partition failed or may still fail."""
+        """Return the error with which a new batch must be rejected to preserve order, or None if it may proceed.
+
+        A batch is rejected if an earlier batch for the partition `key` failed and the client may not know yet. It is
+        also rejected if an earlier batch is still unanswered and was appended in a leader epoch other than `epoch`,
+        because that batch may have been lost.
+        """
         refusal = self._refusals.get(key)
         if refusal is not None:
             if refusal.is_over(now_s):
@@ -109,15 +116,16 @@ class SendOrder:
         return None
 
     def appended(self, key: Key, epoch: int) -> None:
-        """Record that the current request appended to this partition."""
+        """Record that the current request appended a batch to the partition `key` in the leader epoch `epoch`."""
         if self.answered >= self.begun - 1 and next(iter(self._appended.values()), _NONE).request < self.begun:
             self._appended.clear()  # all of them have responses
         self._appended[key] = _Appended(self.begun, epoch)
 
     def refused(self, key: Key, error: ErrorCode, message: str | None, request: int) -> Refusal | None:
-        """Record that a batch of `request` was rejected, possibly long after it arrived.
+        """Record that a batch for the partition `key` was rejected with `error`.
 
-        Return the rejection that later batches will get, or None if the error is not retriable.
+        `request` is the sequence number of the batch's request on this connection, which need not be the latest. Return
+        the rejection that later batches will get, or None if the error is not retriable.
         """
         if error not in RETRIABLE:
             return None

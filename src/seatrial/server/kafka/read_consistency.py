@@ -23,9 +23,9 @@ class BadDemand(ValueError):
 
 
 def demanded_age_us(client_id: str | None) -> int | None:
-    """Return the maximum staleness in microseconds at the arrival of a fetch, or None if there is no requirement.
+    """Return the staleness limit that a client ID requests with "?read=", in microseconds, or None if it has none.
 
-    Raises BadDemand.
+    The limit is measured from the arrival of a fetch, and 0 means linearizable. Raises BadDemand if it is malformed.
     """
     if client_id is None or MARK not in client_id:
         return None

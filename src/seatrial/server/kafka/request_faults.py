@@ -29,13 +29,15 @@ REJOIN: Final = {"Heartbeat": ErrorCode.REBALANCE_IN_PROGRESS, "ConsumerGroupHea
 
 
 class RequestRule(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A rule that selects Kafka requests and the fault to apply to them. Raises ValueError if it is invalid.
+    """A rule that selects Kafka requests and the fault to inject into them. Raises ValueError if it is invalid.
 
     Attributes:
-        api: The name of the Kafka API. The actions `rebalance` and `fence` need none.
-        count: The number of requests to affect. `rebalance` affects each member once instead.
+        action: "error" rejects the request. "drop" and "delay" affect its response. "rebalance" makes group members
+            rejoin, and "fence" fences a transactional producer when it sends EndTxn.
+        api: The name of the Kafka API to affect. It is not needed for "rebalance" and "fence".
+        count: The number of requests to affect. "rebalance" ignores it and affects each member once.
         name: The group to rebalance or the transactional id to fence. Empty means any.
-        client_id: Affect only this client. Empty means all clients except those in `spared`.
+        client_id: The only client to affect. Empty means all clients except those in `spared`.
     """
 
     action: Literal["error", "drop", "delay", "rebalance", "fence"]
@@ -56,7 +58,10 @@ class RequestRule(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Incoming:
-    """A request that has not started. `serve` starts it, and `reply` frames a response body."""
+    """A received Kafka request that has not been handled yet, so that a fault can intercept it.
+
+    `serve` handles the request normally. `reply` adds the length prefix and header to a response body.
+    """
 
     api: str
     version: int
@@ -71,7 +76,11 @@ class Incoming:
 
 
 class RequestFault:
-    """An attached rule. It has the interface that `http.test_hooks` expects of a message filter."""
+    """An active fault that applies a `RequestRule` to incoming Kafka requests.
+
+    It adds itself to the list `attached`. It has the same interface as the filters for Raft messages, so that
+    `http.test_hooks` can manage both.
+    """
 
     held = ()
 
@@ -139,7 +148,10 @@ class RequestFault:
         return asyncio.ensure_future(later())
 
     async def _fence(self, incoming: Incoming, transactional_id: str) -> Response:
-        """Initialize the transactional id as a new instance would, and then serve the old instance's EndTxn."""
+        """Fence the producer that sent an EndTxn request, and then handle that request.
+
+        Fencing is done by initializing `transactional_id` again, as a new instance of the producer would.
+        """
         coordinator = incoming.backend.transactions.coordinator_of(transactional_id)
         error = coordinator
         if not isinstance(coordinator, ErrorCode):
@@ -162,6 +174,6 @@ async def _finished(outcome: Awaitable[Response] | Response | None) -> Response:
 
 
 def serve_under(faults: Sequence[RequestFault], incoming: Incoming) -> Outcome:
-    """Serve the request under the first fault that applies to it, or normally."""
+    """Handle a request, injecting the first of `faults` that matches it. If none matches, handle it normally."""
     claims = (fault.claim(incoming) for fault in faults)
     return next((serve for serve in claims if serve is not None), incoming.serve)()

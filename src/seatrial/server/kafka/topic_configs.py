@@ -202,9 +202,10 @@ class ConfigEntry(NamedTuple):
 
 
 class Inherited(NamedTuple):
-    """The defaults that topics inherit from one broker.
+    """The config defaults that topics inherit from the broker `node_id`.
 
-    `brokers` maps a broker ID as a string, or EVERYWHERE, to dynamic configs (`MetadataMachine.broker_configs`).
+    `settings` holds its startup settings. `brokers` holds the dynamic broker configs. Each of its keys is a broker ID
+    as a string, or EVERYWHERE for the cluster-wide configs.
     """
 
     settings: BrokerSettings
@@ -222,7 +223,10 @@ class Inherited(NamedTuple):
         return found
 
     def of_topic(self, name: str, configs: Mapping[str, str]) -> list[Synonym]:
-        """Return all sources of a topic config. The list is never empty."""
+        """Return the values of the topic config `name` at each level (topic, broker, default) in order of precedence.
+
+        `configs` holds the topic's own configs. The list always ends with the default.
+        """
         found = []
         if name in configs:
             found.append(Synonym(name, configs[name], ConfigSource.DYNAMIC_TOPIC_CONFIG))
@@ -232,7 +236,7 @@ class Inherited(NamedTuple):
         return [*found, Synonym(broker_name or name, self._default(name), ConfigSource.DEFAULT_CONFIG)]
 
     def with_brokers(self, configs: Mapping[str, str]) -> Mapping[str, str]:
-        """Return a topic's configs, with dynamic broker configs filled in for those that it does not set."""
+        """Return a topic's `configs`, plus the values that it inherits from dynamic broker configs."""
         if not self.brokers:
             return configs
         found = {}
@@ -291,7 +295,10 @@ def inherited(backend: Backend, settings: BrokerSettings) -> Inherited:
 
 
 def refuse_config(name: str, value: str | None, known: Mapping[str, ConfigDef] = TOPIC_CONFIGS) -> str | None:
-    """Return the reason why this config is invalid, or None."""
+    """Return the reason why the config `name` cannot be set to `value`, or None if it can.
+
+    `known` holds the definitions of the valid configs.
+    """
     setting = known.get(name)
     if setting is None:
         of = "topic" if known is TOPIC_CONFIGS else "dynamic broker" if known is DYNAMIC_BROKER_CONFIGS else "group"
@@ -326,7 +333,10 @@ def _refuse_number(name: str, setting: ConfigDef, value: str) -> str | None:
 
 
 def refuse_promise(configs: Mapping[str, str], factor: int, settings: BrokerSettings) -> str | None:
-    """Return why these topic configs cannot be honored with this replication factor, or None if they can."""
+    """Return the reason why the broker cannot honor these topic configs, or None if it can.
+
+    For example, `min.insync.replicas` must not exceed a majority of the replication factor `factor`.
+    """
     least, most = (
         int(configs.get(name, TOPIC_CONFIGS[name].default)) for name in (MIN_COMPACTION_LAG_MS, MAX_COMPACTION_LAG_MS)
     )
@@ -356,17 +366,23 @@ def max_message_bytes(topic: Topic | None, backend: Backend, settings: BrokerSet
 
 
 def is_compacted(configs: Mapping[str, str]) -> bool:
-    """Return whether a topic with these configs (see `with_brokers`) is compacted."""
+    """Return whether the `cleanup.policy` in a topic's configs includes "compact".
+
+    `configs` must include the inherited broker configs, as returned by `Inherited.with_brokers`.
+    """
     return "compact" in configs.get(CLEANUP_POLICY, "")
 
 
 def is_deleted_from(configs: Mapping[str, str]) -> bool:
-    """Return whether retention by age and size applies to a topic with these configs."""
+    """Return whether a topic's `cleanup.policy` includes "delete", which enables retention by age and size."""
     return "delete" in configs.get(CLEANUP_POLICY, TOPIC_CONFIGS[CLEANUP_POLICY].default)
 
 
 def time_rule(configs: Mapping[str, str]) -> TimeRule:
-    """Return the timestamp policy of a topic with these configs (see `with_brokers`)."""
+    """Return a topic's timestamp policy, from its `message.timestamp.*` configs.
+
+    `configs` must include the inherited broker configs, as returned by `Inherited.with_brokers`.
+    """
     before, after = (
         int(configs.get(name, TOPIC_CONFIGS[name].default)) for name in (TIMESTAMP_BEFORE_MS, TIMESTAMP_AFTER_MS)
     )
@@ -398,7 +414,7 @@ def topic_entries(configs: Mapping[str, str], defaults: Inherited) -> list[Confi
 
 
 def default_broker_entries(brokers: Mapping[str, Mapping[str, str]]) -> list[ConfigEntry]:
-    """Return the cluster-wide dynamic configs."""
+    """Return the dynamic broker configs that are set for the whole cluster, as DescribeConfigs entries."""
     source = ConfigSource.DYNAMIC_DEFAULT_BROKER_CONFIG
     return [
         ConfigEntry(name, DYNAMIC_BROKER_CONFIGS[name].kind, [Synonym(name, value, source)])
@@ -407,7 +423,10 @@ def default_broker_entries(brokers: Mapping[str, Mapping[str, str]]) -> list[Con
 
 
 def broker_entries(defaults: Inherited, backend: Backend) -> list[ConfigEntry]:
-    """Return those settings of this broker that have a Kafka name."""
+    """Return this broker's startup settings and dynamic configs as DescribeConfigs entries.
+
+    Settings that have no equivalent in Kafka are omitted.
+    """
     settings, nodes = defaults.settings, backend.metadata.nodes.values()
     node = next((node for node in nodes if node.node_id == defaults.node_id), None)
     limits, groups = settings.groups.limits, settings.groups

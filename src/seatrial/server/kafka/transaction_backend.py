@@ -1,6 +1,6 @@
-"""The broker interface for transactional requests. `server/transactions` implements it.
+"""The interface that the handlers of transactional requests need from a broker.
 
-Invariant: as in `groups.backend`, no call blocks, and failures are already Kafka error codes.
+`server.transactions` implements it. Invariant: no method blocks, and failures are returned as Kafka error codes.
 """
 
 from __future__ import annotations
@@ -15,9 +15,9 @@ TIMEOUT_MS_MAX: Final = 900_000  # like Kafka's transaction.max.timeout.ms
 
 
 class Joined(NamedTuple):
-    """The result of adding participants to a transaction.
+    """The result of adding partitions or consumer groups to a transaction.
 
-    `number` identifies the transaction among those of its transactional ID.
+    `number` is the transaction's sequence number, which increases with each transaction of a transactional ID.
     """
 
     error: ErrorCode
@@ -32,18 +32,30 @@ class Renewed(NamedTuple):
 
 
 class TransactionCoordinator(Protocol):
-    """The coordinator of one shard's transactions, on its leader. Returns NOT_COORDINATOR after losing leadership."""
+    """The coordinator of the transactions in one shard (a partition of the internal transaction state topic).
+
+    It runs on the shard's leader. Its methods return NOT_COORDINATOR once that node has lost the leadership.
+    """
 
     async def begin_producer(self, transactional_id: str, own: Pair | None, timeout_ms: int) -> Renewed:
-        """Initialize a producer. `own` is its current ID and epoch, if it has any."""
+        """Handle InitProducerId for a transactional ID, and return the producer ID and epoch to use.
+
+        `own` is the producer's current (ID, epoch), or None if it has none yet.
+        """
 
     async def join(
         self, transactional_id: str, producer: Pair, wanted: Collection[Participant], *, may_add: bool
     ) -> Joined:
-        """Add all of these participants or none. Without `may_add`, only verify that they are participants."""
+        """Add the partitions and consumer groups in `wanted` to the producer's transaction, atomically.
+
+        If `may_add` is false, only verify that they are already part of the transaction.
+        """
 
     async def end(self, transactional_id: str, producer: Pair, *, commits: bool, renews: bool) -> Renewed:
-        """End a transaction and return when the decision is final. With `renews`, the producer gets a new epoch."""
+        """Commit the producer's transaction, or abort it if `commits` is false. Return once the decision is final.
+
+        If `renews` is true, the producer gets a new epoch for its next transaction.
+        """
 
     async def known(self) -> Mapping[str, Transaction] | ErrorCode:
         """Return the current state of all transactional IDs."""
@@ -63,7 +75,14 @@ class TransactionBackend(Protocol):
         """Return the coordinator if it is on this node and ready, or else the error code for the client."""
 
     def coordinators(self) -> Sequence[TransactionCoordinator | ErrorCode]:
-        """Return, for every shard that this node leads, its coordinator or the reason why it is not ready."""
+        """Return the transaction coordinators on this node, one for each shard of the state topic that it leads.
+
+        A coordinator that is not ready is represented by an error code.
+        """
 
     async def join(self, transactional_id: str, producer: Pair, participant: Participant, *, may_add: bool) -> Joined:
-        """Add a participant by calling the coordinator on its node. A timeout gives COORDINATOR_NOT_AVAILABLE."""
+        """Add a partition or consumer group to a transaction, by calling the coordinator on whichever node it runs.
+
+        If `may_add` is false, only verify that the participant was already added. A timeout gives
+        COORDINATOR_NOT_AVAILABLE.
+        """

@@ -1,9 +1,9 @@
 """The decisions of a transaction coordinator, as pure functions of the transaction state (KIP-98, 360, 890).
 
-A request that changes a transaction is checked in this order: the ID is known, no end is in progress, the producer ID
-matches, the epoch is current, and the state allows the change.
+A request that changes a transaction must pass these checks in order: the transactional ID is known, no commit or abort
+is in progress, the producer ID matches, the epoch is current, and the transaction's state allows the change.
 
-Invariant: a request with an older epoch never changes anything. A retry gets the same result as before.
+Invariant: a request with an older epoch never changes anything. A retried request gets the same result as the original.
 """
 
 from __future__ import annotations
@@ -23,14 +23,17 @@ ENDED: Final = {S.COMMITTING: S.COMMITTED, S.ABORTING: S.ABORTED}
 
 
 class Decision(NamedTuple):
-    """The result, and the state to replicate before returning it. `changed` is None if nothing changed."""
+    """A coordinator's decision on a request: the error code for the client, and the transaction's new state.
+
+    The new state, `changed`, must be replicated before the response is sent. It is None if nothing changed.
+    """
 
     error: ErrorCode
     changed: Transaction | None = None
 
 
 def needs_new_id(known: Transaction | None) -> bool:
-    """Return whether the next (ID, epoch) pair needs a new producer ID."""
+    """Return whether a new producer ID is needed, because there is none yet or its epochs are used up."""
     return known is None or known.producer.epoch >= EPOCH_MAX
 
 
@@ -43,7 +46,10 @@ def _next_pair(known: Transaction, new_id: int) -> Pair:
 def begin_producer(known: Transaction | None, own: Pair | None, timeout_ms: int, new_id: int) -> Decision:
     """Decide the result of InitProducerId.
 
-    `own` is the producer's current ID and epoch, if it has any (KIP-360). `new_id` is used if it needs a new ID.
+    Args:
+        known: The stored state of the transactional ID, or None if the ID is new.
+        own: The (producer ID, epoch) that the producer sent, if any (KIP-360).
+        new_id: An unused producer ID, in case a new one is needed.
     """
     if known is None:
         return Decision(ErrorCode.NONE, Transaction(Pair(new_id, 0), timeout_ms))
@@ -61,9 +67,10 @@ def begin_producer(known: Transaction | None, own: Pair | None, timeout_ms: int,
 
 
 def aborted(known: Transaction, *, before: Pair | None) -> Transaction:
-    """Return the state after the coordinator aborts an open transaction and fences its producer.
+    """Return the state in which the coordinator aborts the open transaction `known` and fences its producer.
 
-    `before` is the producer's old ID and epoch if it is allowed to continue with the new epoch, and otherwise None.
+    Fencing increments the epoch. To let the same producer recover with the new epoch, pass its old (ID, epoch) as
+    `before`. Otherwise pass None.
     """
     fenced = Pair(known.producer.producer_id, known.producer.epoch + 1)
     return replace(known, state=S.ABORTING, producer=fenced, markers=fenced, before=before)
@@ -78,7 +85,11 @@ def _refuse(known: Transaction, producer: Pair) -> ErrorCode:
 
 
 def join(known: Transaction | None, producer: Pair, wanted: Collection[Participant], *, may_add: bool) -> Decision:
-    """Add partitions and groups to a transaction. Without `may_add`, only verify that they are participants."""
+    """Decide a request to add the partitions and groups in `wanted` to a transaction.
+
+    `known` is the stored state of the transactional ID, if any. If `may_add` is false, only verify that they are
+    already part of the transaction.
+    """
     if known is None:
         return Decision(ErrorCode.INVALID_PRODUCER_ID_MAPPING)
     error = _refuse(known, producer)
@@ -95,7 +106,14 @@ def join(known: Transaction | None, producer: Pair, wanted: Collection[Participa
 
 
 def end(known: Transaction | None, producer: Pair, *, commits: bool, renews: bool, new_id: int) -> Decision:
-    """Decide EndTxn. With `renews`, each end gives the producer a new epoch (transaction.version 2)."""
+    """Decide the result of EndTxn.
+
+    Args:
+        known: The stored state of the transactional ID, if any.
+        commits: True to commit, or False to abort.
+        renews: Whether the producer gets a new epoch after each transaction (transaction.version 2).
+        new_id: An unused producer ID, in case the epochs of the current one are used up.
+    """
     if known is None:
         return Decision(ErrorCode.INVALID_PRODUCER_ID_MAPPING)
     if renews and producer == known.before and known.state in (S.COMMITTED, S.ABORTED):
@@ -121,5 +139,5 @@ def end(known: Transaction | None, producer: Pair, *, commits: bool, renews: boo
 
 
 def done(known: Transaction) -> Transaction:
-    """Return the state after all participants have learned the outcome."""
+    """Return the final state of a transaction, once all its partitions and groups have the commit or abort marker."""
     return replace(known, state=ENDED[known.state], participants=())

@@ -20,10 +20,12 @@ PASSES_MAX: Final = 10  # the limit on balancing passes when subscriptions diffe
 
 
 class Subscriber(msgspec.Struct, frozen=True):
-    """A member as an assignor sees it.
+    """A group member, as input to an assignor.
 
-    `topics` holds its sorted topic ids, `had` its previous target assignment, and `rank` its sort key for the range
-    assignor.
+    Attributes:
+        topics: The sorted ids of the topics that it subscribes to.
+        had: The partitions of its previous target assignment.
+        rank: The key by which the range assignor sorts the members.
     """
 
     member_id: str
@@ -48,7 +50,10 @@ def _subscribers(members: Sequence[Subscriber], topics: Topics) -> dict[bytes, l
 
 
 def by_range(members: Sequence[Subscriber], topics: Topics) -> Target:
-    """Assign each member a contiguous range of each topic, so that equal partition numbers are co-located."""
+    """Assign each member a contiguous range of each topic's partitions, like Kafka's range assignor.
+
+    If two topics have the same subscribers and partition count, partition N of both goes to the same member.
+    """
     ranked = sorted(members, key=lambda member: (member.rank, member.member_id))
     target: Target = {member.member_id: set() for member in members}
     for topic_id, places in _subscribers(ranked, topics).items():
@@ -92,7 +97,11 @@ _Held: TypeAlias = dict[int, list[OwnedPartition]]
 
 
 def _kept(members: Sequence[Subscriber], places: Sequence[int], topic_ids: Sequence[bytes], topics: Topics) -> _Held:
-    """Return each member's previous partitions of these topics that still exist."""
+    """Return the previously assigned partitions that each member can keep.
+
+    A partition qualifies if it still exists and its topic is in `topic_ids`. `places` holds the indexes in `members` to
+    consider, which are also the keys of the result.
+    """
     wanted = set(topic_ids)
     return {
         place: sorted(one for one in members[place].had if one[0] in wanted and one[1] < topics[one[0]])
@@ -101,7 +110,11 @@ def _kept(members: Sequence[Subscriber], places: Sequence[int], topic_ids: Seque
 
 
 def _give_out(places: Sequence[int], held: _Held, topic_ids: Sequence[bytes], topics: Topics, loads: list[int]) -> None:
-    """Assign each unowned partition to the least loaded member."""
+    """Assign each unowned partition of the topics in `topic_ids` to the member with the fewest partitions.
+
+    `places` holds the indexes of the eligible members. `held` (each member's partitions) and `loads` (each member's
+    partition count) are updated in place.
+    """
     taken = {one for place in places for one in held[place]}
     least = [(loads[place], place) for place in places]
     heapify(least)
@@ -115,7 +128,11 @@ def _give_out(places: Sequence[int], held: _Held, topic_ids: Sequence[bytes], to
 
 
 def _even_out(places: Sequence[int], held: _Held, loads: list[int]) -> bool:
-    """Move partitions from the most to the least loaded member until balanced. Return whether any moved."""
+    """Move partitions from the most to the least loaded member until balanced. Return whether any moved.
+
+    `places` holds the indexes of the eligible members. `held` (each member's movable partitions) and `loads` (each
+    member's total partition count) are updated in place.
+    """
     least = [(loads[place], place) for place in places]
     most = [(-loads[place], place) for place in places if held[place]]
     heapify(least)

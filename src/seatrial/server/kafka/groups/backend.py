@@ -1,7 +1,7 @@
-"""The interface that the group request handlers need from a broker. `server.groups` implements it.
+"""The interface that the handlers of consumer group requests need from a broker. `server.groups` implements it.
 
-As in `kafka.backend`, nothing blocks, and any waiting is done through a future or coroutine. Failures are returned as
-Kafka error codes, because only the coordinator knows which code makes a client react correctly.
+No method blocks. A method that has to wait returns a future or a coroutine. Failures are returned as Kafka error codes,
+because only the coordinator knows which code makes a client react correctly.
 """
 
 from __future__ import annotations
@@ -43,7 +43,10 @@ class MemberView(NamedTuple):
 
 
 class ConsumersView(msgspec.Struct, frozen=True, kw_only=True):
-    """The additional state of a consumer protocol group. Callers must not modify or retain it."""
+    """The epochs, members and target assignments of a consumer protocol (KIP-848) group.
+
+    The fields refer to the coordinator's live state, so callers must not modify or retain them.
+    """
 
     head: ConsumersHead
     members: Mapping[str, ConsumerRecord]
@@ -53,10 +56,10 @@ class ConsumersView(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class GroupView(msgspec.Struct, frozen=True, kw_only=True):
-    """A read-only view of a group. Callers must not modify or retain `offsets`.
+    """A read-only view of a consumer group. Callers must not modify or retain `offsets`.
 
-    A classic group has `members`, and a consumer protocol group has `consumers` instead. `unstable` holds the
-    partitions whose offset depends on an open transaction.
+    `members` is filled in for a classic group, and `consumers` for a consumer protocol (KIP-848) group. `unstable`
+    lists the partitions for which an open transaction has a pending offset commit.
     """
 
     group_id: str
@@ -88,7 +91,10 @@ class NewOffset(NamedTuple):
 
 
 class GroupCoordinator(Protocol):
-    """The coordinator of one shard's groups. It returns NOT_COORDINATOR once its node is no longer the leader."""
+    """The coordinator of the consumer groups in one shard (a partition of the internal offsets topic).
+
+    It runs on the shard's leader. Its methods return NOT_COORDINATOR once that node has lost the leadership.
+    """
 
     def join(self, group_id: str, request: JoinRequest) -> asyncio.Future[JoinResult]: ...
 
@@ -102,7 +108,10 @@ class GroupCoordinator(Protocol):
         """Handle a consumer protocol heartbeat."""
 
     def leave_consumers(self, group_id: str, identity: Identity, epoch: int) -> asyncio.Future[BeatResult]:
-        """Handle a member's final heartbeat. `epoch` is LEAVING (-1), or AWAY (-2) for a static member."""
+        """Handle the ConsumerGroupHeartbeat with which a member leaves its group.
+
+        `epoch` is LEAVING (-1) to leave permanently, or AWAY (-2) for a static member that intends to return.
+        """
 
     def commit(
         self,
@@ -114,10 +123,14 @@ class GroupCoordinator(Protocol):
         *,
         knows_epochs: bool = True,
     ) -> asyncio.Future[ErrorCode]:
-        """Commit offsets atomically. NONE means durably committed, and any other code means failed or unknown.
+        """Commit offsets atomically, and return a future for the error code.
 
-        If `knows_epochs` is true, the request's version supports member epochs, and `generation` may be the epoch of a
-        consumer protocol member. `retention_ms` is the retention that the client requested, if any.
+        NONE means that the offsets are durable. Any other code means that the commit failed or its outcome is unknown.
+
+        Args:
+            generation: The sender's generation or, in a consumer protocol group, its member epoch.
+            retention_ms: How long the client asked for the offsets to be kept, if it did.
+            knows_epochs: Whether the version of the request supports member epochs.
         """
 
     def commit_in_transaction(
@@ -130,9 +143,10 @@ class GroupCoordinator(Protocol):
         producer_id: int,
         number: int,
     ) -> asyncio.Future[ErrorCode]:
-        """Like `commit`, but the offsets take effect when the producer's transaction `number` commits.
+        """Commit offsets within a transaction, so that they take effect only when the transaction commits.
 
-        Membership is not checked if the request has neither a member id nor a generation.
+        `producer_id` and `number` identify the producer and its transaction. The sender must be a member of the group,
+        unless the request has neither a member id nor a generation.
         """
 
     def end_transaction(
@@ -164,7 +178,13 @@ class GroupBackend(Protocol):
         """Return the group's coordinator if it is local and ready, otherwise the error for the client."""
 
     def coordinators(self) -> Sequence[GroupCoordinator | ErrorCode]:
-        """Return the coordinator, or the reason why it is not ready, for each shard that this node leads."""
+        """Return the group coordinators on this node, one for each shard of the offsets topic that it leads.
+
+        A coordinator that is not ready is represented by an error code.
+        """
 
     async def metadata_is_current(self) -> bool:
-        """Wait until the local metadata is current as of this call. Return False if no leader confirmed that."""
+        """Wait until this node has applied all metadata changes that were committed before this call.
+
+        Return True on success, or False if no metadata leader could confirm it.
+        """

@@ -144,10 +144,11 @@ class ClassicGroup(Rebalance):
         self._rebalance(now_ms)
 
     def _joined_again(self, member: Member, old_id: str, can_skip_assignment: bool) -> JoinResult:
-        """Build the JoinResult for a restarted static member.
+        """Build the JoinGroup response for a restarted static member, whose previous member id was `old_id`.
 
-        A restarted leader must not compute a new assignment. It is sent `skip_assignment` or, if it does not support
-        that, its old member id as the leader, so that it behaves like a follower.
+        If the member is the group leader, it must not compute a new assignment. The response therefore sets
+        `skip_assignment`. If the client does not support that flag, the response names `old_id` as the leader, so that
+        the client behaves like a follower.
         """
         if member.member_id != self.leader:
             return self._joined(member)
@@ -232,7 +233,11 @@ class ClassicGroup(Rebalance):
     # ---- offsets and deletion --------------------------------------------------------------------------------------
 
     def refuse_commit(self, identity: Identity, generation: int, now_ms: int) -> ErrorCode:
-        """Validate an offset commit. It must come from a member of this generation, unless the group is empty."""
+        """Return the error with which to reject an offset commit, or NONE if it is allowed.
+
+        The commit must come from a member of the current generation. An empty group also accepts a commit that has no
+        generation.
+        """
         if self.state == GroupState.DEAD:
             return ErrorCode.COORDINATOR_NOT_AVAILABLE
         is_nobody = generation < 0 and not identity.member_id and identity.instance_id is None
@@ -249,14 +254,14 @@ class ClassicGroup(Rebalance):
         return ErrorCode.NONE
 
     def _refuse_member(self, identity: Identity, generation: int) -> ErrorCode:
-        """Return an error unless the identity is a member and the generation is current."""
+        """Return NONE if `identity` is a member and `generation` is current, and otherwise the error code."""
         error = self.refuse_identity(identity)
         if not error and generation != self.generation:
             return ErrorCode.ILLEGAL_GENERATION
         return error
 
     def refuse_identity(self, identity: Identity) -> ErrorCode:
-        """Return an error unless the identity is a member that has not been fenced."""
+        """Return NONE if `identity` is a current member, and otherwise UNKNOWN_MEMBER_ID or FENCED_INSTANCE_ID."""
         if identity.instance_id is not None:
             holder = self.members.static(identity.instance_id)
             if holder is None:
@@ -271,11 +276,14 @@ class ClassicGroup(Rebalance):
             self._end_sync(member, ErrorCode.REBALANCE_IN_PROGRESS)
 
     def take_back(self, now_ms: int) -> None:
-        """Start a rebalance after the group has reverted to the classic protocol, in which a member assigns."""
+        """Start a rebalance after the group was converted from the consumer protocol back to the classic one.
+
+        From now on the group leader computes the assignment instead of the coordinator.
+        """
         self._rebalance(now_ms)
 
     def die(self) -> ErrorCode:
-        """Mark the group as deleted, or return NON_EMPTY_GROUP."""
+        """Mark the group as deleted and return NONE. If it is not empty, return NON_EMPTY_GROUP instead."""
         if self.state != GroupState.EMPTY:
             return ErrorCode.NON_EMPTY_GROUP
         self._move(GroupState.DEAD)
@@ -287,5 +295,8 @@ class ClassicGroup(Rebalance):
 
     @property
     def is_forgettable(self) -> bool:
-        """Whether the group's whole state can be rebuilt from its record."""
+        """Whether this object can be dropped from memory and rebuilt later from the replicated group state.
+
+        That is the case if the group is empty and no member id has been issued for a pending join.
+        """
         return self.state == GroupState.EMPTY and not self.members.promised

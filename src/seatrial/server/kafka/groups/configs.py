@@ -1,7 +1,7 @@
-"""Per-group settings for consumer protocol sessions and heartbeats, under Kafka's names.
+"""The session timeout and heartbeat interval of individual consumer protocol groups, as Kafka group configs.
 
-They are stored among the dynamic broker settings, under a key that no broker uses. Older releases can store them too,
-so they can be changed in a cluster with mixed releases.
+A group's configs are stored in the same map as the dynamic broker configs, under a key that cannot be a broker ID.
+Older releases can store such keys too, so the configs can be changed while a cluster runs mixed releases.
 """
 
 from __future__ import annotations
@@ -20,12 +20,15 @@ INTERVALS_MS: Final = (5_000, 15_000)
 
 
 def kept_as(group_id: str) -> str:
-    """Return the key under which a group's settings are stored among the broker settings."""
+    """Return the key for a group's configs in the map that also holds the dynamic configs of each broker."""
     return f"group {group_id}"
 
 
 def known_to(defaults: ConsumerLimits) -> Mapping[str, ConfigDef]:
-    """Return the definitions of all group settings, with their allowed ranges."""
+    """Return the definition of each group config by name, including its default and allowed range.
+
+    Kafka's ranges are widened where necessary to include the cluster's `defaults`.
+    """
     return {
         name: ConfigDef(ConfigType.INT, str(default), low=min(low, default), high=max(high, default))
         for name, default, (low, high) in (
@@ -36,7 +39,7 @@ def known_to(defaults: ConsumerLimits) -> Mapping[str, ConfigDef]:
 
 
 def entries(configs: Mapping[str, str], defaults: ConsumerLimits) -> list[ConfigEntry]:
-    """Return the group's settings as DescribeConfigs entries."""
+    """Return a group's configs as DescribeConfigs entries, using `defaults` for those that `configs` omits."""
     shown = []
     for name, known in known_to(defaults).items():
         places = [Synonym(f"group.{name}", known.default, ConfigSource.DEFAULT_CONFIG)]
@@ -47,7 +50,7 @@ def entries(configs: Mapping[str, str], defaults: ConsumerLimits) -> list[Config
 
 
 def consumer_limits(configs: Mapping[str, str], defaults: ConsumerLimits) -> ConsumerLimits:
-    """Return the limits of a group with these settings."""
+    """Return a group's session timeout and heartbeat interval, from its `configs` or else from `defaults`."""
     if not configs:
         return defaults
     return ConsumerLimits(

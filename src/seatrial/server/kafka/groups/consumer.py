@@ -46,10 +46,13 @@ _INTERNAL: Final = frozenset({GROUPS_TOPIC, TRANSACTIONS_TOPIC})
 
 
 class ConsumerGroup:
-    """A consumer protocol group. Times are milliseconds on any monotonic clock.
+    """A consumer group that uses the consumer protocol (KIP-848). Times are milliseconds on a monotonic clock.
 
-    `settings` returns the group's current settings. `new_id` returns the random part of a member id. `epoch` is the
-    epoch to continue from.
+    Args:
+        settings: Returns the group's current session timeout and heartbeat interval.
+        seen: This node's topic metadata.
+        new_id: Returns the random part of a new member id.
+        epoch: The initial group epoch.
     """
 
     def __init__(
@@ -98,7 +101,10 @@ class ConsumerGroup:
         new_id: Callable[[], str],
         now_ms: int,
     ) -> Self:
-        """Rebuild a group from its record on a new coordinator. All session and revocation timers restart."""
+        """Rebuild a group on a new coordinator from its replicated state, `stored`.
+
+        Every member's session timeout starts again, and so does its deadline for revoking partitions.
+        """
         group = cls(group_id, limits, settings, seen, new_id)
         group.head = group._saved = stored.head
         for member in stored.members.values():
@@ -125,7 +131,10 @@ class ConsumerGroup:
         return GroupState.STABLE if is_there else GroupState.RECONCILING
 
     def _is_settled(self, member: ConsumerRecord) -> bool:
-        """Return whether the member has the target epoch and exactly its target partitions."""
+        """Return whether a member is fully reconciled with the target assignment.
+
+        It then has the target's epoch, owns exactly its target partitions and has nothing left to revoke.
+        """
         target = self.targets.get(member.member_id, _NOTHING)
         return (
             member.epoch == self.head.target_epoch
@@ -136,7 +145,7 @@ class ConsumerGroup:
 
     @property
     def is_forgettable(self) -> bool:
-        """Whether the group's whole state can be rebuilt from its record."""
+        """Whether the group is empty, so that this object can be dropped and rebuilt from the replicated state."""
         return not self.members
 
     @property
@@ -194,13 +203,19 @@ class ConsumerGroup:
         )
 
     def _is_too_large(self, known: ConsumerRecord | None, member: ConsumerRecord) -> bool:
-        """Return whether the member's new subscription would make the group's record too large."""
+        """Return whether storing `member` would make the group's replicated state exceed its size limit.
+
+        `known` is the stored state that `member` would replace, or None for a new member.
+        """
         if member is known:
             return False
         return self._bytes - _size(known) + _size(member) > self._limits.max_record_bytes
 
     def _find(self, beat: Beat) -> ConsumerRecord | BeatResult | None:
-        """Return the heartbeat's member, None for a new member, or a rejection."""
+        """Look up the member that sent a heartbeat.
+
+        Return its stored state, None if it is a new member that may join, or an error response if it is rejected.
+        """
         (member_id, instance_id), is_joining = beat.identity, beat.epoch == JOINING
         if self.is_dead:
             return BeatResult(error=ErrorCode.COORDINATOR_NOT_AVAILABLE)
@@ -224,10 +239,10 @@ class ConsumerGroup:
         return known if is_joining or self._knows_its_epoch(known, beat) else self._fenced(known, beat.epoch)
 
     def _knows_its_epoch(self, member: ConsumerRecord, beat: Beat) -> bool:
-        """Return whether the heartbeat's epoch is valid.
+        """Return whether the member epoch in a heartbeat is acceptable.
 
-        The member's previous epoch is accepted if it owns only assigned partitions, because then it may simply have
-        missed the last response.
+        The member's current epoch always is. Its previous epoch is acceptable too if every partition that it reports
+        owning is still assigned to it, because the member may simply have missed the last response.
         """
         if beat.epoch == member.epoch:
             return True
@@ -239,9 +254,10 @@ class ConsumerGroup:
         return BeatResult(error=ErrorCode.FENCED_MEMBER_EPOCH, text=text)
 
     def _taken_in(self, known: ConsumerRecord | None, member: ConsumerRecord) -> ConsumerRecord:
-        """Return the record of a joining member, which owns no partitions.
+        """Return `member` reset to the state of a joining member, which owns no partitions.
 
-        A returning static member inherits the target assignment that it had before.
+        `known` is its previously stored state, if any. If a static member returns under a new member id, the old id is
+        removed and its target assignment passes to the new id.
         """
         member_id = member.member_id
         if known is not None and known.member_id != member_id:
@@ -258,7 +274,11 @@ class ConsumerGroup:
         owned: frozenset[OwnedPartition] | None,
         now_ms: int,
     ) -> ConsumerRecord:
-        """Store the member's update, reconcile it one step towards the target, and return the result."""
+        """Store a member's updated state, move it one step towards its target assignment, and return the new state.
+
+        The group epoch is incremented if the subscription or the subscribed topics have changed. `known` is the
+        member's previous state, if any. `owned` holds the partitions that it reports owning, or None if unchanged.
+        """
         self._keep(member)
         before = ((), None) if known is None else (known.topics, known.pattern)
         subscribes_anew = before != (member.topics, member.pattern)
@@ -274,7 +294,12 @@ class ConsumerGroup:
     # ---- reconciliation --------------------------------------------------------------------------------------------
 
     def _settled(self, member: ConsumerRecord, owned: frozenset[OwnedPartition] | None, now_ms: int) -> ConsumerRecord:
-        """Return the member one step closer to its target. `owned` is what it reports owning, or None if unchanged."""
+        """Return the member's state after one reconciliation step towards its target assignment.
+
+        The member must first give up the partitions outside its target. It then gets the target's epoch and those
+        target partitions that no other member owns. `owned` holds the partitions that it reports owning, or None if
+        they are unchanged.
+        """
         if member.revoking and (owned is None or not owned.isdisjoint(member.revoking)):
             return member
         if self._is_settled(member):
@@ -295,7 +320,10 @@ class ConsumerGroup:
         self.head = replace(self.head, epoch=self.head.epoch + 1)
 
     def _look_at_topics(self) -> bool:
-        """Refresh the digest of the subscribed topics and partition counts, and return whether it changed."""
+        """Return whether a subscribed topic was created, deleted or resized since the last call.
+
+        Changes are detected with a digest of the topic ids and partition counts, which this method updates.
+        """
         looked_at = (self._seen.applied_index, self._subscriptions)
         if looked_at == self._looked_at:
             return False
@@ -312,7 +340,10 @@ class ConsumerGroup:
         return True
 
     def _aim(self, now_ms: int) -> None:
-        """Compute the target for the group's epoch. In large groups this is rate-limited, so that joins are batched."""
+        """Compute a new target assignment if the group epoch has advanced since the last one.
+
+        In large groups the computation is rate-limited, so that one assignment covers many joins.
+        """
         if self.head.target_epoch == self.head.epoch:
             return
         if now_ms < self._target_after_ms:
@@ -395,9 +426,10 @@ class ConsumerGroup:
         self._gone[member_id] = None
 
     def depart(self, ticket: object, identity: Identity, epoch: int) -> None:
-        """Handle a heartbeat that leaves the group, and respond with a BeatResult.
+        """Handle a heartbeat with which a member leaves the group, and queue the response for the request `ticket`.
 
-        A static member that leaves temporarily (epoch AWAY) keeps its assignment until its session expires.
+        A static member can leave temporarily by sending the epoch AWAY. It then keeps its assignment until its session
+        expires.
         """
         member_id, instance_id = identity
         member = self.members.get(member_id)
@@ -460,7 +492,11 @@ class ConsumerGroup:
     def refuse_commit(
         self, identity: Identity, epoch: int, partitions: Iterable[OwnedPartition], *, knows_epochs: bool
     ) -> ErrorCode:
-        """Validate an offset commit. An older epoch is accepted if the member has owned the partitions since then."""
+        """Return the error with which to reject an offset commit for `partitions`, or NONE if it is allowed.
+
+        An outdated member `epoch` is accepted if the member has owned all these partitions since that epoch.
+        `knows_epochs` is whether the version of the request supports member epochs.
+        """
         if self.is_dead:
             return ErrorCode.COORDINATOR_NOT_AVAILABLE
         if not self.members and epoch < 0:
@@ -479,7 +515,7 @@ class ConsumerGroup:
         return ErrorCode.ILLEGAL_GENERATION if member.is_classic else ErrorCode.STALE_MEMBER_EPOCH
 
     def die(self) -> ErrorCode:
-        """Mark the group as deleted, or return NON_EMPTY_GROUP."""
+        """Mark the group as deleted and return NONE. If it has members, return NON_EMPTY_GROUP instead."""
         if self.members:
             return ErrorCode.NON_EMPTY_GROUP
         self.is_dead = True
@@ -526,7 +562,7 @@ def _new_member(beat: Beat) -> ConsumerRecord:
 
 
 def _described(member: ConsumerRecord, beat: Beat) -> ConsumerRecord:
-    """Return the member updated with the fields of its heartbeat."""
+    """Return the member's state updated with the subscription and client details in its heartbeat."""
     is_joining, timeout_ms = beat.epoch == JOINING, beat.rebalance_timeout_ms
     told: dict[str, Any] = {
         "member_id": beat.identity.member_id,

@@ -35,13 +35,16 @@ class Beat(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def is_full(self) -> bool:
-        """Whether every field is set. A member sends all fields if its last heartbeat may have been lost."""
+        """Whether the heartbeat includes the subscription, the owned partitions and the rebalance timeout.
+
+        Members normally omit unchanged fields, but send them all if their last heartbeat may have been lost.
+        """
         subscribes = self.topics is not None or self.pattern is not None
         return self.rebalance_timeout_ms >= 0 and subscribes and self.owned is not None
 
 
 class TopicsSeen(Protocol):
-    """This node's view of the topics. `MetadataMachine` implements it."""
+    """Read-only access to this node's topic metadata. `MetadataMachine` implements it."""
 
     @property
     def topics(self) -> Mapping[str, Topic]: ...

@@ -28,7 +28,10 @@ class Subscription(NamedTuple):
 
 
 def _read(name: str, data: bytes) -> tuple[int, Any] | None:
-    """Decode an embedded message as (version, contents), or return None if it is invalid."""
+    """Decode a subscription or an assignment from the classic protocol, using the message schema `name`.
+
+    Return (version, message), or None if `data` is invalid.
+    """
     if len(data) < _VERSION.size:
         return None
     (version,) = _VERSION.unpack_from(data)

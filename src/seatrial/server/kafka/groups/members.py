@@ -53,7 +53,7 @@ class Member:
 
     @property
     def size(self) -> int:
-        """The approximate number of bytes that this member adds to the group's record."""
+        """The approximate number of bytes that this member adds to the group's replicated state."""
         offered = sum(len(name) + len(metadata) for name, metadata in self.protocols)
         return 64 + 2 * len(self.member_id) + len(self.client_id) + offered + len(self.assignment)
 
@@ -175,7 +175,10 @@ class Members:
         member.assignment = assignment
 
     def wait_for_join(self, member: Member, ticket: object | None) -> object | None:
-        """Set the member's pending join ticket, or clear it with None, and return the previous ticket."""
+        """Set the member's pending JoinGroup request to `ticket`, an opaque handle, or clear it if that is None.
+
+        Return the ticket of the request that was pending before, or None.
+        """
         before, member.joining = member.joining, ticket
         if member.member_id in self._by_id:
             self._joining += (ticket is not None) - (before is not None)
@@ -204,7 +207,7 @@ class Members:
     # ---- sessions --------------------------------------------------------------------------------------------------
 
     def keep_alive(self, member: Member, now_ms: int, *, for_ms: int | None = None) -> None:
-        """Reset the member's session deadline to now plus its session timeout, or plus `for_ms` if that is given."""
+        """Extend the member's session until `for_ms` from now. The default is its session timeout."""
         member.deadline_ms = now_ms + (member.session_timeout_ms if for_ms is None else for_ms)
         if not member.armed_ms or member.deadline_ms < member.armed_ms:
             self._arm(member)
@@ -215,13 +218,14 @@ class Members:
 
     @property
     def next_deadline_ms(self) -> int | None:
-        """The next time to check for expired sessions. It may be early but is never late."""
+        """The time at which to check for expired sessions next, or None. No session expires before that time."""
         return self._deadlines[0][0] if self._deadlines else None
 
     def expired(self, now_ms: int) -> list[Identity]:
-        """Return the members whose session has expired and the unused ids that have expired, and drop those ids.
+        """Return the identities of the members whose sessions have expired.
 
-        A member with a pending request does not expire, unless it is new.
+        The result also includes expired member ids that were issued but never used to join, and these ids are
+        forgotten. A member does not expire while it waits for a response, except during its first JoinGroup.
         """
         found: list[Identity] = []
         while self._deadlines and self._deadlines[0][0] <= now_ms:

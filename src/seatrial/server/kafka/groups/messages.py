@@ -1,7 +1,7 @@
-"""The wire-independent requests and responses shared by both kinds of groups.
+"""The requests and responses of classic and consumer protocol groups, independent of the wire format.
 
-A request carries everything that the group needs to know about its sender, and a response uses Kafka's error codes.
-Protocol versions appear only as two flags of JoinRequest.
+A request carries everything that the group needs to know about its sender. A response uses Kafka's error codes. The
+only differences between API versions that a group sees are two flags in JoinRequest.
 """
 
 from __future__ import annotations
@@ -110,14 +110,20 @@ Result: TypeAlias = JoinResult | SyncResult | LeaveResult | BeatResult | ErrorCo
 
 
 class Answer(NamedTuple):
-    """An effect that sends `result` as the response to a request. `ticket` is the caller's handle for that request."""
+    """An instruction from a group to its coordinator to send `result` as the response to a request.
+
+    `ticket` is the opaque handle that the coordinator passed in with that request.
+    """
 
     ticket: object
     result: Result
 
 
 class Save(NamedTuple):
-    """An effect that replicates the group's new record. Later responses wait for its commit."""
+    """An instruction from a group to its coordinator to replicate the group's new state, `record`.
+
+    Responses that are queued after it are sent only once it is committed.
+    """
 
     record: GroupRecord
 

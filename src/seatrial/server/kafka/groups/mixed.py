@@ -1,10 +1,11 @@
-"""Classic members in a consumer protocol group, as during a rolling upgrade of consumers (KIP-848).
+"""Support for classic members in a consumer protocol group, as needed during a rolling upgrade (KIP-848).
 
-To a classic member, the group appears to be led by another member. JoinGroup returns the member's epoch as the
-generation, SyncGroup returns the coordinator's assignment, and Heartbeat asks it to rejoin whenever its assignment must
-change. The member acknowledges revocations by listing the owned partitions in its subscription.
+The coordinator computes the assignments, and every classic member is treated as a follower. JoinGroup returns the
+member's epoch as the generation, and SyncGroup returns its assignment. Heartbeat asks the member to rejoin whenever its
+assignment must change. When it rejoins, its subscription lists the partitions that it still owns, which confirms that
+it has given up the others.
 
-The group reverts to a classic group unless at least one member uses the consumer protocol.
+If only classic members remain, the group is converted back to a classic group.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ _STRANGER: Final = ConsumerRecord("", None, None, "", "", 0, ())
 
 
 class MixedGroup(ConsumerGroup):
-    """A `ConsumerGroup` that also handles the requests of `ClassicGroup`."""
+    """A consumer protocol group that also accepts members that use the classic protocol."""
 
     # ---- protocol conversion ---------------------------------------------------------------------------------------
 
@@ -44,7 +45,10 @@ class MixedGroup(ConsumerGroup):
         new_id: Callable[[], str],
         now_ms: int,
     ) -> Self | None:
-        """Convert a classic group to the consumer protocol. Return None if its members are not consumers."""
+        """Convert the group `classic` to the consumer protocol, keeping its members and their assignments.
+
+        Return None if its members are not ordinary consumers, or if a subscription or assignment cannot be parsed.
+        """
         group = cls(classic.group_id, limits, settings, seen, new_id)
         epoch = classic.generation
         group.head = ConsumersHead(epoch, epoch)
@@ -79,10 +83,10 @@ class MixedGroup(ConsumerGroup):
         return bool(self.members) and all(member.is_classic for member in self.members.values())
 
     def classic_record(self) -> GroupRecord:
-        """Return the record of a classic group with the same members.
+        """Return the replicated state of an equivalent classic group, for converting back to the classic protocol.
 
-        The generation is the target epoch. No member has seen a later epoch, and a member at that epoch can continue
-        until it rejoins.
+        Its generation is the epoch of the target assignment. No member has seen a later epoch, and a member that
+        already has this epoch can keep working until it rejoins.
         """
         members = tuple(
             MemberRecord(
@@ -104,7 +108,10 @@ class MixedGroup(ConsumerGroup):
     # ---- joining ---------------------------------------------------------------------------------------------------
 
     def join(self, ticket: object, request: JoinRequest, now_ms: int) -> None:
-        """Handle JoinGroup, responding immediately with a JoinResult that names no leader."""
+        """Handle JoinGroup from a classic member, and respond immediately.
+
+        The response names no group leader, because the coordinator computes the assignment.
+        """
         member_id, instance_id = request.identity
         error = self._refuse_join(request)
         if not error and not member_id and instance_id is None and request.needs_known_id:
@@ -211,7 +218,11 @@ class MixedGroup(ConsumerGroup):
         return ErrorCode.REBALANCE_IN_PROGRESS
 
     def _has_news(self, member: ConsumerRecord) -> bool:
-        """Return whether the member has a new epoch, partitions to revoke, or target partitions that are now free."""
+        """Return whether a classic member must rejoin to update its assignment.
+
+        It must if its epoch is behind the group's, if it has partitions to revoke, or if one of its target partitions
+        has no owner.
+        """
         if member.epoch < self.head.epoch or member.revoking:
             return True
         return any(one not in self._owners for one in self.targets.get(member.member_id, ()))

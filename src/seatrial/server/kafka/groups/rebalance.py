@@ -1,6 +1,6 @@
-"""The generations and rebalance phases of a classic group.
+"""The generations and rebalance phases of a classic group, in the base class of `classic.ClassicGroup`.
 
-This is the base class of `classic.ClassicGroup`, and that module's invariant applies here too.
+Invariant: a response is sent only after all state changes that were queued before it are committed.
 """
 
 from __future__ import annotations
@@ -55,7 +55,10 @@ class Rebalance:
     def restored(
         cls, group_id: str, record: GroupRecord, limits: GroupLimits, new_id: Callable[[], str], now_ms: int
     ) -> Self:
-        """Rebuild a group from its record on a new coordinator. Every session restarts with its full timeout."""
+        """Rebuild a group on a new coordinator from its replicated state, `record`.
+
+        Every member's session starts again with its full timeout.
+        """
         group = cls(group_id, limits, new_id)
         group.state = _STATE_OF[record.phase]
         group.generation, group.protocol_type = record.generation, record.protocol_type
@@ -119,7 +122,7 @@ class Rebalance:
     # ---- rebalancing -----------------------------------------------------------------------------------------------
 
     def _rebalance(self, now_ms: int) -> None:
-        """Start a rebalance, or complete the one in progress if possible."""
+        """Start a rebalance. If the group is already waiting for joins, end that phase if all members have joined."""
         if self.state == GroupState.PREPARING_REBALANCE:
             self._complete_join_if_all_are_here(now_ms)
             return
@@ -175,7 +178,10 @@ class Rebalance:
         self._await_syncs(now_ms)
 
     def _elect(self) -> bool:
-        """Keep the leader if it has joined, otherwise choose the first member that has. Return False if none has."""
+        """Choose the group leader among the members with a pending JoinGroup. Return False if there are none.
+
+        The current leader is preferred, and then the member that has been in the group longest.
+        """
         leader = self.members.get(self.leader)
         if leader is None or leader.joining is None:
             joined = next((member for member in self.members if member.joining is not None), None)
@@ -215,7 +221,11 @@ class Rebalance:
             self.leader = next((other.member_id for other in self.members), "")
 
     def _after_removal(self, now_ms: int, *, was_member: bool) -> None:
-        """Rebalance after a removal, which ends the generation or may unblock a rebalance in progress."""
+        """Start or advance a rebalance after a member or an unused member id was removed.
+
+        Removing a member (`was_member`) ends the current generation. Either kind of removal may allow a rebalance in
+        progress to complete.
+        """
         if self.state == GroupState.PREPARING_REBALANCE or (was_member and self.state != GroupState.EMPTY):
             self._rebalance(now_ms)
 
@@ -253,7 +263,10 @@ class Rebalance:
     def _wait_for_join(
         self, member: Member, ticket: object | None, then: ErrorCode = ErrorCode.REBALANCE_IN_PROGRESS
     ) -> None:
-        """Set the member's pending join request. A previous one is rejected with the error `then`."""
+        """Make `ticket` the handle of the member's pending JoinGroup request, or clear it if `ticket` is None.
+
+        If another JoinGroup request of this member was pending, it is rejected with the error code `then`.
+        """
         before = self.members.wait_for_join(member, ticket)
         if before is not None:
             self._refuse(before, then, member.member_id)

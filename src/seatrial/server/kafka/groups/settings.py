@@ -29,7 +29,7 @@ class GroupLimits(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ConsumerLimits(msgspec.Struct, frozen=True, kw_only=True):
-    """The timeouts for consumer protocol members, in milliseconds and named after Kafka's settings."""
+    """The session timeout and heartbeat interval for members that use the consumer protocol (KIP-848)."""
 
     session_timeout_ms: int = 45_000
     heartbeat_interval_ms: int = 5_000
@@ -62,5 +62,5 @@ def java_hash(text: str) -> int:
 
 
 def shard_of(group_id: str, shards: int) -> int:
-    """Return the number of the shard that holds a group."""
+    """Return the partition of the offsets topic that stores a group, given that it has `shards` partitions."""
     return java_hash(group_id) % shards

@@ -30,7 +30,7 @@ class Timers:
 
     @property
     def next_ms(self) -> int | None:
-        """The next time to check. It may be early but is never late."""
+        """The time at which to check for due timers next, or None. No timer is due before that time."""
         return self._heap[0][0] if self._heap else None
 
     def take_due(self, now_ms: int) -> list[tuple[str, str]]:

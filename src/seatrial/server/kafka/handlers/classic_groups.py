@@ -45,7 +45,10 @@ async def ready_coordinator_of(call: Call, group_id: str) -> GroupCoordinator | 
 
 
 async def when_loaded(find: Callable[[], T | ErrorCode]) -> T | ErrorCode:
-    """Return the coordinator or error code from `find`, waiting briefly while the coordinator loads."""
+    """Call `find` to get a coordinator or an error code, and return the result.
+
+    While the result is COORDINATOR_LOAD_IN_PROGRESS, the call is retried for up to LOADING_WAIT_S seconds.
+    """
     loop = asyncio.get_running_loop()
     deadline = loop.time() + LOADING_WAIT_S
     found = find()

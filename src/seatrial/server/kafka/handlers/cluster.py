@@ -28,10 +28,10 @@ NO_BROKER_WAIT_S: Final = 1.0
 def metadata(call: Call) -> Any:
     """Handle Metadata versions 0 to 13.
 
-    Return a coroutine if a topic must be auto-created or currently has no leader.
+    Return the response, or a coroutine for it if a topic must be auto-created or currently has no leader.
 
-    Raises CloseConnection if this node has not joined a cluster or no broker has registered its address. Given an empty
-    broker list, aiokafka would keep using this broker and never try another.
+    Raises CloseConnection if this node has not joined a cluster or no broker has registered its address. The
+    alternative would be an empty broker list, after which aiokafka keeps using this broker and never tries another.
     """
     if call.backend.is_joining:
         raise CloseConnection("this node has not joined its cluster yet and knows no brokers")
@@ -84,7 +84,11 @@ async def _create_then_answer(call: Call, missing: Sequence[str]) -> Any:
 
 
 def _wanted_metadata(call: Call, wanted: Any, failed: Collection[str] = ()) -> Any:
-    """Look up a topic by name, or by ID if the name is null (from version 12) or empty (as Java clients send it)."""
+    """Return the Metadata result for the requested topic `wanted`.
+
+    The topic is looked up by ID if its name is null (from version 12) or empty (as Java clients send it). `failed`
+    holds the names of topics that could not be auto-created, which get a retriable error.
+    """
     result = message("MetadataResponse").structure("MetadataResponseTopic")
     known = call.backend.metadata
     if wanted.name is None or (not wanted.name and any(wanted.topic_id)):
@@ -121,10 +125,11 @@ def _leaders(topics: Collection[Any]) -> set[int]:
 
 
 def _metadata_response(call: Call, topics: Sequence[Any]) -> Any:
-    """Build the response. It lists the live brokers and the leaders of the listed partitions, for clients to look up.
+    """Build a Metadata response from the results for `topics`.
 
-    A node without a controller is isolated and cannot tell which brokers are up, so it lists all of them. A client that
-    saw only this node would forget the others and stay with it for as long as it is isolated.
+    The broker list has the live brokers and the leaders of the listed partitions, so that clients can look up their
+    addresses. A node that knows no controller is isolated and cannot tell which brokers are up, so it lists all of
+    them. If it listed only itself, clients would forget the other brokers and stay with the isolated node.
     """
     codec = message("MetadataResponse")
     broker = codec.structure("MetadataResponseBroker")

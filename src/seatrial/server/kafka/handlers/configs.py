@@ -184,7 +184,11 @@ async def _alter(call: Call, response: str, named: Sequence[Sequence[Change]], *
 
 
 def _plan(call: Call, kind: int, name: str, changes: Sequence[Change], replaces: bool) -> ConfigCommand:
-    """Return the command that changes one resource. Raises Refused."""
+    """Return the metadata command that applies `changes` to the configs of one topic, broker or group.
+
+    `kind` is the resource type. With `replaces`, all other configs revert to their defaults. Raises Refused if the
+    resource or a change is invalid.
+    """
     if kind == TOPIC:
         topic = known_topic(call.backend, name)
         values = _values(changes, topic.configs, TOPIC_CONFIGS)
@@ -215,7 +219,11 @@ def _plan(call: Call, kind: int, name: str, changes: Sequence[Change], replaces:
 def _values(
     changes: Sequence[Change], before: Mapping[str, str], known: Mapping[str, ConfigDef]
 ) -> dict[str, str | None]:
-    """Return the new value of each config, with None for the default. Raises Refused."""
+    """Return the new value of each config in `changes`, or None for one that reverts to its default.
+
+    `before` holds the current values, and `known` the definitions of the valid configs. Raises Refused if a change is
+    invalid.
+    """
     values: dict[str, str | None] = {}
     for change in changes:
         name = change.name

@@ -179,7 +179,7 @@ def _member(call: Call, consumers: ConsumersView, member: ConsumerRecord) -> Any
 
 
 def _assignment(call: Call, partitions: Collection[OwnedPartition]) -> Any:
-    """Build an assignment, omitting topics that no longer exist."""
+    """Convert `partitions` to a ConsumerGroupDescribe assignment, omitting topics that no longer exist."""
     codec = message("ConsumerGroupDescribeResponse")
     topic, found = codec.structure("TopicPartitions"), []
     for topic_id, numbers in _by_topic(partitions).items():

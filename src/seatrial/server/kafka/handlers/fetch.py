@@ -49,7 +49,11 @@ def serve(
     version: int,
     reply: Reply,
 ) -> list[Sendable] | asyncio.Future[list[Sendable]]:
-    """Return the response, or a future of it if the request has to wait. Raises MalformedMessage."""
+    """Handle the Fetch request whose body starts at `position` in `data`.
+
+    Return the response, or a future of it if the request has to wait. `reply` adds the framing to a response body.
+    Raises MalformedMessage.
+    """
     request = decode_request(data, position, version)
     if request.session_epoch > 0:
         # This broker never creates fetch sessions (it always returns ID 0), so the session is another broker's.
@@ -62,11 +66,13 @@ def serve(
 
 
 class _Attempt:
-    """A repeatable pass over the partitions of a request.
+    """Reads the partitions of one Fetch request. The read is repeated while the request long-polls.
+
+    A partition may have to wait for a leader to be elected, or for confirmation that its replica is up to date.
 
     Attributes:
-        is_patient: Whether the request still waits for a leader to be elected or to confirm freshness.
-        needs_patience: Whether the last pass found a partition that needs such a wait.
+        is_patient: Whether the time allowed for such waits has not yet run out.
+        needs_patience: Whether the last read found a partition that has to wait in this way.
     """
 
     __slots__ = (
@@ -121,7 +127,10 @@ class _Attempt:
         return self._settings.leader_patience_ms / 1000
 
     def read(self, *, final: bool) -> None:
-        """Fill `answers`. `final` means that the deadline has passed, so pending conditions become errors."""
+        """Read all requested partitions and store the results in `answers`.
+
+        `final` means that the request's deadline has passed, so it must not wait for more records.
+        """
         request = self.request
         budget = max(min(request.max_bytes, self._settings.fetch_max_bytes), 0)
         total = 0
@@ -253,7 +262,10 @@ class _Attempt:
     # ---- freshness -------------------------------------------------------------------------------------------------
 
     def _is_fresh(self, replica: PartitionBackend) -> bool:
-        """Return whether the replica is fresh enough. If it is not, request a confirmation."""
+        """Return whether the replica is known to be recent enough for the staleness limit of this request.
+
+        If it is not, start confirming that the replica is up to date.
+        """
         bound_us = self._demanded_us
         if bound_us is None:
             bound_us = 0 if replica.is_leader else self._settings.follower_staleness_max_ms * 1000
@@ -269,7 +281,11 @@ class _Attempt:
         return True
 
     def _not_vouched(self, replica: PartitionBackend, wanted: PartitionFetch, final: bool) -> PartitionData:
-        """Return the result for a partition whose freshness is not confirmed."""
+        """Return the result, without records, for a replica that is not confirmed to be up to date.
+
+        The request keeps waiting while time remains. After that, a leader returns OFFSET_NOT_AVAILABLE, and a follower
+        directs the client to the leader.
+        """
         self.needs_patience = True
         if self.is_patient or not final:
             self._waits = True
@@ -344,10 +360,10 @@ class _Attempt:
 
 
 class _PendingFetch:
-    """A Fetch request that is long-polling. It is retried whenever one of its partitions changes, until its deadline.
+    """A long-polling Fetch request. Its partitions are read again whenever one changes, until the deadline.
 
-    The deadline is extended, until `leader_patience_ms` has passed, only if a partition is waiting for a leader to be
-    elected or to confirm that the replica is up to date.
+    The request can outlast its deadline if a partition is waiting for a leader election, or for confirmation that its
+    replica is up to date. That wait is limited by the setting `leader_patience_ms`.
     """
 
     __slots__ = ("_attempt", "_is_late", "_patience", "_reply", "_timer", "_watched", "future")

@@ -28,7 +28,10 @@ LOOK_S: Final = 0.01
 
 
 def find_coordinator(call: Call) -> Any:
-    """Handle FindCoordinator versions 0 to 6: return the node that leads the shard of a group or transactional ID."""
+    """Handle FindCoordinator versions 0 to 6: return the coordinator of each group or transactional ID.
+
+    The coordinator is the leader of the internal partition that stores the group or ID.
+    """
     coordinators = _asked_for(call)
     if coordinators is None:
         return _found(call)

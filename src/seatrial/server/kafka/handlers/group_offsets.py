@@ -1,7 +1,7 @@
 """Handlers for OffsetCommit, TxnOffsetCommit, OffsetFetch and OffsetDelete.
 
-Invariant: a committed offset belongs to a topic ID, so it is not returned for a later topic with the same name. Before
-this node omits such an offset, it confirms that its own metadata is current.
+Invariant: a committed offset is tied to a topic ID. If the topic is deleted and recreated, OffsetFetch omits the old
+offset. Stale metadata could cause the same mismatch of IDs, so this node first confirms that its metadata is current.
 """
 
 from __future__ import annotations
@@ -131,7 +131,11 @@ def _sorted_out(call: Call) -> tuple[list[NewOffset], dict[TopicPartition, Error
 
 
 async def _look_again(call: Call, refused: dict[TopicPartition, ErrorCode]) -> None:
-    """Replace "unknown topic" by a retriable error if this node's metadata was or may still be out of date."""
+    """Recheck the partitions that were rejected as unknown, after bringing this node's metadata up to date.
+
+    Their error in `refused` is replaced by a retriable one if the partition now exists, or if the metadata could not be
+    confirmed as current.
+    """
     is_current = await call.backend.groups.metadata_is_current()
     topics = call.backend.metadata.topics
     for name, index in refused:
@@ -164,7 +168,10 @@ def _committed(
 
 
 def _id_of(topic: Any) -> Mapping[str, bytes]:
-    """Return the topic ID field for a response. Transactional requests have no topic IDs."""
+    """Return `{"topic_id": ...}` for a topic of an OffsetCommit request, to be copied into the response.
+
+    Return an empty mapping for a topic of TxnOffsetCommit, which has no such field.
+    """
     return {"topic_id": topic.topic_id} if hasattr(topic, "topic_id") else {}
 
 
@@ -199,9 +206,11 @@ async def offset_fetch(call: Call) -> Any:
 async def _read_offsets(
     call: Call, group_id: str, topics: Sequence[Any] | None, member: tuple[str | None, int] = (None, -1)
 ) -> Offsets | ErrorCode:
-    """Return the group's offsets for existing topics, covering at least `topics` (None for all).
+    """Return a group's committed offsets by partition, or an error code.
 
-    If the client requires stable offsets, an offset that depends on an open transaction is None.
+    The result covers `topics`, or all topics if that is None, except for deleted topics. `member` is the sender's
+    (member ID, epoch). If the request sets `require_stable`, every partition with a pending transactional commit maps
+    to None.
     """
     groups = call.backend.groups
     found = await ready_coordinator_of(call, group_id)
@@ -230,7 +239,11 @@ async def _read_offsets(
 
 
 def _refuse_fetch(view: GroupView, member_id: str | None, epoch: int) -> ErrorCode:
-    """Check that a consumer protocol member that identifies itself has the current epoch."""
+    """Return the error with which to reject an OffsetFetch request, or NONE if it is allowed.
+
+    If the request names a member of a consumer protocol group, that member must exist and `epoch` must be its current
+    epoch.
+    """
     if view.consumers is None or (member_id is None and epoch < 0):
         return ErrorCode.NONE
     member = view.consumers.members.get(member_id or "")
@@ -240,7 +253,11 @@ def _refuse_fetch(view: GroupView, member_id: str | None, epoch: int) -> ErrorCo
 
 
 def _fetched(call: Call, topics: Sequence[Any] | None, offsets: Offsets, structure: str) -> list[Any]:
-    """Return a result for each requested partition, or for each one with an offset if `topics` is None."""
+    """Build the topic list of an OffsetFetch response from the committed `offsets`.
+
+    It covers the partitions requested in `topics`, or all partitions in `offsets` if `topics` is None. `structure` is
+    the name of the topic structure in the response schema.
+    """
     codec = message("OffsetFetchResponse")
     topic_result = codec.structure(structure)
     result = codec.structure(structure.replace("Topic", "Partition"))
@@ -278,7 +295,7 @@ def _fetched(call: Call, topics: Sequence[Any] | None, offsets: Offsets, structu
 
 
 def _fetched_one(call: Call, offsets: Offsets | ErrorCode) -> Any:
-    """Build the single-group response of versions before 8."""
+    """Build an OffsetFetch response for a version before 8, in which a request covers a single group."""
     codec = message("OffsetFetchResponse")
     topics = call.request.topics
     if not isinstance(offsets, ErrorCode):

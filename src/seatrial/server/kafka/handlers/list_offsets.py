@@ -62,9 +62,10 @@ def _list_one(call: Call, topic: str, wanted: Any) -> Any:
 
 
 def _offset_at(replica: PartitionBackend, timestamp: int, end: int) -> tuple[int, int]:
-    """Return the (offset, timestamp) that ListOffsets asks for, or (-1, -1) if there is no match before `end`.
+    """Return the (offset, timestamp) for a ListOffsets query, or (-1, -1) if no record matches.
 
-    The earliest and the latest offset are returned with timestamp -1.
+    `timestamp` is a time or a special value such as EARLIEST. `end` is the offset up to which the client may read. The
+    earliest and the latest offset are returned with timestamp -1.
     """
     if timestamp == LATEST:
         return end, -1
@@ -77,7 +78,11 @@ def _offset_at(replica: PartitionBackend, timestamp: int, end: int) -> tuple[int
 
 
 def _asked_replica(call: Call, topic: str, index: int, epoch: int) -> PartitionBackend | ErrorCode:
-    """Return the replica that should respond, or the error code if this node must not."""
+    """Return the local replica of partition `index` for a ListOffsets request, or an error code.
+
+    The replica must be the leader, unless the client is a debugging consumer. The client's leader `epoch` must match,
+    if it sent one.
+    """
     found = local_partition(call.backend, topic, index)
     if isinstance(found, ErrorCode):
         return found

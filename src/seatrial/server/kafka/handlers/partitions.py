@@ -110,7 +110,10 @@ async def _delete_before(call: Call, topic: str, wanted: Any) -> Any:
 
 
 async def _trimmed(call: Call, topic: str, index: int, offset: int) -> int:
-    """Trim the partition and return its new log start offset. Raises Refused."""
+    """Delete the records before `offset` from partition `index`, and return the new log start offset.
+
+    Raises Refused if the request is invalid, this node is not the leader, or the deletion fails or times out.
+    """
     known = known_topic(call.backend, topic)
     found = local_partition(call.backend, topic, index)
     if isinstance(found, ErrorCode):
@@ -198,7 +201,10 @@ def _refuse_election(call: Call, name: str, index: int) -> Refused | None:
 
 
 async def _hold_elections(call: Call, pairs: Sequence[tuple[str, int]]) -> None:
-    """Request all elections at once and wait for them. The caller checks the outcomes."""
+    """Ask for the preferred replicas to take over the (topic, partition) `pairs`, and wait until they lead.
+
+    This returns normally on a timeout, so the caller must check each partition's leader.
+    """
     topics, backend = call.backend.metadata.topics, call.backend
     if not pairs:
         return
@@ -231,9 +237,9 @@ def _refuse_outcome(call: Call, name: str, index: int) -> Refused | None:
 
 
 def _preferred(call: Call, name: str, index: int) -> int | None:
-    """Return the preferred leader, or None if the partition does not exist.
+    """Return the preferred leader of partition `index` of the topic `name`, or None if there is no such partition.
 
-    A topic can be deleted and recreated with fewer partitions while an election is pending.
+    The partition can disappear during an election, if the topic is deleted and recreated with fewer partitions.
     """
     topic = call.backend.metadata.topics.get(name)
     if topic is None or not 0 <= index < len(topic.partitions):

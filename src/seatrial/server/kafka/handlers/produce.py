@@ -72,9 +72,14 @@ def serve(
     version: int,
     reply: Reply,
 ) -> list[Sendable] | asyncio.Future[list[Sendable]] | None:
-    """Start the appends and return the response, a future of it, or None for acks=0.
+    """Handle the Produce request whose body starts at `position` in `data`.
 
-    Raises MalformedMessage. As in Kafka, an error with acks=0 raises CloseConnection, the only way to signal it.
+    Start the appends and return the response, a future of it, or None for acks=0. `reply` adds the framing to a
+    response body.
+
+    Raises:
+        MalformedMessage: The request cannot be decoded.
+        CloseConnection: A batch with acks=0 was rejected. As in Kafka, there is no other way to inform the client.
     """
     request = decode_request(data, position, version)
     refusal = _refuse_request(request.acks) or _refuse_transaction(client, request.transactional_id)
@@ -106,7 +111,10 @@ def serve(
 
 
 def _name_of(backend: Backend, topic: TopicRecords) -> str | None:
-    """Return the name for a topic ID, or None if the topic was deleted or is too new for this node."""
+    """Return the name of a topic that the request identifies by ID.
+
+    Return None if the topic was deleted or this node has not yet learned of its creation.
+    """
     known = backend.metadata.topic_by_id(topic.topic_id)
     return None if known is None else known.name
 
@@ -132,7 +140,10 @@ def _refuse_topic(client: ClientContext, name: str) -> tuple[ErrorCode, str] | N
 
 
 class _Started(NamedTuple):
-    """A started append. `append_time` is -1 if the records keep their producer's timestamps."""
+    """An append that was submitted to `partition` and completes with `future`.
+
+    `append_time` is the timestamp that the broker gave the records, or -1 if they keep the producer's timestamps.
+    """
 
     partition: PartitionBackend
     future: Append
@@ -140,7 +151,10 @@ class _Started(NamedTuple):
 
 
 class Batch(NamedTuple):
-    """The records that a request holds for one partition. `key` identifies the partition in `produce_ordering`."""
+    """The records that a Produce request carries for one partition.
+
+    `key` is the (topic, partition) pair under which the connection tracks the order of its appends.
+    """
 
     key: tuple[str, int]
     topic: str
@@ -237,7 +251,10 @@ def _transactional(
 
 
 def _refused(order: SendOrder, key: tuple[str, int], result: PartitionResult) -> PartitionResult:
-    """Record that a batch was rejected immediately, and return its result."""
+    """Record in `order` that a batch for the partition `key` was rejected on arrival, and return `result`.
+
+    If the error is retriable, the connection's next batches for that partition are rejected too, to keep their order.
+    """
     order.refused(key, result.error, result.message, order.begun)
     return result
 
@@ -277,7 +294,10 @@ class _PendingProduce:
         self.topics: list[TopicResult] = []
 
     def wait_for(self, started: _Started, key: tuple[str, int], results: list[PartitionResult], slot: int) -> None:
-        """Store the append's result in `results[slot]` when it finishes. Until then, the slot holds a timeout error."""
+        """Arrange for the result of the append `started` to be stored in `results[slot]` when it finishes.
+
+        Until then, that element holds a timeout error. `key` is the (topic, partition) of the append.
+        """
         partition, future = started.partition, started.future
         self._open[future] = key
 
@@ -318,9 +338,10 @@ class _PendingProduce:
                     raise CloseConnection(f"a produce with acks=0 to {where} failed: {result.error.name}")
 
     def silence(self) -> asyncio.Future[list[Sendable]]:
-        """Return a future for an acks=0 request whose appends are still queued.
+        """Return a future that tracks an acks=0 request whose appends are still queued.
 
-        The future resolves to an empty response once none of the appends can be rejected any more.
+        The future resolves once none of the appends can be rejected any more. Its result is empty, because the client
+        expects no response.
         """
         self._reply = self._say_nothing
         self._future = asyncio.get_running_loop().create_future()
@@ -348,7 +369,7 @@ class _PendingProduce:
 
 
 def _result(index: int, partition: PartitionBackend, ended: Append) -> PartitionResult:
-    """Return the result of an append that succeeded, failed or was cancelled."""
+    """Convert the finished append future `ended` into the Produce result for partition number `index`."""
     if ended.cancelled():
         return PartitionResult(index, ErrorCode.REQUEST_TIMED_OUT, message="the broker is stopping")
     error = ended.exception()

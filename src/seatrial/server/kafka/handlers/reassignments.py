@@ -47,9 +47,9 @@ async def _move(call: Call, name: str, wanted: Any) -> Any:
 
 
 def _plan(call: Call, name: str, index: int, replicas: list[int] | None) -> AssignReplicas:
-    """Return the command that reassigns a partition or, if `replicas` is None, cancels its reassignment.
+    """Return the metadata command that moves partition `index` of the topic `name` to the nodes in `replicas`.
 
-    Raises Refused.
+    If `replicas` is None, the command cancels the reassignment in progress. Raises Refused if the request is invalid.
     """
     topic = known_topic(call.backend, name)
     if not 0 <= index < len(topic.partitions):

@@ -34,7 +34,11 @@ _NAME: Final = re.compile(r"[a-zA-Z0-9._-]+")
 
 
 class NewTopic(NamedTuple):
-    """A topic to create. `partitions` and `replication_factor` may be DEFAULT. `manual` assigns replicas instead."""
+    """A topic to create.
+
+    `partitions` and `replication_factor` may be DEFAULT to use the broker's settings. Alternatively, `manual` maps each
+    partition number to the nodes that hold its replicas.
+    """
 
     name: str
     partitions: int = DEFAULT

@@ -21,7 +21,7 @@ NO_PRODUCER: Final = {"producer_id": -1, "producer_epoch": -1}
 
 
 def _client_error(call: Call, request: str, error: ErrorCode) -> ErrorCode:
-    """Map an error to one that the request version knows."""
+    """Return `error`, replacing PRODUCER_FENCED by INVALID_PRODUCER_EPOCH for request versions that predate it."""
     is_new = error == ErrorCode.PRODUCER_FENCED and call.version < FENCED_SINCE[request]
     return ErrorCode.INVALID_PRODUCER_EPOCH if is_new else error
 

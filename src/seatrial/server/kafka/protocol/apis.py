@@ -68,11 +68,13 @@ class ApiKey(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Api:
-    """One supported API.
+    """One supported Kafka API.
 
-    `message` is its name in Kafka's definitions, without "Request" or "Response". From version `flexible_from` on, its
-    headers have tagged fields (KIP-482). Versions from `min_advertised` up to, but excluding, `min_served` are
-    advertised for compatibility but are rejected.
+    Attributes:
+        message: Its name in Kafka's message definitions, without "Request" or "Response".
+        min_advertised: The lowest version that ApiVersions lists. For compatibility, it may be below `min_served`.
+        min_served, max_served: The range of versions that are accepted.
+        flexible_from: The first version whose headers have tagged fields (KIP-482).
     """
 
     key: ApiKey

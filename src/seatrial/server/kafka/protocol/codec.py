@@ -45,7 +45,10 @@ class Structure:
 
 
 class Encoded:
-    """An array of structures that is already encoded in the target version."""
+    """A pre-encoded array of `count` structures, which an encoder copies into a message unchanged.
+
+    `data` must have been encoded for the same message version.
+    """
 
     __slots__ = ("_count", "data")
 

@@ -87,7 +87,11 @@ def decode_request(data: memoryview, position: int, version: int) -> FetchReques
 
 
 def _partition_struct(version: int) -> struct.Struct:
-    """Build the layout: index, leader epoch (9+), offset, last fetched epoch (12+), log start (5+), max bytes."""
+    """Return the `struct` for the fixed-width fields of one partition in a Fetch request.
+
+    The fields are the partition index, leader epoch (from version 9), fetch offset, last fetched epoch (from version
+    12), log start offset (from version 5) and maximum bytes.
+    """
     epoch, last_epoch = ("i" if version >= 9 else ""), ("i" if version >= 12 else "")
     return struct.Struct(f">i{epoch}q{last_epoch}{'q' if version >= 5 else ''}i")
 

@@ -70,7 +70,7 @@ def read_varlong(data: Readable, position: int) -> tuple[int, int]:
 
 
 def taken(data: Readable, position: int, length: int) -> int:
-    """Return the position after `length` bytes, checking that they are within the data."""
+    """Return `position + length`. Raises MalformedMessage if `length` is negative or runs past the end of `data`."""
     end = position + length
     if length < 0 or end > len(data):
         raise MalformedMessage(f"{length} bytes at {position} run past the end at {len(data)}")

@@ -134,7 +134,10 @@ def _decode(data: memoryview, position: int, *, flexible: bool, by_id: bool) -> 
 
 
 def _length(data: memoryview, position: int, flexible: bool, fixed: struct.Struct) -> tuple[int, int]:
-    """Read a length, which is -1 for null, and return (length, next position)."""
+    """Read a length prefix and return (length, next position). A length of -1 means null.
+
+    In `flexible` message versions the prefix is a varint. Otherwise it has the format `fixed`.
+    """
     if flexible:
         value, position = read_uvarint(data, position)
         return value - 1, position
@@ -143,7 +146,11 @@ def _length(data: memoryview, position: int, flexible: bool, fixed: struct.Struc
 
 
 def encode_response(results: Sequence[TopicResult], endpoints: Sequence[Endpoint], version: int) -> bytearray:
-    """Encode the response body. The `endpoints` of hinted leaders are included if the version supports them."""
+    """Encode the body of a Produce response.
+
+    `endpoints` holds the addresses of the leaders to which the results redirect the client. They are omitted in
+    versions that do not support them.
+    """
     flexible = version >= FLEXIBLE_FROM
     out = bytearray(uvarint(len(results) + 1) if flexible else _INT.pack(len(results)))
     for topic in results:

@@ -1,11 +1,11 @@
 """Validate the records inside a batch against its header, and read their timestamps.
 
 An unreadable batch would block every consumer permanently, so batches are parsed before they are stored. The maximum
-timestamp, which drives lookups and retention, is recomputed because clients get it wrong (sarama before 1.45.1 sends
--1).
+timestamp in the header is recomputed, because lookups and retention depend on it and some clients get it wrong (sarama
+before 1.45.1 sends -1).
 
-To bound latency, at most LOOKED_AT bytes are decompressed and COUNTED records are parsed. For a larger batch, the
-header is trusted.
+To bound latency, the work per batch is limited. If a batch decompresses to more than `LOOKED_AT` bytes or has more than
+`COUNTED` records, its header is trusted instead.
 """
 
 from __future__ import annotations
@@ -44,7 +44,11 @@ _scratch = bytearray()  # a reusable buffer for decompression
 
 
 def as_stored(batch: memoryview, rule: TimeRule, now_ms: int) -> tuple[Readable, int]:
-    """Apply the topic's timestamp rule and return (batch, maximum timestamp). Raises InvalidRecords."""
+    """Validate a produced batch and return (batch to store, its maximum timestamp).
+
+    `rule` is the topic's timestamp policy. It either stamps the batch with `now_ms` or limits how far the producer's
+    timestamps may be from that time. Raises InvalidRecords if the batch or a timestamp is invalid.
+    """
     (attributes,) = _ATTRIBUTES.unpack_from(batch, CRC_START)
     if attributes & LOG_APPEND_TIME:  # only a broker may set this flag, so clear it and keep the producer's times
         attributes &= ~LOG_APPEND_TIME
@@ -74,12 +78,12 @@ def as_stored(batch: memoryview, rule: TimeRule, now_ms: int) -> tuple[Readable,
 
 
 def _first(wrong: Iterable[bool]) -> int | None:
-    """Return the index of the first invalid record, or None."""
+    """Return the index of the first true value in `wrong`, which has one flag per record, or None if all are false."""
     return next((number for number, is_wrong in enumerate(wrong) if is_wrong), None)
 
 
 def _changed(batch: memoryview, attributes: int, latest: int) -> bytearray:
-    """Return a copy of the batch with new attributes, maximum timestamp and checksum."""
+    """Return a copy of the batch with these `attributes`, the maximum timestamp `latest` and a recomputed CRC."""
     changed = bytearray(batch)
     _ATTRIBUTES.pack_into(changed, CRC_START, attributes)
     struct.pack_into(">q", changed, MAX_TIMESTAMP_AT, latest)
@@ -88,7 +92,11 @@ def _changed(batch: memoryview, attributes: int, latest: int) -> bytearray:
 
 
 def with_latest_time(batch: memoryview) -> tuple[Readable, int]:
-    """Correct the header's maximum timestamp if needed, and return (batch, timestamp). Raises InvalidRecords."""
+    """Return (batch, maximum timestamp of its records).
+
+    If the header states a different maximum, a corrected copy of the batch is returned. Raises InvalidRecords if the
+    records cannot be parsed.
+    """
     fields = HEADER.unpack_from(batch)
     attributes, base_time, told, count = fields[5], fields[7], fields[8], fields[12]
     contents = unpacked(batch, attributes)
@@ -150,9 +158,9 @@ def record_times(batch: memoryview) -> list[int] | None:
 
 
 def unpacked(batch: memoryview, attributes: int, scratch: bytearray = _scratch) -> bytes | None:
-    """Return the decompressed records, or None if they are too large. Raises InvalidRecords.
+    """Return the decompressed records of a batch, or None if they do not fit in the buffer `scratch`.
 
-    `scratch` is the decompression buffer, and each thread needs its own.
+    Each thread needs its own `scratch`. Raises InvalidRecords if the records cannot be decompressed.
     """
     codec = attributes & COMPRESSION_MASK
     packed = bytes(batch[HEADER.size :])
@@ -179,7 +187,10 @@ def unpacked(batch: memoryview, attributes: int, scratch: bytearray = _scratch) 
 
 
 def _unpack_snappy(snappy: object, packed: bytes, scratch: bytearray) -> int | None:
-    """Decompress into `scratch` and return the size, or None if it does not fit."""
+    """Decompress raw or Xerial-framed Snappy data into `scratch`.
+
+    Return the decompressed size, or None if the output does not fit.
+    """
     blocks, size = [packed], 0
     if packed.startswith(XERIAL):
         blocks, at = [], 2 * len(XERIAL)
@@ -233,7 +244,10 @@ def _latest_delta(data: bytes, count: int) -> int:
 
 
 def _rest(data: bytes, position: int, value: int, shift: int) -> tuple[int, int]:
-    """Finish reading a varint longer than two bytes and return (value, next position)."""
+    """Finish reading a varint longer than two bytes, and return (value, next position).
+
+    `value` holds the bits that were already read, and `shift` is their number.
+    """
     while shift < 70:
         byte = data[position]
         position += 1

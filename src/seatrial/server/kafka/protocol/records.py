@@ -141,6 +141,9 @@ def marker(*, producer_id: int, producer_epoch: int, commits: bool, coordinator_
 
 
 def patched_batch(batch: memoryview, *, base_offset: int, leader_epoch: int) -> tuple[bytes, memoryview]:
-    """Return a stored batch for sending: 16 rewritten bytes and a zero-copy view of the rest."""
+    """Return a stored batch with its base offset and leader epoch filled in, as two buffers.
+
+    The first buffer replaces the batch's first 16 bytes. The second is a zero-copy view of the rest.
+    """
     (batch_length,) = struct.unpack_from(">i", batch, 8)
     return HEAD.pack(base_offset, batch_length, leader_epoch), batch[HEAD.size :]
