@@ -57,7 +57,10 @@ class MembersOptions:
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """The HTTP request for an action. The action is complete once `done` accepts the response from the path `watch`."""
+    """The HTTP request for a `seatrial members` action, and how to detect that the action has completed.
+
+    To wait for completion, the path `watch` is polled until `done` returns True for its response.
+    """
 
     method: str
     path: str
@@ -146,7 +149,11 @@ def _state(answer: dict[str, Any], node: int) -> str | None:
 
 
 async def carry_out(plan: Plan, options: MembersOptions) -> dict[str, Any]:
-    """Send the request and return the response, polling for completion if `wait_s` is set. Raises Failed."""
+    """Send the HTTP request of `plan` and return the JSON response.
+
+    If `options.wait_s` is not 0, also poll for up to that long until the change is complete. Raises Failed if the
+    request fails or the wait times out.
+    """
     headers = {"Authorization": f"Bearer {options.token}"} if options.token else {}
     base = options.http.rstrip("/")
     trusted = ssl.create_default_context()  # the same trust store as nodes use, which `SSL_CERT_FILE` overrides

@@ -38,7 +38,11 @@ async def join(
     changed: Callable[[], asyncio.Future[None]],
     add_peer: Callable[[NodeId, str], None],
 ) -> None:
-    """Return once this node is a member. `changed` returns a future for the next possible change of membership.
+    """Request to join the cluster repeatedly, and return once this node is a member.
+
+    Args:
+        changed: Returns a future that resolves when this node's membership may have changed.
+        add_peer: Called with the id and Raft address of each existing member.
 
     Raises:
         StartError: The node cannot join with its current identity or settings.
@@ -68,7 +72,11 @@ async def join(
 
 
 async def _ask(url: str, request: Mapping[str, Any], token: str, add_peer: Callable[[NodeId, str], None]) -> str:
-    """Send one join request. Return "" if it was accepted, or the reason for a retriable failure."""
+    """Send one join request to the member at `url`, and pass the members in the response to `add_peer`.
+
+    Return "" on success, or an error message if the request should be retried. Raises StartError if the rejection is
+    permanent.
+    """
     try:
         status, answer = await ask_json("POST", f"{url}/api/v1/members", request, token=token, timeout_s=ANSWER_S)
     except NoAnswer as error:

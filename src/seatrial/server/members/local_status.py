@@ -56,7 +56,7 @@ class Standing:
         return takes_part(self._broker.metadata_replica.node.configuration, self._config.node_id)
 
     def why_outside(self) -> str | None:
-        """Return the reason why this node serves no requests, or None if it is a member."""
+        """Return a message that explains why this node is not a cluster member, or None if it is one."""
         if self.removed is not None:
             return f"this node is no longer a member: {self.removed}"
         if self.is_member():
@@ -67,7 +67,11 @@ class Standing:
         return "this node has not joined yet"
 
     def add_peer(self, peer: NodeId, address: str, directory: int = 0) -> None:
-        """Add a peer, preferring its address in --peers, which may go through a proxy specific to this node."""
+        """Add a peer to the transport, unless this node has been removed.
+
+        An address given for the peer in --peers overrides `address`, because it may point to a proxy that only this
+        node uses. If `directory` is not 0, it must match the id of the peer's data directory.
+        """
         if self.removed is None:
             self._transport.add_peer(peer, self._config.peers.get(peer, address), directory=directory)
 
@@ -119,7 +123,7 @@ class Standing:
             self._on_fatal(StartError(16, text))
 
     def leave(self, reason: str) -> None:
-        """Handle this node's removal from the cluster."""
+        """Record that this node was removed from the cluster, disconnect all peers and call the removal callback."""
         if self.removed is not None:
             return
         self.removed = reason

@@ -26,14 +26,21 @@ class Target(NamedTuple):
 
 
 class Step(NamedTuple):
-    """A change to propose, or a condition to wait for. Both are empty once the target is reached."""
+    """The next step of a membership change.
+
+    `change` is a configuration change to propose. Otherwise, `waiting_for` describes what must happen first. If neither
+    is set, the group has reached its target membership.
+    """
 
     change: ConfigurationChange | None = None
     waiting_for: str = ""
 
 
 def next_step(configuration: Configuration, target: Target, caught_up: Collection[NodeId]) -> Step:
-    """Return the next step. `caught_up` holds the learners that the leader could promote now."""
+    """Return the next step that takes a Raft group from `configuration` towards the `target` membership.
+
+    `caught_up` holds the learners whose logs are recent enough for promotion to voter.
+    """
     if configuration.voters_outgoing:
         return Step(waiting_for="the earlier change to be completed (joint consensus)")
     present = {*configuration.voters, *configuration.learners}
@@ -61,13 +68,14 @@ def cluster_target(
     *,
     kept: Collection[NodeId] = (),
 ) -> Target:
-    """Return the desired members of a cluster-wide group, such as the metadata group.
+    """Return the desired voters and learners of a Raft group that spans all nodes, such as the metadata group.
 
-    Members that have not registered yet are kept, because nodes register one by one.
+    `nodes` holds the registered nodes. A current member that has not registered yet stays, because nodes register one
+    by one. The nodes in `removed` are dropped.
 
-    `kept` holds the leaving nodes that stay as learners, because they must still receive the log. They lose their vote
-    in the same change that promotes their replacements. Otherwise there would be an intermediate configuration with an
-    extra voter. If the leaving node is dead, that configuration could not tolerate another failure.
+    A leaving node is dropped too, unless it is in `kept` because it must still receive the log. It then becomes a
+    learner, in the same change that promotes its replacement. Two separate changes would leave an extra voter in
+    between. If the leaving node were dead, the group could then not tolerate another failure.
     """
     voters, learners = {*configuration.voters} - {*removed}, {*configuration.learners} - {*removed}
     for node in nodes:

@@ -1,17 +1,18 @@
 """Peer messages outside Raft: periodic greetings, and the introduction of unknown nodes.
 
-Two followers exchange no Raft messages and would not know whether the other is up, so each node periodically greets all
-its peers. A greeting also reports a nearly full disk. For the benefit of nodes without a replica, it lists the consumer
-group shards and partitions that the sender leads (see `partitions.remote_leaders`).
+Two followers exchange no Raft messages, so neither would know whether the other is up. Each node therefore sends a
+periodic greeting to all its peers. A greeting also reports whether the sender's disk is nearly full. It lists the
+partitions and consumer group shards that the sender leads, for nodes that have no replica of them (see
+`partitions.remote_leaders`).
 
-A node that was down while others joined learns of them only from the metadata. If one of them now leads the metadata
-group, the returning node would reject the only peer that can update its metadata. It therefore asks its other peers
-about the unknown node, and accepts it if one of them introduces it. This is best effort: the unknown node reconnects,
-which repeats the query.
+A node accepts connections only from nodes in its metadata, which lacks any that joined while it was down. If such a
+node now leads the metadata group, the returning node would reject the only peer that can update its metadata. It
+therefore asks its other peers about the unknown node, and accepts that node if a peer replies with an introduction. A
+lost query does no harm, because the unknown node reconnects and the query is repeated.
 
 Invariant: only an existing peer can introduce a node, and removed nodes are never introduced.
 
-The messages are sent as forwarded proposals under a reserved group id.
+On the wire, these messages are Raft's forwarded proposals, addressed to a reserved group id.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ ASK_AGAIN_US: Final = 500_000
 
 
 class PeerHello:
-    """The sending and receiving sides of greetings and introductions for one node."""
+    """Exchanges periodic liveness messages (greetings) with peers, and asks them to identify unknown nodes."""
 
     def __init__(
         self,
@@ -50,15 +51,15 @@ class PeerHello:
         replicas_max: dict[int, int] | None = None,
         knowing: Mapping[str, set[NodeId]] | None = None,
     ) -> None:
-        """Connect the greetings to the rest of the node.
+        """Set the callbacks and maps that supply outgoing greetings and receive the contents of incoming ones.
 
         Args:
-            led: Returns the (shard, term) pairs that this node leads and must announce.
-            leads: Called when another node reports leading a shard.
+            led: Returns (shard, term) for each consumer group shard that this node leads and must announce.
+            leads: Called with (node, shard, term) when another node announces that it leads a shard.
             disk: Returns this node's disk state, or "" if there is nothing to report.
-            greeted: Called with another node's disk state.
-            replicas_max: Each node's partition capacity. This node's entry is sent, and greetings fill in the other
-                entries.
+            greeted: Called with (node, disk state) when another node's greeting arrives.
+            replicas_max: Maps each node to the number of partition replicas that it can hold. This node's entry is sent
+                to peers, and their greetings fill in the other entries.
             knowing: Maps each feature that older releases lack to the peers that support it. Greetings fill in these
                 sets.
         """
@@ -92,7 +93,7 @@ class PeerHello:
             self._send(peer, said)
 
     def stranger(self, node: NodeId) -> None:
-        """Ask the peers about an unknown node whose connection was rejected."""
+        """Ask all peers whether they know `node`, after its connection was rejected because it is unknown here."""
         now_us = self._now_us()
         if now_us - self._asked_us.get(node, -ASK_AGAIN_US) < ASK_AGAIN_US:
             return

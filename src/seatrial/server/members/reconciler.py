@@ -1,16 +1,17 @@
-"""Reconcile Raft configurations with the metadata. Each group is reconciled by the node that leads it.
+"""Reconcile the membership of each Raft group with the target membership in the cluster metadata.
 
-    the metadata sets a group's target         ──▶ the group's leader changes its configuration step by step
-    all members have the target configuration  ──▶ the group's leader reports SettleReplicas
-    a joining node is a voter everywhere       ──▶ the metadata leader reports NodePromoted
-    a leaving node has left every group        ──▶ the metadata leader reports ForgetNode
+Each group's leader changes its configuration step by step. Progress is reported by metadata commands:
+
+    SettleReplicas   from a group's leader, when all members have the target configuration
+    NodePromoted     from the metadata leader, when a joining node votes in the metadata and key-value groups
+    ForgetNode       from the metadata leader, when a leaving node has left every group
 
 Each step is derived from the difference between the actual and the desired configuration, so a lost step is simply
 repeated.
 
-Invariant: a step is proposed only by a leader that has applied an entry of its own term, and is reported only once it
-is committed and durable on every member. Otherwise a member with the old configuration could be elected by nodes that
-have since deleted their replicas.
+Invariant: a step is proposed only by a leader that has applied an entry of its own term. It is reported only once it is
+committed and durable on every member. Otherwise a member with the old configuration could be elected by nodes that have
+since deleted their replicas.
 """
 
 from __future__ import annotations
@@ -54,7 +55,7 @@ class BrokerView(Protocol):
     def hosted(self) -> Sequence[HostedReplica]: ...
 
     def moving(self) -> Sequence[HostedReplica]:
-        """Return the local replicas whose membership is changing."""
+        """Return this node's replicas of the partitions that are being reassigned."""
 
     def new_request_id(self) -> bytes: ...
 
@@ -75,7 +76,7 @@ class Membership:
         self.waiting_for: dict[str, str] = {}  # for groups led here: name -> what its change is waiting for
 
     def wake(self) -> None:
-        """Trigger a check after a change of members, targets, roles or configurations."""
+        """Make the reconciler run again, after a change of nodes or of a group's leader, configuration or target."""
         self._changed.set()
 
     async def run(self) -> None:
@@ -145,7 +146,10 @@ class Membership:
         return None
 
     def _report_members(self) -> None:
-        """On the metadata leader, report the nodes that have been promoted or have left all groups."""
+        """Record in the metadata which joining nodes have become voters and which leaving nodes have left all groups.
+
+        Only the metadata leader calls this.
+        """
         cluster = self._cluster
         configurations = [
             replica.node.committed_configuration for replica in (cluster.metadata_replica, cluster.key_value_replica)
@@ -161,7 +165,7 @@ class Membership:
                     self._report(("forgotten", node_id), ForgetNode(node_id))
 
     def what_keeps(self, node: NodeId) -> str | None:
-        """Return the name of a group that a leaving node still belongs to, or None."""
+        """Return the name of a Raft group that the leaving `node` still belongs to, or None if it has left them all."""
         held = self._holds(node)
         if held is None and takes_part(self._cluster.metadata_replica.node.committed_configuration, node):
             return "metadata"
@@ -170,7 +174,10 @@ class Membership:
     # ---- acting ----------------------------------------------------------------------------------------------------
 
     def _advance(self, replica: Replica, target: Target) -> bool:
-        """Take the next step towards the target. Return True once it is reached and durable on every member."""
+        """Propose the next membership change that takes the replica's Raft group towards `target`, if there is one.
+
+        Return True once the target configuration is reached and is durable on every member.
+        """
         node = replica.node
         caught_up = [follower.node_id for follower in node.followers() if follower.caught_up]
         step = next_step(node.configuration, target, caught_up)
@@ -194,7 +201,10 @@ class Membership:
         return True
 
     def _report(self, key: Hashable, command: SettleReplicas | NodePromoted | ForgetNode) -> None:
-        """Propose a report to the metadata group, unless one with the same key is in flight."""
+        """Propose `command` to the metadata group in the background.
+
+        `key` identifies the command, so that it is not proposed again while an earlier proposal is in flight.
+        """
         if key not in self._reports:
             task = self._loop.create_task(self._propose(command))
             self._reports[key] = task
@@ -220,7 +230,10 @@ def is_established(replica: Replica) -> bool:
 
 
 def is_known_to_all(replica: Replica) -> bool:
-    """On the leader, return whether the configuration is committed and durable on every member."""
+    """Return whether the group's latest configuration is committed and is on every member's disk.
+
+    `replica` must be the group's leader.
+    """
     node = replica.node
     index = node.configuration_index
     if index > node.commit_index or index > node.durable_index:
