@@ -1,8 +1,10 @@
 """Decides which client connections to close because they are stalled or hold too much memory.
 
-Connections are checked periodically and cost nothing in between. Only time spent waiting for the client counts, never
-time that the client waits for the server. A client must finish a frame that it has started and must read its responses.
-An idle connection is closed after a long time (Kafka's connections.max.idle.ms).
+A connection is stalled if its client does not finish sending a request frame or does not read its responses. Time
+during which the client waits for the server does not count. An idle connection is closed after a much longer time
+(Kafka's connections.max.idle.ms).
+
+Connections are checked periodically, so there is no overhead per request.
 """
 
 from __future__ import annotations
@@ -43,14 +45,14 @@ class ConnectionActivity:
         self._frames = 0
 
     def update(self, now_s: float, *, moved: bool, frames: int, half_frame: int, receives: bool, unsent: int) -> None:
-        """Update the state.
+        """Record the connection's activity at a periodic check.
 
         Args:
             moved: Whether anything was received or queued for sending since the last check.
-            frames: The total number of frames received.
-            half_frame: The bytes buffered for an incomplete frame.
+            frames: The total number of request frames received.
+            half_frame: The number of bytes buffered for an incomplete frame.
             receives: False while the server has paused reading.
-            unsent: The bytes of responses that the client has not read.
+            unsent: The number of response bytes that the client has not read.
         """
         if moved or unsent + half_frame != self.bytes:
             self.moved_s = now_s

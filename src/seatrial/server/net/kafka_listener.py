@@ -192,7 +192,10 @@ class KafkaConnection(asyncio.BufferedProtocol):
     # ---- frames in -------------------------------------------------------------------------------------------------
 
     def _take(self) -> None:
-        """Process received frames as far as the limits allow. The rest is processed after responses are sent."""
+        """Start the buffered requests until one of the connection's limits is reached.
+
+        Any remaining requests stay buffered until enough responses have been sent.
+        """
         while self._buffer is not None:
             stopped = self._parse(self._buffer)
             if not stopped or self._start == self._end:
@@ -292,7 +295,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
             self._held_bytes += slot.answer_size
 
     def _follow(self, slot: Slot, answer: Awaitable[Response]) -> None:
-        """Store the response in its slot when it is ready. A coroutine is wrapped in a task."""
+        """Arrange for the result of the awaitable `answer` to be stored in `slot`, its place in the response queue."""
         if isinstance(answer, asyncio.Future):
             answer.add_done_callback(lambda future: self._answered(slot, future))
             return
@@ -486,7 +489,9 @@ class KafkaListener:
             self._buffers.append(buffer)
 
     async def start(self, address: Address, create: Callable[..., Awaitable[asyncio.Server]]) -> None:
-        """Start listening. `create` is the loop's `create_server`, bound to a socket if one was provided.
+        """Start listening on `address`.
+
+        `create` is called like the event loop's `create_server`. It may use a socket that is already bound.
 
         Raises:
             OSError: The address is in use or is not local.

@@ -1,7 +1,7 @@
-"""Request-response calls between nodes, outside of Raft.
+"""Remote procedure calls between nodes, which bypass the Raft log.
 
 A response can be lost and a request can be served twice, so requests must be idempotent. The caller sets the timeout.
-Calls travel as forwarded proposals of a reserved group ID.
+To reuse the Raft transport, each call is sent as a forwarded-proposal message with a reserved group ID.
 """
 
 from __future__ import annotations
@@ -22,12 +22,13 @@ _CALLS: Final = (1 << 64) - 1
 
 
 class PeerCalls:
-    """One node's client and server for peer calls.
+    """Sends remote procedure calls to other nodes and serves theirs.
 
     Args:
-        serve: Handles a request from any node, including this one.
-        first_call: A random first call ID, so that a response from before a restart does not match a new call.
-        group: The reserved group ID of this service.
+        serve: Returns the response to a request from any node, including this one.
+        first_call: The first call ID. It should be random, so that a response from before a restart does not match a
+            new call.
+        group: The reserved Raft group ID that marks this service's messages on the transport.
     """
 
     def __init__(

@@ -30,11 +30,11 @@ def has_socket(transport: asyncio.BaseTransport) -> bool:
 
 
 class SocketWriter:
-    """A connection's writer. `unsent` is the number of bytes that it has not yet sent.
+    """Writes buffers and file regions to a connection's socket. `unsent` is the number of bytes still queued.
 
     Args:
-        all_sent: Called when a backlog has drained. It is not called if everything is sent immediately.
-        failed: Called with the error after which nothing more is sent.
+        all_sent: Called when queued data has been sent completely. It is not called for a write that needed no queue.
+        failed: Called with the error if sending fails. Nothing is sent after that.
     """
 
     def __init__(
@@ -44,7 +44,7 @@ class SocketWriter:
         all_sent: Callable[[], None],
         failed: Callable[[OSError], None],
     ) -> None:
-        """Duplicate the transport's socket. Raises OSError if no file descriptor is available."""
+        """Duplicate the transport's socket for writing. Raises OSError if no file descriptor is available."""
         # The loop already watches the transport's descriptor, and a descriptor can only be watched once.
         self._socket = socket.socket(fileno=os.dup(transport.get_extra_info("socket").fileno()))
         self._socket.setblocking(False)
