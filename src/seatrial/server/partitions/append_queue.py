@@ -1,7 +1,7 @@
-"""A FIFO queue of a partition's commands that the leader's log cannot accept yet.
+"""A FIFO queue for commands that a partition's Raft leader cannot append yet.
 
-A leader limits its uncommitted data (`raft.proposals`) and accepts nothing during a leadership transfer. If such
-commands were rejected, clients would retry them after later ones, which would reorder records.
+A leader limits its uncommitted data (`raft.proposals`) and accepts nothing during a leadership transfer. Rejecting a
+command at such a time would reorder records, because the client's retry could arrive after its later commands.
 
 Invariant: no command overtakes a queued one. A command waits until it is appended, is rejected permanently, or is
 withdrawn by cancelling its future.
@@ -36,9 +36,11 @@ class AppendQueue:
         self._placing: asyncio.Task[None] | None = None
 
     def append(self, command: bytes, *, may_wait: bool = True) -> asyncio.Future[Any]:
-        """Append or queue a command, and return a future for the result of applying it.
+        """Propose a command, queueing it if the leader cannot accept it yet. Return a future for its result.
 
-        Raises backend.NotLeader, or backend.ProposalDropped if it would have to wait and `may_wait` is false.
+        Raises:
+            backend.NotLeader: This node is not the leader.
+            backend.ProposalDropped: The command would have to be queued, but `may_wait` is false.
         """
         if not self._waiting:
             try:
@@ -58,7 +60,7 @@ class AppendQueue:
         return self._waiting[-1].outcome
 
     def last_placed(self) -> asyncio.Future[None] | None:
-        """Return a future that completes when all currently queued commands have left the queue, or None if empty."""
+        """Return a future that resolves when all commands now in the queue have left it, or None if it is empty."""
         return self._waiting[-1].placed if self._waiting else None
 
     async def _place(self) -> None:
@@ -71,7 +73,10 @@ class AppendQueue:
         self._placing = None
 
     def _try(self, waiting: _Waiting) -> bool:
-        """Try to append a queued command. Return False if it must keep waiting."""
+        """Try to propose a queued command.
+
+        Return False if the leader cannot accept it yet. Return True if it was proposed, has failed or was cancelled.
+        """
         outcome = waiting.outcome
         if outcome.done():
             reached("an append was withdrawn before its leader's log had room")
@@ -91,7 +96,7 @@ class AppendQueue:
 
 
 def pass_on(ended: asyncio.Future[Any], outcome: asyncio.Future[Any]) -> None:
-    """Copy the result, exception or cancellation of `ended` to `outcome`, unless that is already done."""
+    """Copy the result, exception or cancellation of the future `ended` to `outcome`, if `outcome` is still pending."""
     error = None if ended.cancelled() else ended.exception()
     if outcome.done():
         return

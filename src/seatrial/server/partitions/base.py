@@ -17,7 +17,7 @@ IN_SYNC_LAG_ENTRIES = 1_000
 
 
 class HostedReplica:
-    """A partition that has a replica here."""
+    """This node's replica of a partition, with the partition's placement and leadership."""
 
     def __init__(
         self, topic: Topic, placement: Placement, replica: Replica, *, alive: Callable[[], Sequence[int]]
@@ -56,7 +56,11 @@ class HostedReplica:
 
     @property
     def in_sync(self) -> Sequence[int]:
-        """The in-sync replicas as measured by the leader. On other nodes, the replicas presumed to be alive."""
+        """The node ids to report as in-sync replicas.
+
+        The leader lists the replicas that have caught up. A follower cannot know that, so it lists those that appear to
+        be alive.
+        """
         if not self.is_leader:
             alive = set(self._alive())
             return [node for node in self.replicas if node in alive]

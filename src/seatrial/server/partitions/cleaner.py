@@ -1,9 +1,10 @@
 """The log cleaner, which compacts the partitions that this node leads, one at a time in the background.
 
-Surviving records are appended to the log again and then replace the originals (`state.compacted_log`). Each replica
-frees its disk space later (`retention`). Records are examined on a separate thread.
+The records that survive compaction are appended to the Raft log again and then replace the originals (see
+`state.compacted_log`). Each replica later frees the disk space of the originals (see `retention`). Records are examined
+on a separate thread.
 
-Invariant: the active segment is never compacted, nor is anything from the first open transaction on. An interrupted run
+Invariant: compaction stops before the active segment and before the first open transaction. An interrupted compaction
 changes nothing.
 """
 
@@ -39,7 +40,10 @@ PAUSE_S_MIN: Final = 0.05  # a lower bound on the configured backoff
 
 @dataclass(slots=True)
 class _Seen:
-    """The leader's progress in scanning a partition for closed segments, valid for one term and compaction."""
+    """The state of the leader's scan of a partition's uncompacted records, which finds the segment boundaries.
+
+    The scan starts again when the Raft term changes or the partition has been compacted.
+    """
 
     term: Term
     since: int  # the first uncompacted offset when the scan started
@@ -48,9 +52,9 @@ class _Seen:
 
 
 class Compacting:
-    """The log cleaner of one node.
+    """The background task that compacts the partitions that this node leads.
 
-    `may_compact` returns whether all replicas of a partition support compaction.
+    `may_compact` is called with a partition, and returns whether all its replicas support compaction.
     """
 
     def __init__(

@@ -55,9 +55,10 @@ class ClosedSegments:
             del self._closed[0]
 
     def due(self, rule: CompactionRule, now_ms: int, *, compacted_bytes: int) -> int | None:
-        """Return the offset up to which compaction is due, or None.
+        """Return the offset up to which the partition should be compacted now, or None if compaction is not due.
 
-        `compacted_bytes` is the size of the already compacted records before these segments.
+        Compaction is due if the uncompacted share of the partition or the age of its records exceeds the limit in
+        `rule`. `compacted_bytes` is the size of the part that is already compacted.
         """
         size, end, earliest = 0, None, now_ms
         for segment in self._closed:

@@ -19,7 +19,10 @@ from seatrial.server.storage.errors import StorageError
 
 
 def batches_from(machine: PartitionLog, storage: GroupStorage, offset: int) -> Iterator[memoryview]:
-    """Yield the batches from the first one that ends at or after `offset`. Raises LogUnreadable."""
+    """Yield the partition's compacted batches in order, skipping those that end before `offset`.
+
+    Raises LogUnreadable if a log entry that holds them cannot be read or has not been applied yet.
+    """
     for piece in machine.compacted.pieces(offset):
         index = piece.entry_index
         if index > machine.applied_index:
@@ -37,7 +40,11 @@ def batches_from(machine: PartitionLog, storage: GroupStorage, offset: int) -> I
 def read_into(
     parts: list[Sendable], machine: PartitionLog, storage: GroupStorage, offset: int, max_bytes: int
 ) -> tuple[int, int, bool]:
-    """Add batches to `parts` as `PartitionBackend.read` does. Return (size, end offset, whether more would fit)."""
+    """Append compacted batches to `parts`, starting at `offset`, until `max_bytes` would be exceeded.
+
+    If `parts` is empty, the first batch is added whatever its size. Return (bytes added, offset after the last batch,
+    whether there is room for more).
+    """
     size, end = 0, offset
     for batch in batches_from(machine, storage, offset):
         if parts and size + len(batch) > max_bytes:

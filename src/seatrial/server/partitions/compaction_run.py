@@ -1,10 +1,11 @@
-"""One compaction of one partition, which appends the surviving records again and then switches over to them.
+"""One compaction of one partition.
 
-The records are written in pieces (see `state.compacted_log`). Each piece is written only after the previous one is
-committed, so client records wait behind at most one piece.
+The surviving records are appended to the Raft log again, in a series of entries called pieces (see
+`state.compacted_log`). A final entry switches the partition from the original records to the pieces. Each piece is
+written only after the previous one is committed, so that a client's append waits behind at most one piece.
 
-Invariant: a run belongs to a single term, so the pieces of two leaders are never mixed. Nothing changes until the final
-entry is committed, so a run may be interrupted at any point.
+Invariant: a compaction belongs to a single Raft term, so the pieces of two leaders are never mixed. Nothing changes
+until the final entry is committed, so a compaction may be interrupted at any point.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ class Interrupted(Exception):
 
 
 class Done(NamedTuple):
-    """The statistics of a run. `end` is the first offset that it did not compact."""
+    """The statistics of a completed compaction. `end` is the first offset that it did not cover."""
 
     end: int
     records: int
@@ -43,7 +44,10 @@ class Done(NamedTuple):
 
 
 class _Batch(NamedTuple):
-    """The arguments of `Compaction.kept` for one batch."""
+    """A stored batch that is about to be filtered by compaction.
+
+    `tombstones_until` is the time after which its tombstones may be removed, or NEVER if that is not set.
+    """
 
     base_offset: int
     leader_epoch: int
@@ -52,7 +56,10 @@ class _Batch(NamedTuple):
 
 
 class CompactionRun:
-    """One compaction run. `work` runs a job on a thread and returns its result."""
+    """One compaction of the partition `hosted`, up to the offset `end`, by the leader of `term`.
+
+    `work` is an async function that runs a callable on a worker thread and returns its result.
+    """
 
     def __init__(
         self,
@@ -94,7 +101,10 @@ class CompactionRun:
         return Done(self._end, compaction.records_seen, compaction.records_kept, self._written_bytes)
 
     async def _note_keys(self, first: int) -> None:
-        """Index the keys of the uncompacted records, stopping early at KEYS_MAX."""
+        """Index the keys of the uncompacted records, starting at the offset `first`.
+
+        If there are more than KEYS_MAX keys, stop early and limit this compaction to the records indexed so far.
+        """
         walk, compaction = self._walk(first), self._compaction
         while placed := walk.take(STEP_BYTES, self._end):
             await self._work(partial(compaction.note_all, [(at, batch_view(entry)) for entry, at in placed]))
@@ -107,7 +117,7 @@ class CompactionRun:
         return LogWalk(self._hosted.machine, self._hosted.replica.storage, first)
 
     def _compacted(self, index: Index) -> list[_Batch]:
-        """Read the batches of a piece from an earlier run."""
+        """Read the batches that an earlier compaction wrote to the log entry at `index`."""
         storage = self._hosted.replica.storage
         if index < storage.first_index:
             raise LogMoved(f"entry {index} has been deleted")
@@ -119,7 +129,10 @@ class CompactionRun:
         return found
 
     async def _keep(self, batches: list[_Batch]) -> None:
-        """Filter the batches in order, and write a piece whenever one is full."""
+        """Remove the superseded records from `batches`, and buffer the rest.
+
+        The buffer is written to the log as one entry whenever it would exceed PIECE_BYTES.
+        """
         compaction = self._compaction
         found = await self._work(lambda: [(one.base_offset, compaction.kept(*one)) for one in batches])
         self._check()

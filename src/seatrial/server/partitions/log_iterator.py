@@ -22,7 +22,10 @@ class PlacedEntry(NamedTuple):
 
 
 class LogWalk:
-    """An iterator over the uncompacted records. `offset` is the offset of the next record."""
+    """A cursor over the log entries that hold a partition's uncompacted records.
+
+    `offset` is the Kafka offset of the next record.
+    """
 
     def __init__(self, machine: PartitionLog, storage: GroupStorage, offset: int) -> None:
         self._machine = machine
@@ -31,9 +34,10 @@ class LogWalk:
         self._first = offset
 
     def take(self, max_bytes: int, end: int) -> list[PlacedEntry]:
-        """Return the next entries with records before `end`, up to about `max_bytes`.
+        """Return the next log entries that hold records, up to about `max_bytes`, and advance past them.
 
-        The result is empty only if there are none. Raises LogMoved, or StorageError if they cannot be read.
+        Only entries that start before the offset `end` are returned. An empty result means that no such entry is left.
+        Raises LogMoved if the entries have been deleted, or StorageError if they cannot be read.
         """
         machine, found = self._machine, list[PlacedEntry]()
         while not found and self.offset < end and self._index <= machine.applied_index:

@@ -91,7 +91,10 @@ class Hosting:
         self._stale_topics.update(topics)
 
     def up_to_date(self) -> None:
-        """Carry out the deferred changes, now that the metadata includes everything committed before startup."""
+        """Open and delete the replicas that had to wait until this node's metadata was known to be current.
+
+        Call this once the metadata includes everything that was committed before the node started.
+        """
         self._up_to_date = True
         wanted = {
             partition.group
@@ -116,15 +119,18 @@ class Hosting:
         self._to_open.clear()
 
     def hosted(self) -> list[HostedReplica]:
-        """Return all local replicas, including coordinator shards."""
+        """Return all local replicas, including those of the internal topics for groups and transactions."""
         return [*self.partitions.values(), *self.shards.values()]
 
     def moving(self) -> list[HostedReplica]:
-        """Return the local replicas whose membership is changing."""
+        """Return this node's replicas of the partitions that are being reassigned."""
         return [hosted for key in sorted(self._moving) if (hosted := self.find(key)) is not None]
 
     def sample_lag(self, now_us: int) -> None:
-        """Sample the leader's position for partitions with lagging followers. Call this periodically."""
+        """Record the current position and time of each led partition with lagging followers.
+
+        The samples are used to express a follower's lag as a time. Call this periodically.
+        """
         self._lagging.update(dict.fromkeys(self._sweep.some()))
         self._lagging = {hosted: None for hosted in self._lagging if hosted.remember_for_lag(now_us)}
 
@@ -132,11 +138,14 @@ class Hosting:
         self._lagging[hosted] = None
 
     def find(self, key: Key) -> HostedReplica | None:
-        """Return the local partition or shard for `key`, if any."""
+        """Return the local replica for `key`, a (topic, partition) pair, or None. Internal topics are included."""
         return self.partitions.get(key) or self.shards.get(key)
 
     def _drop(self, key: Key) -> None:
-        """Stop serving a replica. Its Raft group keeps running until it is closed."""
+        """Stop serving client requests from the replica of the (topic, partition) `key`.
+
+        This does not close the replica's Raft group.
+        """
         self._moving.discard(key)
         hosted = self.partitions.pop(key, None)
         if hosted is not None:
@@ -203,7 +212,10 @@ class Hosting:
     # ---- opening ---------------------------------------------------------------------------------------------------
 
     def _want_open(self, key: Key) -> None:
-        """Queue a replica for opening. Coordinator shards go first, because whole consumer groups wait for them."""
+        """Queue the replica of the (topic, partition) `key` for opening.
+
+        Partitions of the internal coordinator topics go first, because whole consumer groups wait for them.
+        """
         if key[0] in self._new_shards:
             self._to_open.appendleft(key)
         else:

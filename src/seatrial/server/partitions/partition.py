@@ -123,7 +123,10 @@ class HostedPartition(HostedReplica):
         self._readers.record_redirect((client, self.topic, self.partition), node, self.replica.host.now_us())
 
     def remember_for_lag(self, now_us: int) -> bool:
-        """Take a lag sample, and return whether a follower may be lagging. Call this periodically while it is True."""
+        """Record the leader's current position and time, so that a follower's lag can be expressed as a time.
+
+        Return True if a follower is behind. In that case, keep calling this periodically.
+        """
         applied = self.replica.last_applied
         if not self.is_leader or all(match >= applied for _, match, *_ in self.replica.node.followers()):
             self._past.forget()  # otherwise later commits would appear to be as old as the last sample
@@ -151,7 +154,7 @@ class HostedPartition(HostedReplica):
 
     @cached_property
     def in_transactions(self) -> TransactionalAppends:
-        """The handler for transactional appends, created on first use."""
+        """The object that appends transactional batches to this partition. It is created on first use."""
         return self._transactional(self)
 
     def append_in_transaction(
@@ -167,7 +170,12 @@ class HostedPartition(HostedReplica):
         return self.begins_at(producer_id, epoch, sequence)
 
     def begins_at(self, producer_id: int, epoch: int, sequence: int) -> tuple[int, int]:
-        """Return the (producer id, sequence) to store for a batch, like `known_as` but also inside a transaction."""
+        """Return the (producer id, sequence number) under which an idempotent producer's batch is logged.
+
+        They differ from the client's values if its first sequence number in this partition was not 0 (see
+        `state.producer_aliases`). Unlike `known_as`, this may be called while the producer has an open transaction.
+        Raises PredecessorAwaited if an earlier batch may still arrive.
+        """
         node = self.replica.node
         if not node.is_leader:
             return producer_id, sequence
@@ -187,7 +195,10 @@ class HostedPartition(HostedReplica):
         return self._queue.last_placed()
 
     def put(self, command: bytes) -> asyncio.Future[Any]:
-        """Replicate a command without client records. Unlike `append`, this works when disks are nearly full."""
+        """Replicate a command that carries no client records, and return a future for its result.
+
+        Unlike `append`, this is allowed when disks are nearly full.
+        """
         return self._queue.append(command)
 
     def rewrite(self, command: bytes) -> asyncio.Future[Any]:
@@ -258,18 +269,20 @@ class HostedPartition(HostedReplica):
         return backend.RecordsRead(parts, size, read_to)
 
     def _batches(self, index: Index, base_offset: int) -> Iterator[tuple[Entry, int, int]]:
-        """Yield (entry, first offset, record count) for the applied entries from an index point on.
+        """Yield (entry, first offset, record count) for each applied log entry with records, starting at `index`.
 
-        Raises backend.LogUnreadable.
+        `base_offset` is the offset of the first of these records. Raises backend.LogUnreadable.
         """
         return (found[:3] for found in self._entries(index, base_offset, from_files=False))
 
     def _entries(
         self, index: Index, base_offset: int, *, from_files: bool
     ) -> Iterator[tuple[Entry, int, int, FileRegion | None]]:
-        """Yield (entry, first offset, record count, file region) for the applied entries from `index` on.
+        """Yield (entry, first offset, record count, file region) for each applied log entry with records.
 
-        With `from_files`, a large entry holds only its first bytes, and the region covers the rest.
+        The scan starts at the log index `index`, where the records start at `base_offset`. If `from_files` is true,
+        only the first bytes of a large entry are loaded, and the file region locates the rest on disk. Otherwise the
+        file region is None.
         """
         machine, storage = self.machine, self.replica.storage
         last, step = machine.applied_index, STEP_BYTES if from_files else WALK_BYTES
@@ -287,7 +300,10 @@ class HostedPartition(HostedReplica):
             index = Index(entries[-1].index + 1)
 
     def offset_for_time(self, timestamp_ms: int) -> tuple[int, int]:
-        """Return (offset, timestamp) for a time. For a batch too large to parse, the offset is the batch's first."""
+        """Return (offset, timestamp) of the first record at or after `timestamp_ms`, or (-1, -1) if there is none.
+
+        If the matching batch is too large to parse, its first offset and its maximum timestamp are returned.
+        """
         found = first_since(self.machine, self.replica.storage, timestamp_ms) if self.machine.compacted else None
         if found is not None:
             return found
@@ -319,9 +335,9 @@ class HostedPartition(HostedReplica):
         return earlier if earlier is not None and earlier[1] >= best[1] else best
 
     def _latest(self, point: LogPoint, latest: int) -> tuple[int, int]:
-        """Return (offset, timestamp) of the record with the greatest timestamp among an index point's entries.
+        """Return (offset, timestamp) of the record with the greatest timestamp in one interval of the offset index.
 
-        `latest` is an upper bound on that timestamp, which lets the scan stop early.
+        The interval starts at `point`. `latest` is an upper bound on the timestamp, which lets the scan stop early.
         """
         best = (-1, -1)
         for entry, base_offset, count in islice(self._batches(point[0], point.base_offset), POINT_ENTRIES):
@@ -332,7 +348,11 @@ class HostedPartition(HostedReplica):
         return best
 
     def _first_latest(self, entry: Entry, base_offset: int, count: int) -> tuple[int, int]:
-        """Return (offset, timestamp) of the entry's first retained record with the greatest timestamp."""
+        """Return (offset, timestamp) of the record with the greatest timestamp in a log entry.
+
+        The earliest record wins a tie, and records that were deleted or compacted are ignored. If the entry cannot be
+        parsed, its last offset is returned.
+        """
         times = _times(entry, count)
         if times is None:
             return base_offset + count - 1, max_timestamp(entry)
@@ -363,7 +383,10 @@ def max_timestamp(entry: Entry) -> int:
 
 
 def predict_outcome(machine: PartitionLog) -> Callable[[bytes, Term, Index], AppendOutcome | TrimOutcome]:
-    """Return a predictor for the deliberate bug `ack-before-commit`, which assumes that all earlier batches commit."""
+    """Return a function that predicts the offset of an append, assuming that all earlier appends will commit.
+
+    It is used only by the deliberate bug `ack-before-commit`, which responds before an append is committed.
+    """
     next_offset, in_term = 0, Term(0)
 
     def predict(command: bytes, term: Term, index: Index) -> AppendOutcome | TrimOutcome:

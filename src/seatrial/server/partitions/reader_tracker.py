@@ -16,7 +16,7 @@ Reader: TypeAlias = tuple[str, str, int]  # client, topic, partition
 
 
 class Readers:
-    """The readers of all partitions that one node leads or has led."""
+    """Counts the consumers that this node, as a partition leader, has directed to read from each node."""
 
     __slots__ = ("_counts", "_told")
 
@@ -25,7 +25,7 @@ class Readers:
         self._counts: Counter[int] = Counter()
 
     def record_redirect(self, reader: Reader, node: int, now_us: int) -> None:
-        """Record that `reader` was directed to `node`."""
+        """Record that `reader`, a (client, topic, partition) triple, was directed to fetch from `node`."""
         self._forget(reader)
         self._expire(now_us)
         if len(self._told) < READERS_MAX:
@@ -33,7 +33,10 @@ class Readers:
             self._counts[node] += 1
 
     def count(self, node: int, *, besides: Reader) -> int:
-        """Return the number of consumers that were directed to `node`, not counting the consumer `besides`."""
+        """Return the number of consumers that were directed to fetch from `node`.
+
+        The consumer `besides` is excluded from the count.
+        """
         own = self._told.get(besides)
         return self._counts[node] - (own is not None and own[0] == node)
 

@@ -1,10 +1,10 @@
-"""Track the leaders of partitions that have no local replica, for use in metadata responses.
+"""Track the leaders of the partitions that have no replica on this node, for use in Metadata responses.
 
-A partition is assumed to be led by its preferred leader. Only other leaders have to announce themselves, and a healthy
-cluster has few of them. Each peer greeting carries the sender's complete list, so nothing has to be retracted.
+By default, a partition is assumed to be led by its preferred leader. A node announces only the partitions that it leads
+without being their preferred leader, and a healthy cluster has few of those. The announcement is part of the periodic
+greeting between peers. It is always complete, so it replaces the previous one.
 
-This is best effort. If a client is sent to the wrong node, that node rejects the request, and the client refreshes its
-metadata.
+The information may be out of date. A client that is sent to the wrong node gets an error and refreshes its metadata.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ TOLD_MAX: Final = 1_000  # about 10 kB to each peer, twice per second
 
 
 class LeadersElsewhere:
-    """The sending and receiving sides of leader announcements for one node."""
+    """Lists the partition leaderships that this node must announce, and stores the announcements of its peers."""
 
     def __init__(self, node_id: NodeId, metadata: MetadataMachine, hosting: Hosting) -> None:
         self._node_id = node_id
@@ -29,9 +29,10 @@ class LeadersElsewhere:
         self._heard: dict[NodeId, dict[int, int]] = {}  # node -> term by group
 
     def advertised_leaders(self) -> Sequence[tuple[int, int]]:
-        """Return (group, term) for each partition that this node leads without being its preferred leader.
+        """Return (Raft group id, term) for each partition whose leadership this node must announce to its peers.
 
-        Partitions that have a replica on every node are omitted.
+        These are the partitions that it leads without being their preferred leader. A partition with a replica on every
+        node is omitted, because all nodes already know its leader.
         """
         nodes = len(self._metadata.nodes)
         led = [
@@ -48,7 +49,10 @@ class LeadersElsewhere:
         self._heard[node] = dict(led)
 
     def leader_of(self, group: int, up: Collection[int]) -> int | None:
-        """Return the node in `up` that reported leading the group in the highest term."""
+        """Return the node that announced that it leads the Raft group `group`, or None if no node did.
+
+        Only the live nodes, `up`, are considered. If several claim the group, the one with the highest term wins.
+        """
         terms = {node: self._heard[NodeId(node)].get(group, 0) for node in up if node in self._heard}
         leader = max(terms, key=terms.__getitem__, default=None)
         return leader if leader is not None and terms[leader] else None

@@ -1,9 +1,11 @@
 """A partition's log as seen by its Raft node: the retained entries, and a snapshot for the deleted ones.
 
-Invariant: a snapshot holds no records, so a snapshot for another replica may cover only entries whose records are no
-longer needed. A replica that is behind the first retained entry is therefore sent the state just before that entry
-(`PartitionLog.base`). The locally stored snapshot is used only for this node's restart, and covers entries that are
-still in the log.
+Invariant: a snapshot holds no Kafka records. A snapshot that is sent to another replica may therefore cover only
+entries whose records are no longer needed. A replica that is behind the first retained entry is sent the state just
+before that entry (`PartitionLog.base`).
+
+The snapshot in local storage is a different one. It also covers entries that are still in the log, and is used only
+when this node restarts.
 """
 
 from __future__ import annotations
@@ -19,10 +21,10 @@ from seatrial.server.storage.base import GroupStorage
 
 
 class KeptLog:
-    """A `raft.log.StableLog` over a partition's storage.
+    """Adapts a partition's storage to the log interface that Raft reads (`raft.log.StableLog`).
 
-    `founders` returns the group's initial voters. They are the snapshot's configuration unless a deleted entry changed
-    the membership.
+    It generates a snapshot for the deleted entries. `founders` returns the group's initial voters, which are used as
+    the snapshot's configuration if none of the deleted entries changed the membership.
     """
 
     def __init__(self, storage: GroupStorage, machine: PartitionLog, founders: Callable[[], Sequence[NodeId]]) -> None:
@@ -57,7 +59,10 @@ class KeptLog:
 
     @property
     def _base_counts(self) -> bool:
-        """Whether `PartitionLog.base` is valid. It is invalid until a pending restore from a snapshot has finished."""
+        """Whether the state machine can supply the state just before the first retained entry.
+
+        It cannot before it has applied anything, or while a stored snapshot has yet to be restored into it.
+        """
         meta = self._storage.snapshot_meta
         applied = self._machine.applied_index
         return applied > 0 and (meta is None or meta.last_included_index <= applied)

@@ -72,7 +72,10 @@ class Retaining:
                 self._free(hosted)
 
     def _is_time(self, hosted: HostedPartition) -> bool:
-        """Return whether the partition's retention check is due. A new partition waits for a full interval."""
+        """Return whether a partition's periodic retention check is due, and if so, restart the interval.
+
+        The first check of a new partition is due after one full interval.
+        """
         now_s = self._loop.time()
         if hosted.looked_through_s is None:
             hosted.looked_through_s = now_s
