@@ -98,9 +98,10 @@ def _append(core: Core, leadership: Leadership, configuration: Configuration) ->
 
 
 def see_to(core: Core, leadership: Leadership) -> None:
-    """Act on the committed configuration: drop removed peers, leave joint consensus or resign.
+    """Finish a membership change once its configuration entry is committed.
 
-    This is called while `leadership.unsettled` is set, and may make the leader step down.
+    The leader drops the removed peers, and leaves joint consensus if that is automatic. If it is no longer a voter, it
+    resigns, so this call may end its leadership. It is called repeatedly while `leadership.unsettled` is true.
     """
     log = core.log
     if core.leadership is not leadership:
@@ -121,10 +122,10 @@ def see_to(core: Core, leadership: Leadership) -> None:
 
 
 def _resign(core: Core, leadership: Leadership) -> None:
-    """Transfer leadership and step down after this leader's removal as a voter is committed (dissertation §4.2.2).
+    """Hand over leadership and step down, because this leader is no longer a voter (dissertation §4.2.2).
 
-    The leader rejects new proposals and waits, for at most one election timeout, until its whole log is committed and
-    replicated to a voter.
+    The leader rejects new proposals and waits until its whole log is committed and the most up-to-date voter has all of
+    it. After one election timeout, it steps down without a successor.
     """
     transferee = _transferee(leadership)
     if leadership.resign_deadline_us == 0:

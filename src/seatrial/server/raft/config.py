@@ -71,5 +71,8 @@ class RaftConfig:
 
     @property
     def lease_us(self) -> int:
-        """The duration of a lease, measured from when the acknowledged heartbeat was sent."""
+        """How long a leader may serve reads locally after sending a heartbeat that a quorum acknowledged.
+
+        This is the election timeout, reduced by the allowed clock drift.
+        """
         return self.election_timeout_us * (1_000_000 - self.lease_drift_ppm) // 1_000_000

@@ -99,7 +99,7 @@ class Core:
     # -- timers ----------------------------------------------------------------------------------------------------
 
     def wait_anew(self) -> None:
-        """Restart the election timer with a new random timeout of one to two election timeouts (§5.2)."""
+        """Restart the election timer, with a random duration between one and two times `election_timeout_us` (§5.2)."""
         timeout = self.election_timeout_us
         self.election_wait_us = timeout + int(self._random() * timeout)
         self.election_deadline_us = self.now_us + self.election_wait_us
@@ -202,7 +202,11 @@ class Core:
     # -- reads -----------------------------------------------------------------------------------------------------
 
     def answer_read(self, requester: NodeId, context: int, index: int) -> None:
-        """Deliver a read index to the local or remote requester. Index 0 rejects the read."""
+        """Deliver the result of a ReadIndex request to the node `requester`, which may be this node.
+
+        `context` identifies the request. `index` is the log index that must be applied before reading, or 0 to reject
+        the request.
+        """
         if requester == self.node_id:
             self.read_states.append(ReadState(context, Index(index)))
         else:

@@ -48,11 +48,12 @@ def admit(core: Core, message: Message) -> bool:
 
 
 def _admit_earlier(core: Core, message: Message) -> bool:
-    """Handle a message from an earlier term.
+    """Handle a message from an earlier term. Return True only for a PreVote, which is then handled normally.
 
-    Most requests get a response with the current term, and the rest are ignored. Responding to a stale leader matters
-    with PreVote or CheckQuorum. A node whose term is ahead of the cluster's can neither win an election nor follow the
-    leader. This response makes the leader learn that term and step down.
+    Most other requests get a rejection that carries the current term, and all remaining messages are ignored.
+
+    Responding to a stale leader is necessary with PreVote or CheckQuorum. A node whose term is ahead of the cluster's
+    can neither win an election nor follow the leader. The response makes the leader learn that term and step down.
     """
     if isinstance(message, PreVote):
         return True

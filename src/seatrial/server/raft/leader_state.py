@@ -21,9 +21,9 @@ _FAREWELL_TIMEOUTS: Final = 4  # how many election timeouts a leader spends noti
 
 
 class Batch:
-    """Entries that are sent in one message, often to several peers. The list must not be modified.
+    """Consecutive log entries for one AppendEntries message, which may be shared by several peers.
 
-    `prev_term` is the term of the entry before `first_index`.
+    `entries` must not be modified. `prev_term` is the term of the entry before `first_index`.
     """
 
     __slots__ = ("entries", "first_index", "prev_term", "size")
@@ -66,7 +66,10 @@ class Leadership:
     )
 
     def __init__(self, config: RaftConfig, next_index: int, now_us: int) -> None:
-        """Initialize without members. The caller must call `reconfigure` next."""
+        """Create the state of a new leader whose first entry will have the index `next_index`.
+
+        It has no peers or voters until `reconfigure` is called, which must happen next.
+        """
         self.config = config
         self.first_index = next_index  # the index of this leader's no-op entry
         # The leader's own progress, whose match_index is the local durable index.
@@ -115,7 +118,10 @@ class Leadership:
         self.forget_snapshot_unless_needed()
 
     def drop_removed_peers(self, now_us: int) -> bool:
-        """Drop removed peers that have been notified or have timed out. Return True if any removed peers remain."""
+        """Stop replicating to removed nodes that have learned of their removal or whose deadline has passed.
+
+        Return True if some removed node has yet to learn of it.
+        """
         waits = False
         for progress in [progress for progress in self.peers if progress.is_leaving()]:
             knows = progress.knows_that_it_left()
@@ -140,11 +146,14 @@ class Leadership:
         return joint_reached(matched, [p.match_index for p in self.outgoing])
 
     def quorum_round(self) -> int:
-        """Return the latest heartbeat round that a quorum has acknowledged."""
+        """Return the sequence number of the latest heartbeat broadcast that a quorum has acknowledged."""
         return joint_reached([p.acked_round for p in self.voters], [p.acked_round for p in self.outgoing])
 
     def quorum_contact_us(self, now_us: int) -> int:
-        """Return the latest time T such that a quorum of voters has been in contact at or after T."""
+        """Return the most recent time at which a quorum of voters was known to be reachable.
+
+        Every voter of that quorum has been in contact with the leader at that time or later.
+        """
         self.own.last_response_us = now_us
         return joint_reached([p.contact_us for p in self.voters], [p.contact_us for p in self.outgoing])
 

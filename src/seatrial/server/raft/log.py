@@ -182,12 +182,11 @@ class RaftLog:
         return last_log_term > own or (last_log_term == own and last_log_index >= self.last_index)
 
     def last_not_after(self, index: int, term: int, *, floor: int) -> int:
-        """Return the last index in [floor, index] whose term is at most `term`.
+        """Return the last index in [floor, index] whose entry has a term of at most `term`.
 
-        This finds where another node's log may agree with this one. The two logs are known to match at `floor`.
-
-        If the other log has `term` at `index`, the logs cannot match between the result and `index` (§5.3, end). The
-        search stops at a compacted entry.
+        This skips conflicting entries after a rejected AppendEntries (end of §5.3). If another node's log has `term` at
+        `index`, then none of this log's entries after the result, up to `index`, can match that log. The two logs must
+        be known to match at `floor`. The search stops early at a compacted entry.
         """
         while index > floor:
             own = self.term(index)
@@ -319,7 +318,11 @@ class RaftLog:
         return self.commit_index > applied and self.durable_index > applied and self.installing is None
 
     def begin_save(self) -> tuple[list[Entry], Snapshot | None]:
-        """Take the entries and snapshot to save. Each non-empty result needs one `finish_save` call, in order."""
+        """Return the unsaved entries and the unsaved snapshot, if any, and mark them as being written to disk.
+
+        Unless both are empty, `finish_save` must be called once they are durable. Saves must finish in the order in
+        which they began.
+        """
         if not self.unsaved:
             return [], None
         self.unsaved = False
@@ -350,7 +353,11 @@ class RaftLog:
             self.durable_index = durable_index
 
     def take_committed(self, max_bytes: int) -> list[Entry]:
-        """Take the next entries that are committed and locally durable. Take none while installing a snapshot."""
+        """Return the next entries to apply, up to about `max_bytes`, and advance `last_applied` past them.
+
+        Only entries that are both committed and on the local disk qualify. The result is empty while a snapshot is
+        being installed.
+        """
         last = self.commit_index if self.commit_index < self.durable_index else self.durable_index
         if last <= self.last_applied or self.installing is not None:
             return []

@@ -67,7 +67,7 @@ def enter(configuration: Configuration, change: ConfigurationChange) -> Configur
 
 
 def _applied(configuration: Configuration, change: ConfigurationChange) -> tuple[set[NodeId], set[NodeId]]:
-    """Return the voters and learners after the change has completed."""
+    """Return the (voters, learners) that result from applying `change` to `configuration`."""
     voters, learners = set(configuration.voters), set(configuration.learners)
     if not change.changes:
         raise ConfigurationRefused("empty", "the change is empty; name a node to add or remove")
@@ -175,10 +175,11 @@ def decode_configuration(data: bytes) -> Configuration:
 
 
 class ConfigurationHistory:
-    """The configuration at the start of a log and the one introduced by each configuration entry.
+    """The membership configurations in a Raft log, ordered by log index.
 
-    They are ordered by index, and the last one is in effect. If its entry is truncated, the previous one takes effect
-    again. `initial` applies until an entry or a snapshot provides a configuration.
+    The history has the configuration at the start of the log, followed by one for each configuration entry. The last
+    one is in effect. If its entry is truncated, the previous one takes effect again. `initial` applies until an entry
+    or a snapshot provides a configuration.
     """
 
     __slots__ = ("_configurations", "_indexes", "_initial")
@@ -218,10 +219,10 @@ class ConfigurationHistory:
         return gone
 
     def restart_at(self, index: int, configuration: Configuration) -> None:
-        """Reset the history to a snapshot that ends at `index`.
+        """Replace the history with the `configuration` of a snapshot whose last entry is at `index`.
 
-        A snapshot without voters was taken before any membership change, by a node that did not know the initial
-        members. In that case this node's initial configuration still applies.
+        If that configuration has no voters, this node's initial configuration is used instead. Such a snapshot was
+        taken before any membership change, by a node that did not know the initial members.
         """
         self._indexes = [index]
         self._configurations = [configuration if configuration.voters else self._initial]
