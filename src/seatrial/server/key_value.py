@@ -69,7 +69,10 @@ class KeyValueService:
     async def put(
         self, key: bytes, value: bytes, expected: Precondition, session: Session, timeout_s: float
     ) -> KvResult:
-        """Set a key. A result that is not `applied` means a version mismatch.
+        """Set a key if it has the version `expected`. If it does not, the result's `applied` is false.
+
+        An `expected` of 0 requires that the key does not exist, and None accepts any version. `session` is an optional
+        (client id, sequence number) pair that makes retries safe.
 
         Raises:
             NoLeader, ProposalLost: The write was definitely not applied.
@@ -88,7 +91,12 @@ class KeyValueService:
         return await self._write(command, name, session is not None, timeout_s)
 
     async def delete(self, key: bytes, expected: Precondition, session: Session, timeout_s: float) -> KvResult:
-        """Delete a key. The errors are the same as for `put`."""
+        """Delete a key if it has the version `expected`, or unconditionally if that is None.
+
+        Raises:
+            NoLeader, ProposalLost: The delete was definitely not applied.
+            OutcomeUnknown, DeadlinePassed: The delete may have been applied.
+        """
         command = encode_delete(
             key,
             request_id=(name := self._new_request_id()),
@@ -145,7 +153,10 @@ class KeyValueService:
 
 
 def predict_result(machine: KeyValueMachine) -> Callable[[bytes, Term, Index], Any]:
-    """Return a function that predicts a write's result from the current state, for the bug `ack-before-commit`."""
+    """Return a function that predicts the result of a write by applying it to a copy of `machine`.
+
+    It is used only by the deliberate bug `ack-before-commit`, which responds before a write is committed.
+    """
 
     def predict(command: bytes, term: Term, index: Index) -> KvResult:
         trial = KeyValueMachine()

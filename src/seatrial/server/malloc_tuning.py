@@ -17,7 +17,10 @@ MAPPED_BYTES: Final = 32 << 20  # the largest mmap threshold in glibc; larger bl
 
 
 def keep_freed_memory() -> bool:
-    """Apply the settings. Return False, changing nothing, if the C library lacks them (musl, macOS)."""
+    """Raise glibc's trim and mmap thresholds with `mallopt`, so that freed memory stays in the process.
+
+    Return False, changing nothing, if the C library does not support this (musl, macOS).
+    """
     mallopt = getattr(ctypes.CDLL(None), "mallopt", None)
     if mallopt is None:
         return False

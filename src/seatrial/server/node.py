@@ -333,7 +333,10 @@ class Node:
         self.logger.info("ready", incarnation=self.directory.incarnation, controller=self.broker.controller_id)
 
     def _leave(self, reason: str) -> None:
-        """Stop all groups and the Kafka listener after removal. The HTTP API stays up, and stored data is kept."""
+        """Stop all Raft groups and the Kafka listener, because this node was removed from the cluster.
+
+        The HTTP API stays up, and stored data is kept.
+        """
         self.logger.error("removed", reason=reason)
         self.broker.close()
         for group in list(self.multiraft.replicas):
@@ -504,10 +507,12 @@ def build_node(
     sockets: Mapping[str, Any] | None = None,
     free_bytes: Callable[[], int] | None = None,
 ) -> Node:
-    """Build a node on the given environment.
+    """Build a node that uses the given clock, randomness, file system and event loop.
 
-    Pass `listen` and `sockets` (with the key "raft") only if the sockets are already bound. `free_bytes` returns the
-    free space of the data directory's disk, and is None if the disk has no size limit.
+    Args:
+        listen: Replaces the loop's `create_server`. Pass it only if the listening sockets are already bound.
+        sockets: Holds the Raft socket under the key "raft". Pass it only if that socket is already bound.
+        free_bytes: Returns the free space on the data directory's disk. Pass None if the disk has no size limit.
 
     Raises:
         StartError: The data directory belongs to another node or cluster, or is in use, damaged or unwritable.

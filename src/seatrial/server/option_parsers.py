@@ -97,7 +97,10 @@ def read_peers(text: str) -> dict[NodeId, str]:
 
 
 def read_join(text: str) -> tuple[str, ...]:
-    """Parse `http://host:port,…` into a tuple of URLs. `wait` gives an empty tuple."""
+    """Parse the value of --join, a list such as `http://host:port,…`, into a tuple of URLs.
+
+    The value `wait` gives an empty tuple. It means that the node waits to be added to the cluster.
+    """
     if text == JOIN_WAIT:
         return ()
     urls = tuple(filter(None, (part.strip().rstrip("/") for part in text.split(","))))

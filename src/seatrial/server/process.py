@@ -107,9 +107,10 @@ def _raise_file_limit() -> int:
 
 
 def _stop_at_once_while_starting() -> None:
-    """Exit immediately on a signal during startup, when there is nothing to flush. `_serve` replaces the handlers.
+    """Install SIGTERM and SIGINT handlers that exit immediately, for use during startup.
 
-    The handler does not unwind, because SystemExit from a handler crashes uvloop (SIGSEGV in 4 of 120 runs).
+    There is nothing to flush at that stage, and `_serve` replaces the handlers later. They call `os._exit`, because
+    raising SystemExit in a signal handler can crash uvloop (SIGSEGV in 4 of 120 runs).
     """
     for number in (signal.SIGTERM, signal.SIGINT):
         signal.signal(number, lambda *_: os._exit(0))
@@ -142,7 +143,11 @@ def _addresses(config: ServerConfig) -> list[tuple[str, Address]]:
 
 
 def _listens(name: str, config: ServerConfig) -> bool:
-    """Return whether to listen on the socket. With gRPC, the Raft socket only reserves the port for gRPC's own bind."""
+    """Return whether to call `listen` on the bound socket `name`.
+
+    The only exception is the Raft socket with the gRPC transport. That socket merely reserves the port, which gRPC then
+    binds itself.
+    """
     return name != "raft" or config.transport != "grpc"
 
 
