@@ -164,8 +164,8 @@ def cli() -> Iterator[str]:
         yield f"## `seatrial {name}`"
         if name == "serve":
             yield (
-                "Run one node of the built-in server. Each option is also a key of the `--config` TOML file and an "
-                "environment variable. For example, `--node-id` is `node-id` and `SEATRIAL_NODE_ID`."
+                "Run one node of the built-in server. You can also set each option in the `--config` TOML file or in "
+                "the environment. For example, `--node-id` has the key `node-id` and the variable `SEATRIAL_NODE_ID`."
             )
             yield descriptions("Option", argparse_options(argument_parser()))
         elif name == "proxy":
@@ -187,7 +187,7 @@ def pytest_plugin_page() -> Iterator[str]:
     marks = [line.partition("): ") for line in pytest_plugin.MARKS]
     fixtures = ("cluster", "history", "check", "free_port")
     yield "# pytest options, marks and fixtures"
-    yield "[Test with pytest](../guides/pytest.md) explains how to use them."
+    yield "[Test with pytest](../guides/pytest.md) is a guide to the plugin."
     yield "## Options"
     yield descriptions("Option", {option.names()[0]: option.attrs().get("help", "") for option in options})
     yield "## Marks"
@@ -207,7 +207,7 @@ def systems_page() -> Iterator[str]:
     yield "`--env` selects [the environment](../concepts/environments.md)."
     yield descriptions("Environment", ENVIRONMENTS)
     yield "## System file"
-    yield "A TOML file describes [your own system](../guides/your-own-system.md)."
+    yield "To test [your own system](../guides/your-own-system.md), describe it in a TOML file."
     yield fenced(after_first_paragraph(toml_driver), "toml")
 
 
@@ -223,10 +223,10 @@ def fenced(text: str, language: str) -> str:
 def workloads_page() -> Iterator[str]:
     yield "# Workloads and checkers"
     yield "## Workloads"
-    yield "`--workload` takes a comma-separated list. Each workload brings its own checkers."
+    yield "`--workload` takes a comma-separated list. Each workload runs its own checkers."
     yield descriptions("Workload", workloads.names())
     yield "## Checkers"
-    yield "`seatrial check --model` takes one of these names, and `seatrial run --checker` adds them to a run."
+    yield "`seatrial check --model` and `seatrial run --checker` accept these checker names."
     yield descriptions("Checker", checkers.names())
     yield "## Aliases of checkers"
     yield table(("Alias", "Checker"), [(f"`{alias}`", f"`{model}`") for alias, model in MODEL_ALIASES.items()])
@@ -248,8 +248,8 @@ def faults_page() -> Iterator[str]:
     yield "# Faults"
     yield (
         "`--faults` takes a comma-separated list of `KIND` or `KIND:TARGET`. A [plan](../guides/inject-faults.md) can "
-        "also change a fault's settings. The first value in parentheses is the default. `seatrial list faults` shows "
-        "which faults your host supports."
+        "also change a fault's settings. The table gives each setting's default in parentheses, followed by any other "
+        "choices. `seatrial list faults` shows which faults your host supports."
     )
     yield "## Kinds"
     yield table(
@@ -261,8 +261,8 @@ def faults_page() -> Iterator[str]:
     )
     yield "## Settings"
     yield (
-        "A cut with the `mode` `hold` delivers the blocked bytes when it ends, as TCP does after a partition. With "
-        "`reset`, it resets the connections instead."
+        'If a fault that cuts links has `mode = "hold"`, the blocked bytes are delivered when the fault ends, as TCP '
+        'does after a partition. With `mode = "reset"`, the fault resets the connections instead.'
     )
     notes = {name: " ".join(after_first_paragraph(faults.by_name(name)).split()) for name in faults.names()}
     yield "\n".join(f"- **`{name}`**: {note}" for name, note in notes.items() if note)
@@ -282,7 +282,7 @@ def histories() -> Iterator[str]:
     yield "# History formats"
     yield re.sub(r"^\*\*(.+?)\.\*\* ", r"## \1\n\n", after_first_paragraph(loader), flags=re.MULTILINE)
     yield "## Operations"
-    yield "The text after `ok:` describes the value of a successful response. Other text describes the request."
+    yield "The Value column describes the request's `value`. Text after `ok:` describes the response's `value`."
     yield table(
         ("`f`", "Value", "Models"),
         [
@@ -300,18 +300,20 @@ def histories() -> Iterator[str]:
         ],
     )
     yield (
-        f"The levels from `{isolation.PARTLY_CHECKED[0]}` on are checked only in part. A violation is certain, but a "
-        "pass is a proof only if a stronger level holds, and the verdict says so."
+        f"Seatrial checks `{isolation.PARTLY_CHECKED[0]}` and the levels after it in the table only in part. At these "
+        "levels, every reported violation is real, but the checker can miss violations. The output therefore marks a "
+        'VALID verdict as "not a proof", unless the history also satisfies a stronger level.'
     )
-    yield "A level forbids the anomalies that the next table lists for it, and those that any weaker level forbids."
+    yield "The next table lists the weakest levels that forbid each anomaly. All stronger levels forbid it too."
     yield table(
         ("Anomaly", "Description", "Weakest levels that forbid it"),
         [(f"`{name}`", sentence(text), codes(levels)) for name, (text, levels) in isolation.ANOMALIES.items()],
     )
     yield (
-        "If a cycle depends on the order of one client's transactions, its name ends with `-process`, and the "
-        "`strong-session-` levels forbid it. If it depends on real-time order, its name ends with `-realtime`, and "
-        "the `strong-` levels forbid it. Recent versions of Elle append `-item` to `G-single` and `G-nonadjacent`."
+        "An anomaly's name ends with `-process` if its dependency cycle relies on the order of one client's "
+        "transactions. The `strong-session-*` levels forbid these anomalies. An anomaly's name ends with `-realtime` "
+        "if its cycle relies on real-time order. The `strong-*` levels forbid these anomalies. Recent versions of Elle "
+        "write `G-single` as `G-single-item`, and `G-nonadjacent` as `G-nonadjacent-item`."
     )
 
 
@@ -324,7 +326,7 @@ def files() -> Iterator[str]:
     yield "## Run directory"
     yield f"```text\n{after_first_paragraph(rundir)}\n```"
     yield "### `verdict.json`"
-    yield "`seatrial run --json` prints the same object. These are its most useful keys:"
+    yield "This file holds the JSON object that `seatrial run --json` prints. These are its most useful keys:"
     yield descriptions("Key", VERDICT_KEYS)
     for record, file in ((Op, "history.jsonl"), (FaultEvent, "faults.jsonl"), (StatusSample, "status.jsonl")):
         yield f"### `{file}`"
