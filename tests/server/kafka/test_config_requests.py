@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 from fake_broker import FakeBroker, Wire
+from tests.server.kafka.test_partition_requests import delete, with_records
 
 from seatrial.server.kafka.backend import BrokerSettings, NotLeader
 from seatrial.server.kafka.groups.configs import consumer_limits, kept_as
@@ -250,6 +251,13 @@ def test_how_topics_keep_records_is_said_by_them_or_by_the_leader_or_by_all_brok
     assert not is_compacted(defaults.with_brokers({"cleanup.policy": "delete"}))
     alter(broker, BROKER, str(broker.node_id), ("log.cleanup.policy", SET, "delete"))
     assert not is_compacted(inherited(broker, BrokerSettings()).with_brokers({}))
+
+
+def test_delete_records_respects_a_cleanup_policy_that_a_topic_inherits():
+    broker, _ = with_records(3)
+    assert delete(broker, 1)[0] == ErrorCode.NONE
+    alter(broker, BROKER, "", ("log.cleanup.policy", SET, "compact"))
+    assert delete(broker, 2)[0] == ErrorCode.POLICY_VIOLATION
 
 
 def test_a_flush_that_the_brokers_would_not_do_is_refused() -> None:

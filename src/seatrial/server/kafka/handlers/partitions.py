@@ -20,6 +20,7 @@ from seatrial.server.kafka.handlers.topics import INTERNAL_TOPICS, known_topic, 
 from seatrial.server.kafka.leaders import local_partition
 from seatrial.server.kafka.protocol.codec import message
 from seatrial.server.kafka.protocol.errors import ErrorCode
+from seatrial.server.kafka.topic_configs import inherited, is_deleted_from
 from seatrial.server.state.metadata import AddPartitions, ElectPreferred, Topic
 
 HIGH_WATERMARK: Final = -1  # as a DeleteRecords offset: delete everything
@@ -118,7 +119,7 @@ async def _trimmed(call: Call, topic: str, index: int, offset: int) -> int:
     found = local_partition(call.backend, topic, index)
     if isinstance(found, ErrorCode):
         raise Refused(found, f"this broker has no replica of {topic}/{index}")
-    if "delete" not in known.configs.get("cleanup.policy", "delete"):
+    if not is_deleted_from(inherited(call.backend, call.settings).with_brokers(known.configs)):
         raise Refused(ErrorCode.POLICY_VIOLATION, f"topic {topic!r} is compacted, so its records cannot be deleted")
     if not found.is_leader:
         raise Refused(ErrorCode.NOT_LEADER_OR_FOLLOWER, "this broker does not lead the partition")
