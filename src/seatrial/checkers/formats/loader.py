@@ -21,27 +21,29 @@ JSON object per line.
 | `error`, `node` | The error message of a failure, and the number of the node that responded. Optional. |
 
 **Order.** Events are ordered by time, not by line, so the files of several clients can simply be concatenated. Events
-with equal times are concurrent. Without times, the order follows `index` if each event has a distinct one, and the
-lines otherwise.
+with equal times are concurrent. If the events have no times, they are ordered by `index`. If their indexes are
+missing or not distinct either, they keep the order of the lines in the file.
 
 **Pairing.** A response belongs to its client's request. If a client has several requests in flight, `f`, `key` and
-`value` identify the right one. If they cannot, the verdict is UNKNOWN and names the line. The same applies to a
-response without a request, and to an operation that the model does not have. A violation on another key is still
-INVALID.
+`value` identify the right one. If these fields are ambiguous, the verdict is UNKNOWN and names the line. The verdict is
+also UNKNOWN for a response without a request, and for an operation that the model does not have. A violation on another
+key still makes the verdict INVALID.
 
-**Abandoned requests.** A client that continues after a request without a response has abandoned that request, which may
-take effect at any time, or never. This does not apply if any client received responses out of order.
+**Abandoned requests.** If a client sends a new request and never gets a response to its previous one, the previous
+request may take effect at any time, or never. Seatrial does not treat requests as abandoned if any client received
+responses out of order, because such clients have several requests in flight.
 
-**Files** can contain JSON objects, one per line or in an array; EDN, such as Jepsen's `history.edn`; or a table with
-the field names as its header, separated by commas, semicolons or tabs, in which an empty cell has no value. The text
-may be UTF-8 or UTF-16, and may be compressed (gzip, bzip2, xz, zstd, zip). If the last line is truncated, the rest is
+**Files** can be JSON, EDN (such as Jepsen's `history.edn`) or a table. JSON objects are one per line or in an array. A
+table has the field names as its header, and its cells are separated by commas, semicolons or tabs. An empty cell has no
+value. The text may be UTF-8 or UTF-16, and may be compressed (gzip, bzip2, xz, zstd, zip).
+If the last line is truncated, the rest is
 checked, with a warning. Any earlier damaged line is an error. A duplicate record, as from overlapping exports, counts
 once.
 
-**Other tools' runs.** You can pass a directory in place of its history: a Seatrial run, a Jepsen or Maelstrom test, or
-their `store`, from which the latest test is used. Jepsen's `jepsen.log` and `history.txt` are also supported, as are
-Porcupine's logs: use `--model cas-register` for those of etcd, and `--model string-kv` for those with get, put and
-append. For Maelstrom, `lin-kv` uses the model `kv`, `txn-list-append` uses `list-append`, and `txn-rw-register` uses
+**Other tools' runs.** You can pass a directory in place of its history: a Seatrial run, or a Jepsen or Maelstrom test.
+For a whole `store` directory, the latest test is used. Seatrial also reads Jepsen's `jepsen.log` and `history.txt`. For
+Porcupine's etcd logs, use `--model cas-register`. For its logs of get, put and append, use `--model string-kv`.
+For Maelstrom, `lin-kv` uses the model `kv`, `txn-list-append` uses `list-append`, and `txn-rw-register` uses
 `rw-register`.
 
 **Other tools' values.** If no record has a key and each value is `[key, value]`, as in Jepsen's `independent`
@@ -52,11 +54,12 @@ parsed as numbers. A read of `""`, `"nil"` or `"null"` means no value, unless th
 
 **Transactions** have Jepsen's shape, `:value [[:append 1 2] [:r 1 [1 2]]]`, with any `:f` or none, and `:read` and
 `:write` may stand for `:r` and `:w`. They are checked for Adya's anomalies under Elle's names, at the level that
-`--consistency` names. Each value must be written to a key only once, except in `multi-register`. If reads leave the
-order of writes open, sets of up to 150 transactions are searched exactly and larger ones in windows; the verdict then
-says that it is not a proof. A history of completions alone is enough for levels without real time, and is checked at
-`strong-session-serializable` by default. It is also enough for `bank`, `unique-ids`, `long-fork`, `total-queue` and
-`eventual-counter`.
+`--consistency` names. Each value must be written to a key only once, except in `multi-register`. If the reads do not
+determine the order of writes, Seatrial searches for a valid order. The search is exact for up to 150 transactions.
+Larger sets are searched in windows, and the verdict then states that it is not a proof. Levels without real-time
+constraints need only the completions, and a history without invocations is checked at `strong-session-serializable` by
+default. Completions are also enough for the models
+`bank`, `unique-ids`, `long-fork`, `total-queue` and `eventual-counter`.
 
 **Kafka histories.** The model `log` also reads the Kafka workload of Jepsen and Maelstrom (`send`, `poll`, `txn`,
 `assign`, `subscribe`). A consumer keeps its position on the keys that it retains in an `assign`. After a `subscribe`,
@@ -65,7 +68,8 @@ Transactions that read each other's records are a violation (G1c). Interleaved w
 not isolate writes.
 
 **Lost writes.** An isolation level without real time allows a last read that misses acknowledged writes. The check
-mentions such writes, and `--durability` makes them a violation. In a run they always are one.
+mentions such writes, and `--durability` makes them a violation.
+`seatrial run` always treats them as a violation.
 
 **Initial values.** `--initial` gives the value that registers and counters start with, as JSON. For `bank` it is the
 total or the opening balances; without it, every read must have the most common total.
