@@ -29,6 +29,7 @@ PIPE_BYTES: Final = 1 << 20  # One splice moves at most the capacity of a pipe.
 RWF_DSYNC, RWF_SYNC, RWF_APPEND, RWF_NOAPPEND = 0x2, 0x4, 0x10, 0x20
 PIDFD_OPEN, PIDFD_GETFD = 434, 438
 MS_SYNC: Final = 4
+MAP_SYNC: Final = 0x80000
 KEEP_SIZE, PUNCH_HOLE, ZERO_RANGE = 0x1, 0x2, 0x10
 AT_SYMLINK_FOLLOW: Final = 0x400
 
@@ -125,7 +126,9 @@ class Call:
             if self.name in seccomp_exec.NAMES:
                 return self._change_name()
             if self.name == "mmap":
-                return self._on_descriptor("map", self.arguments[4]) if self.arguments[2] & 2 else None
+                # MAP_SYNC succeeds only on persistent memory. InnoDB tries it for its log, and then uses writes.
+                is_writable = self.arguments[2] & 2 and not self.arguments[3] & MAP_SYNC
+                return self._on_descriptor("map", self.arguments[4]) if is_writable else None
             return self._on_descriptor("close" if self.name == "close" else "read", self.arguments[0])
         except OSError as error:
             if error.errno in (errno.ENOENT, errno.ENOTDIR, errno.EFAULT, errno.ELOOP, errno.ENAMETOOLONG, errno.ESRCH):
