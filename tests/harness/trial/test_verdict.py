@@ -53,7 +53,7 @@ def test_a_fault_that_was_never_injected_makes_the_run_unknown() -> None:
     assert check_assumptions(TRIAL, evidence, ()).reason == "no pause was injected"
 
 
-@pytest.mark.parametrize(("missing", "validity"), [(3, Validity.VALID), (4, Validity.UNKNOWN)])
+@pytest.mark.parametrize(("missing", "validity"), [(4, Validity.VALID), (5, Validity.UNKNOWN)])
 def test_of_very_many_kinds_a_few_may_find_nothing_to_break(missing: int, validity: Validity) -> None:
     kinds = tuple(FAULTS)[:12]
     faults = [event for number, kind in enumerate(kinds) for event in fault(kind, number, bit=number >= missing)]

@@ -27,7 +27,9 @@ from seatrial.harness.trial.reached import reached
 from seatrial.history import FaultEvent, Json, OpType
 
 ASSUMPTIONS = "assumptions"
-MANY_KINDS = 12  # If at least this many kinds of faults are requested, up to a quarter of them may have no effect.
+# If at least this many kinds of faults are requested, up to a third of them may have no effect. That is the share of
+# `--faults all` that cannot affect a program which makes no write calls, logs nothing and ignores the wall clock.
+MANY_KINDS = 12
 
 
 def check_assumptions(trial: Trial, evidence: Evidence, unfinished: Sequence[str]) -> Verdict:
@@ -58,7 +60,7 @@ def check_assumptions(trial: Trial, evidence: Evidence, unfinished: Sequence[str
             missing.append(f"no {kind} had an observable effect" + (f": {notes[0]}" if notes else ""))
     if unfinished and evidence.duration_ns < trial.duration_s * 1e9:
         missing = []  # The run ended before these faults were due, and the reason for that is already reported.
-    excused = len(kinds) >= MANY_KINDS and len(missing) <= len(kinds) // 4
+    excused = len(kinds) >= MANY_KINDS and len(missing) <= len(kinds) // 3
     return Verdict(
         checker=ASSUMPTIONS,
         validity=Validity.UNKNOWN if problems or (missing and not excused) else Validity.VALID,
