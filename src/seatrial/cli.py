@@ -31,7 +31,13 @@ from seatrial.server_commands import members, serve, sim
 
 USAGE_ERROR = 64
 
-AllowCode = Annotated[bool, Option("--allow-code", help="Load the Python code that the run directory names.")]
+AllowCode = Annotated[
+    bool,
+    Option(
+        "--allow-code",
+        help="Allow loading the user-defined Python code, such as drivers and checkers, that the run used.",
+    ),
+]
 
 
 def main() -> NoReturn:
@@ -109,16 +115,26 @@ def run(
         ),
     ] = None,
     client: Annotated[
-        str | None, Option(help="FILE.py:NAME of your client, for kv, set, txn, bank, queue and stream.")
+        str | None, Option(help="FILE.py:NAME of your client, for the workloads kv, set, txn, bank, queue and stream.")
     ] = None,
-    clients: Annotated[int | None, Option(help="Concurrent clients of each workload. Default: 6 to 24.")] = None,
+    clients: Annotated[
+        int | None,
+        Option(help="The number of concurrent clients of each workload. Default: 6 to 24, depending on the workload."),
+    ] = None,
     rate: Annotated[
-        str | None, Option(help="Operations per second of each workload, or max. Default: 60 to 300 for most.")
+        str | None,
+        Option(
+            help="Operations per second of each workload, or max for no limit. Default: 60 to 300 for most workloads."
+        ),
     ] = None,
     value_size: Annotated[str | None, Option(help="Pad each written value to this size, e.g. 4KiB.")] = None,
     load_shape: Annotated[
         str | None,
-        Option(help="steady, or varied: bursts and quiet periods around faults. Default: varied under long faults."),
+        Option(
+            help="How the request rate changes: steady keeps it constant; varied adds bursts and quiet periods "
+            "around faults. Default: varied if the system declares its failover time or --fault-duration is "
+            "given."
+        ),
     ] = None,
     consistency: Annotated[
         str | None,
@@ -135,7 +151,12 @@ def run(
         Option(help="The range of fault durations, e.g. 2s-20s. Default: based on the system's failover time."),
     ] = None,
     planner: Annotated[
-        int | None, Option(help="1: one fault after another; 2: episodes with triggers. Default: 2 under long faults.")
+        int | None,
+        Option(
+            help="How faults are scheduled: 1 injects one fault after another; 2 injects short sequences of "
+            "related faults, some triggered by events. Default: 2 for most runs of a system that declares "
+            "its failover time, or with --fault-duration; otherwise 1."
+        ),
     ] = None,
     plan: Annotated[
         Path | None, Option(help="A TOML or JSON file that schedules faults, in addition to --faults.")
@@ -170,7 +191,7 @@ def run(
     repeat: Annotated[
         int | None, Option(help="Run this many times with consecutive seeds, and keep the runs that are not VALID.")
     ] = None,
-    budget: Annotated[str | None, Option(help="Like --repeat, but continue for this long, e.g. 30m.")] = None,
+    budget: Annotated[str | None, Option(help="Repeat the run with consecutive seeds for this long, e.g. 30m.")] = None,
     jobs: Annotated[int, Option(help="The number of concurrent runs with --repeat or --budget.")] = 1,
     on: Annotated[str | None, Option(help="Distribute the runs over the workers of this Dask scheduler.")] = None,
     view: Annotated[bool, Option("--view", help="Serve a live view of the run for a browser.")] = False,
@@ -252,22 +273,38 @@ def _page() -> Any:
 def explore(
     *,
     system: Annotated[
-        str | None, Option(help="As for run, or FILE.py:NAME of an embedded store. Default: own.")
+        str | None,
+        Option(
+            help="The system to test: a name from `seatrial list systems`, FILE.toml, or FILE.py:NAME of a driver "
+            "or an embedded store. Default: own, the built-in server."
+        ),
     ] = None,
     system_version: Annotated[str | None, Option(help="The version of the system.")] = None,
     option: Annotated[list[str] | None, Option(help="KEY=VALUE for the system's driver; repeatable.")] = None,
-    nodes: Annotated[int | None, Option(help="The number of nodes; 3 or more explores a cluster. Default: 1.")] = None,
-    workload: Annotated[str | None, Option(help="One workload. Default: kv, if the system supports it.")] = None,
+    nodes: Annotated[
+        int | None, Option(help="The number of nodes: 1 for a single node, or 3 or more for a cluster. Default: 1.")
+    ] = None,
+    workload: Annotated[
+        str | None, Option(help="The workload to run; only one is allowed. Default: kv, if the system supports it.")
+    ] = None,
     client: Annotated[str | None, Option(help="FILE.py:NAME of your client.")] = None,
-    operations: Annotated[int | None, Option(help="The number of requests in the recorded run. Default: 60.")] = None,
+    operations: Annotated[
+        int | None,
+        Option(
+            help="The number of requests in the fault-free run that is recorded to find the crash points. Default: 60."
+        ),
+    ] = None,
     faults: Annotated[
         str | None, Option(help="Comma-separated fault modes, such as kill,EIO,power. Default: all.")
     ] = None,
     seed: Annotated[int | None, Option(help="The seed of the workload. Default: 0.")] = None,
-    budget: Annotated[str, Option(help="Start no new experiment after this time.")] = "10m",
+    budget: Annotated[str, Option(help="Stop starting new experiments after this much time, e.g. 30m.")] = "10m",
     jobs: Annotated[int | None, Option(help="Concurrent experiments. Default: one per core, up to 8.")] = None,
     on: Annotated[str | None, Option(help="Run the experiments on the workers of this Dask scheduler.")] = None,
-    replay: Annotated[Path | None, Option(help="Repeat the finding in this directory.")] = None,
+    replay: Annotated[
+        Path | None,
+        Option(help="Reproduce the finding that is stored in this directory, such as runs/NAME/findings/1."),
+    ] = None,
     out: Annotated[Path | None, Option(help="The run directory. Default: a new directory under runs/.")] = None,
     junit: Annotated[Path | None, Option(help="Also write the verdict to this file as JUnit XML.")] = None,
     json: Json = False,
@@ -386,8 +423,10 @@ def _topic(text: str) -> tuple[str, int]:
 
 def view(
     run_directory: Annotated[Path, Argument(help="The directory of a finished or active run.")],
-    listen: Annotated[str, Option(help="The listen address of the page.")] = "127.0.0.1:8475",
-    listen_token: Annotated[str, Option(help="The token that the page requires. Open it as ADDRESS#TOKEN.")] = "",
+    listen: Annotated[str, Option(help="The HOST:PORT at which to serve the web page.")] = "127.0.0.1:8475",
+    listen_token: Annotated[
+        str, Option(help="The access token that the web page requires. Open the page as ADDRESS#TOKEN.")
+    ] = "",
 ) -> int:
     """Replay a run in a browser.
 
@@ -422,8 +461,8 @@ def check(
         Option(
             "--model",
             "--checker",
-            help="The model: see `seatrial list checkers`; or FILE.py:NAME. Default: kv for a file, and the "
-            "run's own checkers for a run directory.",
+            help="The model to check against: a name from `seatrial list checkers`, or FILE.py:NAME. Default: kv "
+            "for a file, and the run's own checkers for a run directory.",
         ),
     ] = None,
     allow_code: AllowCode = False,
@@ -510,9 +549,11 @@ def zoo(
     *,
     seeds: Annotated[
         int | None,
-        Option(help="Run the bug and its control with this many seeds each, and report how often the bug was found."),
+        Option(help="Run this many seeds with the bug and as many without it, and report how often the bug was found."),
     ] = None,
-    save: Annotated[Path | None, Option(help="Write those figures into the table of this Markdown file.")] = None,
+    save: Annotated[
+        Path | None, Option(help="Write the results of --seeds into the table in this Markdown file.")
+    ] = None,
     json: Json = False,
 ) -> int:
     """Reproduce a known bug in a released system.
@@ -531,7 +572,10 @@ def zoo(
 
 
 def docs(
-    page: Annotated[str | None, Argument(help="The page, such as first-run. Without it, all pages are listed.")] = None,
+    page: Annotated[
+        str | None,
+        Argument(help="The documentation page to show, such as first-run. Without it, all pages are listed."),
+    ] = None,
 ) -> int:
     """Print a page of the documentation.
 
@@ -562,7 +606,7 @@ def examples(
 
 def proxy() -> int:
     """Run the Toxiproxy-compatible proxy on its own."""
-    raise AssertionError("the launcher takes `proxy`")
+    raise AssertionError("the `proxy` command must be handled by the launcher, not by this function")
 
 
 def _size(text: str) -> int:

@@ -187,7 +187,7 @@ class History:
             return self._ops[index]
         place = bisect_left(self._ops, index, key=lambda op: op.index)
         if place == len(self._ops) or self._ops[place].index != index:
-            raise IndexError(f"this part of the history has no event {index}")
+            raise IndexError(f"this part of the history has no event with index {index}")
         return self._ops[place]
 
     def since(self, time_ns: int) -> Iterator[Op]:

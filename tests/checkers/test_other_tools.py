@@ -62,7 +62,7 @@ def test_an_event_that_is_cut_off_is_a_warning_at_the_end_and_an_error_before_it
 def test_a_store_stands_for_its_latest_test(check, tmp_path, read, validity):
     test = tmp_path / "lin-kv" / "20240301T100000.000Z"
     test.mkdir(parents=True)
-    assert "neither it nor its latest/ has" in check(None, path=tmp_path)["reason"]
+    assert "neither it nor its subdirectory latest/ has" in check(None, path=tmp_path)["reason"]
     (tmp_path / "latest").symlink_to(test)
     written = (0, "invoke", "write", "[7 1]"), (0, "ok", "write", "[7 1]")
     (test / "history.edn").write_text(edn(*written, (1, "invoke", "read", "[7 nil]"), (1, "ok", "read", read)))

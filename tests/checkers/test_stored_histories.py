@@ -488,8 +488,8 @@ def test_a_compressed_file_that_breaks_off_is_judged_as_far_as_it_goes(tmp_path:
         (lambda lines: [*lines[:3], lines[3].replace("ok", "okay"), *lines[4:]], "line 4: not an operation record"),
         (lambda lines: [*lines[:3], '{"type": "ok", "f": "read", "time_ns": 1}'], "line 4 has no client"),
         (lambda lines: [lines[0].replace("10", '"noon"')], "line 1: 'noon' is not a time"),
-        (lambda lines: ["type;f;client;time", "invoke;read;1;1,77E+18"], "line 2: 1,77E.18 is rounded"),
-        (lambda lines: ["type;f;client;time", "invoke;read;1;1.76723E+18"], "line 2: 1.76723e.18 is rounded"),
+        (lambda lines: ["type;f;client;time", "invoke;read;1;1,77E+18"], "line 2: the time 1,77E.18 is rounded"),
+        (lambda lines: ["type;f;client;time", "invoke;read;1;1.76723E+18"], "line 2: the time 1.76723e.18 is rounded"),
         (
             lambda lines: [*lines[:2], lines[2].replace("boat", "b\N{LATIN SMALL LETTER O WITH DIAERESIS}t")],
             "not UTF-8",

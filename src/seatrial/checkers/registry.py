@@ -269,7 +269,9 @@ def model(name: str) -> Model:
         return Model(name, lambda: brought, frozenset(), by_key=False)
     name = canonical(name)
     if name in _OVER_THE_RUN:
-        raise UnknownModel(f"{name} needs the faults and node statuses of a run: check its directory without --model")
+        raise UnknownModel(
+            f"{name} needs the faults and node statuses of a run: check the run directory without --model"
+        )
     if name not in MODELS:
         raise UnknownModel(unknown_name_message("model", name, MODELS, more=", or FILE.py:NAME for your own"))
     return MODELS[name]
@@ -295,7 +297,7 @@ def starting_at(checker: Checker, initial: Json) -> Checker:
             if not all(type(number) is int for number in numbers):
                 raise ValueError(f"the initial value of {checker.name} must be a whole number, not {initial!r}")
             return replace(checker, initial=initial)
-    raise ValueError(f"{checker.name} takes no initial value; registers, counters and bank do")
+    raise ValueError(f"{checker.name} takes no initial value; only the register, counter and bank models accept one")
 
 
 def with_coverage(verdict: Verdict, history: History, checker: Checker) -> Verdict:

@@ -77,7 +77,7 @@ class Node:
             ValueError: The driver declares no such port.
         """
         if port not in self.ports:
-            raise ValueError(f"node {self.id} has no port {port!r}; there are: {', '.join(self.ports) or 'none'}")
+            raise ValueError(f"node {self.id} has no port {port!r}; its ports are: {', '.join(self.ports) or 'none'}")
         return self.ports[port]
 
     def peer(self, other: int, port: str = "peer") -> Address:
@@ -95,5 +95,5 @@ class Node:
         """
         known = {"peer": self.peers, **self.reached}
         if port not in known or other not in known[port]:
-            raise ValueError(f"there is no port {port!r} of node {other}; there are: {', '.join(known)}")
+            raise ValueError(f"there is no port {port!r} of node {other}; the known ports are: {', '.join(known)}")
         return known[port][other]

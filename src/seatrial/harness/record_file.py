@@ -126,7 +126,7 @@ class FileHistory(History):
         if index < 0:
             index = deque(compress(range(len(self._file)), self._selected), -index)[index]
         if not self._selected[index]:
-            raise IndexError(f"this part of the history has no event {index}")
+            raise IndexError(f"this part of the history has no event with index {index}")
         return self._file[index]
 
     def select(self, wanted: Callable[[Op], bool]) -> History:

@@ -41,7 +41,11 @@ def pytest_addoption(parser: pytest.Parser) -> None:
             "the first environment that each test supports)"
         ),
     )
-    add("--cluster-system", metavar="NAME", help="a system's name, FILE.toml or FILE.py:NAME (default: the test's)")
+    add(
+        "--cluster-system",
+        metavar="NAME",
+        help="the system to test: a name, FILE.toml or FILE.py:NAME (default: the system that each test specifies)",
+    )
     add(
         "--cluster-seed",
         type=int,

@@ -66,6 +66,9 @@ def _refused(client: Any) -> Any:
         if not _refusing:
             client.__init__(self, *arguments, **named)
             return
-        raise escape("confluent-kafka uses real threads and sockets; use cluster.log(...) or aiokafka")
+        raise escape(
+            "confluent-kafka uses real threads and sockets, so it cannot run in a simulated test; use "
+            "cluster.log(...) or aiokafka"
+        )
 
     return type(client.__name__, (client,), {"__init__": init, "__module__": client.__module__})

@@ -227,7 +227,7 @@ def run_item(order: Order) -> Ran:
     (collector,) = _collected
     item = collector.items.get(order.nodeid)
     if item is None:
-        raise LookupError(f"collecting the whole file did not find {order.nodeid}")
+        raise LookupError(f"the test {order.nodeid} was not found when the simulation worker collected its file")
     temporary = item.config._tmp_path_factory.getbasetemp()  # type: ignore[attr-defined]
     sandbox.allow_writing(f"{temporary}{os.sep}")
     librdkafka.refuse_clients()

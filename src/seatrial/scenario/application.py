@@ -159,7 +159,7 @@ async def wait_for_commits(servers: str, topics: Sequence[str], group: str, time
             place = behind[0]
             raise WaitTimeout(
                 f"after {timeout_s:g} s, group {group} has committed offset {committed.get(place, 0)} "
-                f"of {ends[place]} in {place[0]}/{place[1]}"
+                f"in {place[0]}/{place[1]}, whose end offset is {ends[place]}"
             )
         await asyncio.sleep(PAUSE_S)
 
@@ -278,7 +278,7 @@ class _Observer:
         try:
             pairs = found if isinstance(found, Mapping) else dict(found)
         except (TypeError, ValueError) as error:
-            raise ValueError(f"with `final`, `results` must map each key to its value: {error}") from error
+            raise ValueError(f"when `final` is given, `results` must map each key to its value: {error}") from error
         self._output_count = len(pairs)
         return None, {as_id(key): as_value(value) for key, value in pairs.items()}
 

@@ -143,5 +143,5 @@ def extract(how: Identify, record: Any, what: str) -> Any:
             raise ValueError("it is missing")
     except (ValueError, LookupError, TypeError, AttributeError) as error:
         where = f"{record.topic}/{record.partition} at offset {record.offset}"
-        raise ValueError(f"the record of {where} has no {what}: {error!r}") from error
+        raise ValueError(f"the record in {where} has no {what}: {error!r}") from error
     return found

@@ -39,13 +39,13 @@ def numbered(
     number and `{k}` is the number modulo `keys`. Raises ValueError for invalid arguments.
     """
     if count < 1 or (keys is not None and keys < 1):
-        raise ValueError("count and keys must be at least 1")
+        raise ValueError(f"`count` and `keys` must be at least 1, but count={count} and keys={keys}")
     if keys is not None and key is None:
         key = "key-{k}"
     parts = [value, key, *headers.values()]
     uses_key = any(isinstance(part, str) and "{k}" in part for part in parts)
     if keys is None and uses_key:
-        raise ValueError("{k} requires keys, the number of keys to use in turn")
+        raise ValueError("the placeholder {k} requires `keys`, the number of distinct keys to cycle through")
     if keys is not None and isinstance(key, str) and "{k}" not in key:
         raise ValueError(f"`keys` requires a {{k}} in `key` for the key's number, but {key!r} has none")
     if count > 1 and not uses_key and not any(callable(p) or (isinstance(p, str) and "{n}" in p) for p in parts):
@@ -96,7 +96,9 @@ class Records(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         if self.values is not None:
             value, count = dict(enumerate(map(self._decode, self.values), self.first)).__getitem__, len(self.values)
         elif self.encoding != "text":
-            raise ValueError("encoding applies to values, the list of all record values")
+            raise ValueError(
+                "`encoding` applies only to `values`, the list of all record values; give `values`, or omit `encoding`"
+            )
         return numbered(count=count, first=self.first, value=value, key=self.key, keys=self.keys, headers=self.headers)
 
     def _decode(self, text: str | None) -> str | bytes | None:

@@ -104,7 +104,8 @@ class LocalOps:
         directory = self._cluster.data_directory(node)
         if self._cluster.driver.name != "own":
             raise NotSupported(
-                f"the file layout of {self._cluster.driver.name} is unknown; only system own supports damage"
+                f"the file layout of {self._cluster.driver.name} is unknown; only the built-in server (system "
+                "own) supports damaging files"
             )
         files = [str(path) for path in sorted(directory.rglob("*")) if is_log_file(str(path))]
         if not files:

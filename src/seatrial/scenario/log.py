@@ -309,7 +309,9 @@ class Log:
             try:
                 answer = await self._brokers.send(via, request, timeout, client_id=reader + demand)
             except NoAnswer as error:
-                raise Unavailable(f"fetch of {poll.key} from {offset} at node {via}: {error}", definite=True) from error
+                raise Unavailable(
+                    f"the fetch of {poll.key} from offset {offset} failed at node {via}: {error}", definite=True
+                ) from error
             finally:
                 self._idle_readers.append(reader)
             found = fetched(answer, node=via, offset=offset)
@@ -456,7 +458,7 @@ class Log:
         if error_code in REFUSED:
             raise Refused(f"node {node} rejected the request: {name}")
         if error_code:
-            raise NoAnswer(f"node {node} returned {name}", definite=error_code == NOT_ENOUGH_REPLICAS)
+            raise NoAnswer(f"node {node} returned the error {name}", definite=error_code == NOT_ENOUGH_REPLICAS)
         return int(offset)
 
     async def _producer(self, appender: _Appender) -> tuple[int, int]:

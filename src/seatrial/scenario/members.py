@@ -386,7 +386,9 @@ class Members:
 
     def _own_alone(self) -> None:
         if self._cluster.system != "own":
-            raise NotSupported(f"{self._cluster.system} does not support membership changes; use system own")
+            raise NotSupported(
+                f"{self._cluster.system} does not support membership changes; use the built-in server (system own)"
+            )
 
 
 def _raised(node: int, status: int, answer: Mapping[str, Any], passing: frozenset[str]) -> dict[str, Any]:

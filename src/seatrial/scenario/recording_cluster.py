@@ -310,7 +310,9 @@ class RecordedCluster(Cluster):
         self, nodes: Sequence[int], requests: Sequence[Mapping[str, Any]]
     ) -> AbstractAsyncContextManager[FilterFault]:
         if not self.driver.test_hooks:
-            raise NotSupported(f"{self.system} does not support message faults; they require system own")
+            raise NotSupported(
+                f"{self.system} does not support message faults; they require the built-in server (system own)"
+            )
         return self._inner.filtered(nodes, requests)
 
     def messages(

@@ -61,7 +61,8 @@ async def until_done(
         except Refused as error:
             if unknown:
                 raise Unavailable(
-                    f"{what}: {error}, after an attempt with an unknown outcome", definite=False
+                    f"{what}: {error}; an earlier attempt has an unknown outcome and may have taken effect",
+                    definite=False,
                 ) from error
             raise Refused(f"{what}: {error}", code=error.code) from error
         except NoAnswer as error:

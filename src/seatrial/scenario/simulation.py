@@ -203,7 +203,7 @@ class SimulatedOps:
 def _tear(server: TrialServer, rng: Rng) -> str:
     files = {path: content for path, content in server.disk.tree.files() if is_log_file(path)}
     if not files:
-        raise ClusterError(f"node {server.slot} has no log to tear yet")
+        raise ClusterError(f"node {server.slot} has no log file yet, so a torn write cannot be injected")
     path = newest(files, rng)
     content = files[path]
     content.sync()

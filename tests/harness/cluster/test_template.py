@@ -227,7 +227,7 @@ def test_who_leads_may_be_asked_of_a_command(tmp_path: Path, printed: str, leade
 
 def test_a_command_that_fails_tells_no_leader(tmp_path: Path) -> None:
     driver = driver_of(tmp_path, SMALLEST + "[status]\ncommand = ['sh', '-c', 'echo no quorum >&2; exit 3']\n")
-    with pytest.raises(NoAnswer, match="sh exited with 3: no quorum"):
+    with pytest.raises(NoAnswer, match="sh exited with status 3: no quorum"):
         asyncio.run(driver.status(place(tmp_path), None, digest=False))  # type: ignore[arg-type]
 
 

@@ -263,7 +263,7 @@ def test_a_fault_that_finds_no_room_in_time_is_skipped_with_the_reason() -> None
         await cluster.kill(2)
         (skip,) = await run(cluster, planned("pause"), patience=0.5)
         assert skip.type == "skip"
-        assert skip.reason == "nodes [2] were down for as long as the fault could wait"
+        assert skip.reason == "nodes [2] were still down when the fault's wait for them timed out"
         assert_whole_processes(cluster)
 
     def assert_whole_processes(cluster: Cluster) -> None:

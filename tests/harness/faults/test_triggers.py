@@ -151,8 +151,8 @@ def test_triggers_survive_a_trial_file(tmp_path):
 @pytest.mark.parametrize(
     ("more", "message"),
     [
-        ({}, "the target trigger requires `when`"),
-        ({"when": {}}, "when: give exactly one of"),
+        ({}, "the target `trigger` requires the key `when`"),
+        ({"when": {}}, "when: a trigger needs exactly one of"),
         ({"when": "rename"}, "when: Expected"),
         ({"when": {"log": "a", "syscall": "write"}}, "exactly one of"),
         ({"when": {"log": "("}}, "not a valid regular expression"),

@@ -143,7 +143,9 @@ def history_in(path: Path) -> Path:
         for name in HISTORY_NAMES:
             if (directory / name).is_file():
                 return directory / name
-    raise UnreadableHistory(f"it is a directory, and neither it nor its latest/ has {' or '.join(HISTORY_NAMES)}")
+    raise UnreadableHistory(
+        f"it is a directory, and neither it nor its subdirectory latest/ has {' or '.join(HISTORY_NAMES)}"
+    )
 
 
 def load(path: Path, operations: Collection[str] = (), *, needs_invocations: bool = True) -> StoredHistory:

@@ -109,7 +109,9 @@ def _time(op: StoredOp, time: Json) -> int | Decimal:
         return time
     text = str(time).strip()
     if _ROUNDED.fullmatch(text):
-        raise UnreadableHistory(f"{text} is rounded, as spreadsheets do with long numbers: export it as text", op.line)
+        raise UnreadableHistory(
+            f"the time {text} is rounded, as spreadsheets do with long numbers: export the time column as text", op.line
+        )
     with contextlib.suppress(InvalidOperation):
         number = Decimal(text)
         if number.is_finite():

@@ -117,7 +117,9 @@ def _repeats(ops: Sequence[StoredOp], differing: Sequence[StoredOp], repeated: i
     writes = [op for op in requests if op.f == "write"]
     if any(op.f == "write" for op in differing) and all(op.value is None for op in writes):
         raise UnreadableHistory(
-            "the invocation of a write has no value; the completion's value alone is not enough", writes[0].line
+            "the invocation of a write has no value; record the written value in the invocation, not only in "
+            "the completion",
+            writes[0].line,
         )
     clients = {op.client for op in differing}
     asked = {(op.client, op.f, op.key, repr(op.value)) for op in requests if op.client in clients}

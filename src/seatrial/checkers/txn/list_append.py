@@ -361,7 +361,7 @@ class ListAppend(TransactionObjects[_List]):
                             f"{appended}, and a read that ends with {source}'s append of {shown(last)} does "
                             "not contain it"
                         )
-        raise AssertionError(f"no reason for {edge}")
+        raise AssertionError(f"no operation of the two transactions explains the dependency {edge}")
 
     def _writer(self, key: Json, value: Json) -> int:
         here = self._objects.get(identity(key))

@@ -254,7 +254,7 @@ class RwRegister(TransactionObjects[_Register]):
                 here = self._objects.get(identity(part[1]))
                 if part[0] == READ and here and here.writers.get(identity(value_of(part))) == edge.source:
                     return f"{target} read {shown(value_of(part))} from {shown(part[1])}, which {source} had written"
-            raise AssertionError(f"no reason for {edge}")
+            raise AssertionError(f"no operation of the two transactions explains the dependency {edge}")
         for key, value in written(second):
             here = self._objects.get(identity(key))
             if here is None:
@@ -278,7 +278,7 @@ class RwRegister(TransactionObjects[_Register]):
                         f"{saw}, which is older than {target}'s {shown(value)}: a transaction that saw "
                         f"{shown(old)} ended before one that saw {shown(value)} began"
                     )
-        raise AssertionError(f"no reason for {edge}")
+        raise AssertionError(f"no operation of the two transactions explains the dependency {edge}")
 
     def witnesses(self, edge: Edge) -> Collection[int]:
         """Return the two transactions that justify an edge inferred from session order or real time.

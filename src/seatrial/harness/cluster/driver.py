@@ -239,7 +239,9 @@ def check_declarations(tunables: Mapping[str, Any], log_events: Mapping[str, Any
         try:
             re.compile(pattern)
         except (re.error, TypeError) as error:
-            raise ValueError(f"the log event {event} is not a valid regular expression ({error})") from error
+            raise ValueError(
+                f"the pattern of the log event {event} is not a valid regular expression ({error})"
+            ) from error
 
 
 async def get_json(http: httpx.AsyncClient, url: str, body: object = None) -> object:

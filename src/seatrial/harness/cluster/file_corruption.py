@@ -82,7 +82,9 @@ def damaged(directory: Path, files: str, rng: Rng, *, cut: bool, spared: Collect
     paths = [p for p in sorted(directory.rglob("*")) if p not in spared and p.suffix not in CONFIGURATION_SUFFIXES]
     written = {path: content for path in paths if (content := _written(directory, path, files))}
     if not written:
-        raise ClusterError(f"no file below {directory} matches {files} and holds data; configuration is never damaged")
+        raise ClusterError(
+            f"no file below {directory} matches {files} and holds data (configuration files are excluded)"
+        )
     # Every written byte is equally likely to be hit, so a large log is chosen more often than a small metadata file.
     ends = list(accumulate(map(len, written.values())))
     file = list(written)[bisect_right(ends, rng.integer(0, ends[-1] - 1))]

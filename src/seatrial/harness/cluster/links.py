@@ -245,7 +245,7 @@ class Links:
         try:
             self._last_segment, segments = await self._client.segments(since=self._last_segment)
         except ProxyError as error:
-            raise ClusterError(f"the proxy did not report its messages: {error}") from error
+            raise ClusterError(f"could not fetch the recorded messages from the proxy: {error}") from error
         return [message for segment in segments if (message := message_of(*segment)) is not None]
 
     @property

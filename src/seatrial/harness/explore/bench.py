@@ -138,7 +138,10 @@ class Bench(ABC):
         """
         if different := Tree(recorded.operations).differences(self.cluster.data_directory(node)):
             reasons = "".join(f"; {problem}" for problem in recorded.problems)
-            raise WorkloadFailed(f"the recording does not reproduce these files: {', '.join(different[:5])}{reasons}")
+            raise WorkloadFailed(
+                "replaying the recorded file operations does not reproduce these files: "
+                f"{', '.join(different[:5])}{reasons}"
+            )
         if all(operation.external or operation.kind in NOT_SITES for operation in recorded.operations):
             raise WorkloadFailed(f"node {node} wrote no file below its data directory, so there is no crash point")
 

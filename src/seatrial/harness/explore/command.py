@@ -76,7 +76,10 @@ def replay_command(directory: Path, *, json: bool, junit_file: Path | None) -> i
     except (OSError, msgspec.DecodeError) as error:
         raise BadTrial(f"--replay needs a finding's directory, such as runs/NAME/findings/1: {error}") from error
     if not recipe.trail or any(fault.mode not in MODES for fault in recipe.trail):
-        raise BadTrial(f"{directory / RECIPE} must list faults with the modes {', '.join(MODES)}")
+        raise BadTrial(
+            f"{directory / RECIPE} must list at least one fault, and each fault's mode must be one of "
+            f"{', '.join(MODES)}"
+        )
 
     def run() -> dict[str, Any]:
         _require_support(recipe.target)

@@ -120,7 +120,7 @@ def _with_defaults(
         found = plugins.find(system)
         if isinstance(found, type) and not issubclass(found, user_driver.Driver):
             if version is not None:
-                raise ValueError(f"the embedded store {found.__name__} has no version to choose")
+                raise ValueError(f"the embedded store {found.__name__} has no version to choose; omit --system-version")
             embedded = EmbeddedDriver(found, dict(options))
             return user_driver.UserDriver(embedded, plugins.kebab(found.__name__)), dict(options)
     merged = {**getattr(systems.by_name(system, version, dict(options)), "explore_options", {}), **dict(options)}

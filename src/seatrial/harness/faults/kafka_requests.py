@@ -125,7 +125,7 @@ class RequestError(_OfApi):
     def __post_init__(self) -> None:
         super().__post_init__()
         if self.error.count(",") not in (0, self.api.count(",")):
-            raise ValueError(f"'error' must be one name, or one for each API in {self.api}, not {self.error!r}")
+            raise ValueError(f"'error' must be one error name, or one for each API in {self.api}, not {self.error!r}")
 
     def rules(self) -> list[dict[str, Any]]:
         errors = cycle(error.strip() for error in self.error.split(","))

@@ -449,7 +449,7 @@ class _Nemesis:
             if self._stop.is_set():
                 raise _Stopped
             if self._now_ns() >= deadline_ns:
-                raise NoTarget(f"nodes {sorted(self._lost())} were down for as long as the fault could wait")
+                raise NoTarget(f"nodes {sorted(self._lost())} were still down when the fault's wait for them timed out")
             await asyncio.sleep(POLL_S)
         return room
 

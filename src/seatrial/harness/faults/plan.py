@@ -199,7 +199,9 @@ def parse_kinds(text: str) -> tuple[Choice, ...]:
             kind, target = plugins.split(word)
         by_name(kind)
         if target == Target.TRIGGER:
-            raise ValueError(f"{word}: the target trigger requires a plan whose fault has `when` (see --plan)")
+            raise ValueError(
+                f"{word}: the target `trigger` requires a plan whose fault has the key `when` (see --plan)"
+            )
         try:
             choices.append(Choice(kind, parse_target(target) if target else None))
         except ValueError as error:
@@ -379,7 +381,7 @@ def _read(number: int, raw: Mapping[str, Any]) -> PlannedFault:
                 raise ValueError(f"{key} must be true or false, not {raw[key]!r}")
         triggers = {key: _trigger(key, raw[key]) for key in ("when", "until") if key in raw}
         if target is Target.TRIGGER and "when" not in triggers:
-            raise ValueError("the target trigger requires `when`")
+            raise ValueError("a fault with the target `trigger` requires the key `when`")
         planned = PlannedFault(**{**raw, **triggers, "target": target, "settings": dict(raw.get("settings", {}))})
         planned.build()
     except ValueError as error:
@@ -393,7 +395,9 @@ def _trigger(key: str, written: object) -> Trigger:
     except ValueError as error:
         raise ValueError(f"{key}: {error}") from error
     if key == "until" and (trigger.syscall or trigger.to_data().keys() & {"within_us", "otherwise"}):
-        raise ValueError("until: syscall, within_us and otherwise apply only to `when`")
+        raise ValueError(
+            "until: the keys `syscall`, `within_us` and `otherwise` apply only to `when`; remove them from `until`"
+        )
     return trigger
 
 

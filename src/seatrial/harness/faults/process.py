@@ -154,7 +154,8 @@ class Cpu(Fault):
     async def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
         if not 0 < self.share < 1 or self.period_ms <= 0:
             raise ClusterError(
-                f"cpu requires a share between 0 and 1 and a period, not {self.share} and {self.period_ms}"
+                "the cpu fault requires a share between 0 and 1 and a positive period, not "
+                f"share={self.share} and period_ms={self.period_ms}"
             )
         effect = Effect(description=f"{node_names(nodes)} runs for {self.share:.0%} of each {self.period_ms:g} ms")
         over = asyncio.Event()

@@ -50,4 +50,4 @@ async def node_with(role: Role, cluster: Cluster) -> int:
         if failures and not is_group and all(isinstance(failure, UnknownPartition) for failure in failures):
             raise ClusterError(f"there is no partition or group {name!r}; write for example leader:orders/0")
         await asyncio.sleep(RETRY_S)
-    raise ClusterError(f"{name} had no {kind} for {TIMEOUT_S:g} s ({last})")
+    raise ClusterError(f"{name} had no {kind} for {TIMEOUT_S:g} s (last lookup: {last})")

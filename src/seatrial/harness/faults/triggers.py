@@ -63,7 +63,7 @@ class Trigger(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
 
     def __post_init__(self) -> None:
         if sum(map(bool, (self.log, self.syscall, self.leader_change))) != 1:
-            raise ValueError("give exactly one of log, syscall and leader_change")
+            raise ValueError("a trigger needs exactly one of the keys 'log', 'syscall' and 'leader_change'")
         if self.leader_change and (self.files or self.on is not None):
             raise ValueError("the keys 'files' and 'on' do not apply to leader_change")
         if self.on in ((), Target.TRIGGER):
@@ -75,7 +75,7 @@ class Trigger(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
         try:
             re.compile(self.log)
         except re.error as error:
-            raise ValueError(f"log is not a valid regular expression ({error}): {self.log!r}") from error
+            raise ValueError(f"the value of 'log' is not a valid regular expression ({error}): {self.log!r}") from error
 
     @classmethod
     def from_data(cls, data: object) -> Self:

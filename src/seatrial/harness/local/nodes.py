@@ -126,7 +126,9 @@ class Nodes(NodeGroup):
     def _process(self, node: int) -> NodeTree:
         process = self._node(node).process
         if process is None or not process.alive:
-            raise ClusterError(f"node {node} is {self.node_state(node).describe()}")
+            raise ClusterError(
+                f"this operation needs a running node, but node {node} is {self.node_state(node).describe()}"
+            )
         return process
 
     def _wrapped(self, node: int, argv: Sequence[str]) -> tuple[Sequence[str], Sequence[int]]:
@@ -344,7 +346,9 @@ class Nodes(NodeGroup):
         while not reached():
             process.check_alive()
             if loop.time() >= deadline:
-                raise DeadlineExceeded(f"effect of {sent}", SIGNAL_TIMEOUT_S, {node: _describe_members(process)})
+                raise DeadlineExceeded(
+                    f"change of process state after {sent}", SIGNAL_TIMEOUT_S, {node: _describe_members(process)}
+                )
             await asyncio.sleep(SIGNAL_POLL_S)
 
     async def wipe(self, node: int) -> None:

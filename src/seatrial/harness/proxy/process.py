@@ -158,7 +158,7 @@ async def serve(options: argparse.Namespace) -> int:
 def api_address(options: argparse.Namespace) -> str:
     if options.listen is not None:
         if options.host is not None or options.port is not None:
-            raise StartError("give either --listen or -host and -port", EXIT_USAGE)
+            raise StartError("give either --listen or -host and -port, not both", EXIT_USAGE)
         return str(options.listen)
     host = "127.0.0.1" if options.host in (None, "localhost") else options.host
     port = 8474 if options.port is None else options.port
@@ -190,7 +190,7 @@ def watch_parent(options: argparse.Namespace, stopped: asyncio.Event) -> list[in
             # spawning thread exits.
             descriptor = open_pidfd(options.parent_pid)
         except ProcessLookupError:
-            raise StartError(f"--parent-pid {options.parent_pid} is not running", EXIT_USAGE) from None
+            raise StartError(f"--parent-pid {options.parent_pid}: that process is not running", EXIT_USAGE) from None
         except OSError as error:
             reason = f"--parent-pid needs pidfd_open ({error}); use --exit-on-stdin-eof"
             raise StartError(reason, EXIT_USAGE) from None

@@ -139,10 +139,10 @@ class _Nowhere:
     """The placeholder receiver of a stage that is not yet linked."""
 
     def receive(self, data: bytes) -> None:
-        raise AssertionError(f"{len(data)} bytes pushed into an unlinked stage")
+        raise AssertionError(f"{len(data)} bytes were sent to a pipeline stage that has no receiver yet")
 
     def end(self, how: End) -> None:
-        raise AssertionError("the end of a stream was pushed into an unlinked stage")
+        raise AssertionError("the end of a stream was sent to a pipeline stage that has no receiver yet")
 
 
 _NOWHERE = _Nowhere()

@@ -184,7 +184,9 @@ class SimulatedCluster(Cluster):
     def _running_server(self, node: int) -> TrialServer:
         server = self._server(node)
         if not server.host.is_up:
-            raise ClusterError(f"node {node} is {self.node_state(node).describe()}")
+            raise ClusterError(
+                f"this operation needs a running node, but node {node} is {self.node_state(node).describe()}"
+            )
         return server
 
     def _ended(self, node: int, exit_status: int) -> ExitReport:
@@ -231,13 +233,15 @@ class SimulatedCluster(Cluster):
                 answered.set_result(result)
 
         if not self._server(node).call(function, done):
-            raise ClusterError(f"node {node} is {self.node_state(node).describe()}")
+            raise ClusterError(
+                f"this operation needs a running node, but node {node} is {self.node_state(node).describe()}"
+            )
         try:
             result = await asyncio.wait_for(answered, ANSWER_S)
         except TimeoutError:
             raise DeadlineExceeded(f"response from node {node}", ANSWER_S, {node: self._seen(node)}) from None
         if isinstance(result, Exception):
-            raise ClusterError(f"node {node} refused: {result}") from result
+            raise ClusterError(f"node {node} rejected the request: {result}") from result
         answer: T = result
         return answer
 

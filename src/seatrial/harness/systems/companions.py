@@ -53,11 +53,16 @@ def _add_ports(driver: Any, name: str, companion: Driver) -> None:
     if getattr(companion, "declared_companions", None):
         raise ValueError("a companion cannot have companions of its own; declare them on the main system")
     if companion.link_style is LinkStyle.PER_DESTINATION and driver.link_style is not LinkStyle.PER_DESTINATION:
-        raise ValueError(f'its members advertise one address each, so {driver.name} must set links = "per_destination"')
+        raise ValueError(
+            f'each member of the companion advertises one address, so {driver.name} must set links = "per_destination"'
+        )
     for port, number in companion.ports.items():
         for other, taken in driver.ports.items():
             if taken == number or other == companion_port(name, port):
-                raise ValueError(f"its port {port} ({number}) conflicts with the port {other} ({taken})")
+                raise ValueError(
+                    f"the companion's port {port} ({number}) conflicts with the port {other} ({taken}); "
+                    "change its name or number"
+                )
         driver.ports = {**driver.ports, companion_port(name, port): number}
     driver.linked_ports = (*driver.linked_ports, *(companion_port(name, port) for port in companion.linked_ports))
 

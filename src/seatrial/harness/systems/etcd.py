@@ -184,14 +184,14 @@ class EtcdDriver:
         if int(after.get("raftIndex", 0)) != applied:
             return None
         if not isinstance(answer, dict) or "hash" not in answer:
-            raise NoAnswer(f"{url} responded without a hash: {answer!r:.100}")
+            raise NoAnswer(f"{url} responded without the field 'hash': {answer!r:.100}")
         return f"revision {answer['header']['revision']} hash {answer['hash']}"
 
     async def _maintenance(self, place: NodePlace, http: httpx.AsyncClient, what: str) -> dict[str, Any]:
         url = f"http://{place.listen['client']}/v3/maintenance/{what}"
         answer = await post_json(http, url, {})
         if not isinstance(answer, dict) or "header" not in answer:
-            raise NoAnswer(f"{url} responded without a header: {answer!r:.100}")
+            raise NoAnswer(f"{url} responded without the field 'header': {answer!r:.100}")
         return answer
 
 
@@ -201,7 +201,10 @@ async def _expect_rejection(http: httpx.AsyncClient, url: str, body: object) -> 
     except httpx.HTTPError as error:
         raise NoAnswer(f"no response from {url}: {str(error) or type(error).__name__}") from error
     if not response.is_client_error:
-        raise NoAnswer(f"{url} returned HTTP status {response.status_code} for an invalid request")
+        raise NoAnswer(
+            f"{url} returned HTTP status {response.status_code} for a deliberately invalid request; expected "
+            "a 4xx status"
+        )
 
 
 def _name(node: int) -> str:

@@ -170,7 +170,9 @@ def _install(
                 fresh.rename(place)
     except OSError as error:
         if _damage(place, check) is not None:
-            raise CannotInstall(f"cannot write to the cache ({error}); set XDG_CACHE_HOME to another one") from error
+            raise CannotInstall(
+                f"cannot write to the cache ({error}); set XDG_CACHE_HOME to a writable directory"
+            ) from error
     return place
 
 

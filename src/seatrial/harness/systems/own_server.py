@@ -159,7 +159,7 @@ class OwnDriver:
             assert isinstance(info, dict)
             return tuple(status_of(place.node, group) for group in info["groups"])
         except (AssertionError, KeyError, TypeError) as error:
-            raise NoAnswer(f"/api/v1/raft/info is not as documented: {error!r}") from error
+            raise NoAnswer(f"the response from /api/v1/raft/info has an unexpected format: {error!r}") from error
 
 
 def rack_of(node: int) -> str:

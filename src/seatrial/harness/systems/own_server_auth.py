@@ -105,7 +105,7 @@ class OwnClients:
             try:
                 token = Path(self._token_file).read_text("utf-8-sig", errors="replace").strip()
             except OSError as error:
-                raise ValueError(f"http_token_file {self._token_file}: {error.strerror}") from None
+                raise ValueError(f"cannot read http_token_file {self._token_file}: {error.strerror}") from None
         if (token or self._token_file) and not re.fullmatch(r"[!-~]+", token):
             raise ValueError("the HTTP token must be one word of printable ASCII characters")
         return token or (secrets.token_urlsafe() if is_on(self._options.get("http_users")) else "")
@@ -123,7 +123,7 @@ class OwnClients:
         try:
             users = toml_of(Path(path).read_bytes())
         except OSError as error:
-            raise ValueError(f"users_file {path}: {error.strerror}") from None
+            raise ValueError(f"cannot read users_file {path}: {error.strerror}") from None
         except ValueError:  # Discard the original message, because it could reveal a line of the users file.
             users = {}
         if not all(isinstance(password, str) for password in users.values()) or not users:
@@ -135,7 +135,10 @@ class OwnClients:
         for user, password in users.items():
             if user in supers or not (supers and is_on(self._options.get("acls"))):
                 return user, password
-        raise ValueError(f"none of super_users is in {path}: Seatrial's own clients need a user with all permissions")
+        raise ValueError(
+            f"none of super_users is in {path}; add one of them to the file, because Seatrial's own clients "
+            "need a user with all permissions"
+        )
 
 
 def _tls_directory(place: NodePlace) -> Path:

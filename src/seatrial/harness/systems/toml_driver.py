@@ -354,7 +354,7 @@ def find(answer: object, path: str) -> object:
         elif isinstance(here, Sequence) and not isinstance(here, str) and step.isdigit() and int(step) < len(here):
             here = here[int(step)]
         else:
-            raise NoAnswer(f"the response has no {path!r}: {answer!r:.200}")
+            raise NoAnswer(f"the response has no field {path!r}: {answer!r:.200}")
     return here
 
 
@@ -371,7 +371,7 @@ async def output_of(command: Sequence[str]) -> object:
             await process.wait()
     if process.returncode != 0:
         raise NoAnswer(
-            f"{command[0]} exited with {process.returncode}: {errors.decode(errors='replace').strip()[:200]}"
+            f"{command[0]} exited with status {process.returncode}: {errors.decode(errors='replace').strip()[:200]}"
         )
     text = output.decode(errors="replace").strip()
     try:

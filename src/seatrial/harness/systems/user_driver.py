@@ -304,7 +304,7 @@ class UserDriver:
                 self._configured.add(node.id)
             words = self._brought.start(node)
             if isinstance(words, str) or not words:
-                raise TypeError("start must return a list, program first")
+                raise TypeError("the driver's `start` must return a list: the program, followed by its arguments")
             if self._brought.unprivileged:
                 words = as_nobody(words, node.directory)
             environment = {**self._found, **{n: str(value) for n, value in self._brought.environment(node).items()}}
@@ -371,7 +371,10 @@ class UserDriver:
             raise NoAnswer(f"{kind.__name__}.{name} gave {status.leader!r}, which is not the id of a node")
         numbers, texts = (status.term, status.applied), (status.role, status.digest)
         if not all(isinstance(one, int | None) for one in numbers) or not all(isinstance(t, str | None) for t in texts):
-            raise NoAnswer(f"{kind.__name__}.status: term and applied must be integers, role and digest text: {status}")
+            raise NoAnswer(
+                f"{kind.__name__}.status: term and applied must be integers, and role and digest must be "
+                f"strings; got {status}"
+            )
         return status
 
     async def _ask(self, method: Any, *arguments: Any) -> Any:

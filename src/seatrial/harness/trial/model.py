@@ -138,11 +138,13 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             raise BadTrial(f"duration = {self.duration_s:g} s: it must be between 0 and 24 h")
         if self.fault_duration_s and not 0.001 <= self.fault_duration_s[0] <= self.fault_duration_s[1] <= 3600:
             shortest, longest = self.fault_duration_s
-            raise BadTrial(f"fault duration {shortest:g}s-{longest:g}s: give an ascending range within 1ms-1h")
+            raise BadTrial(
+                f"fault duration {shortest:g}s-{longest:g}s: give an ascending range between 1ms and 1h, such as 2s-20s"
+            )
         if self.environment not in ENVIRONMENTS:
             raise BadTrial(f"environment: {invalid_choice_message(self.environment, ENVIRONMENTS)}")
         if not self.workloads:
-            raise BadTrial("no workload: name at least one of `seatrial list workloads`")
+            raise BadTrial("no workload was given: name at least one from `seatrial list workloads`")
         if self.read_from not in ("leader", "followers"):
             raise BadTrial(f"read_from: {invalid_choice_message(self.read_from, ('leader', 'followers'))}")
         self._validate_load()

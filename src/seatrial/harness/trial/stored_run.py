@@ -154,7 +154,7 @@ def _workload_checkers(name: str, trial: Trial, driver: Driver | None) -> Sequen
     read_from = trial.read_from if name == "log" else "leader"
     needs_client = name in ("txn", "queue", "stream") or plugins.is_reference(name)
     if needs_client and driver is None and trial.client is None and not trial.system.endswith(".toml"):
-        raise ValueError(f"the workload {name} uses its client")
+        raise ValueError(f"the workload {name} cannot be checked without the driver's client")
     client = trial.client if needs_client else None
     (workload,) = by_names(name, read_from=read_from, client=client, clients=driver.clients if driver else None)
     if isinstance(workload, UserWorkload) and workload.is_transactional:

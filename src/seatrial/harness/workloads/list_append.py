@@ -123,7 +123,10 @@ class Txn(Workload):
 
     def answer(self, request: Request, answer: Any) -> Any:
         if [(f, key) for f, key, _ in answer] != [(f, key) for f, key, _ in request.value]:
-            raise BadExtension(f"txn must return the operations with the values that were read, not {answer!r:.200}")
+            raise BadExtension(
+                "the client's method txn must return the operations with the values that were read, not "
+                f"{answer!r:.200}"
+            )
         return [
             [f, key, [integer(one, TRANSACTION) for one in value or ()] if f == READ else value]
             for f, key, value in answer

@@ -173,13 +173,15 @@ def _chosen(spec: str, settings: Settings) -> tuple[Workload, ...]:
     wanted = _wanted(spec)
     if settings.read_from != "leader" and "log" not in wanted:
         raise UnknownWorkload(
-            f"reading from {settings.read_from} applies only to the workload log; add it, or omit --read-from"
+            f"reading from {settings.read_from} applies only to the log workload; add --workload log, or omit "
+            "--read-from"
         )
     workloads = tuple(_made(name, settings) for name in wanted)
     if settings.client is not None and not any(isinstance(made, _ON_CLIENTS) for made in workloads):
         takers = ", ".join((*_REGISTERS, *_BROUGHT))
         raise UnknownWorkload(
-            f"--client applies only to the workloads {takers} and to your own; add one, or omit --client"
+            f"--client applies only to the workloads {takers} and to user-defined workloads; add one of them, "
+            "or omit --client"
         )
     return workloads
 

@@ -168,7 +168,7 @@ def check_at_level(workloads: Sequence[base.Workload], level: str | None) -> Non
     level = canonical(level)
     chosen = [workload for workload in workloads if isinstance(workload, UserWorkload) and workload.is_transactional]
     if not chosen:
-        raise ValueError("--consistency applies to transactions: add --workload txn, or omit it")
+        raise ValueError("--consistency applies to transactions: add --workload txn, or omit --consistency")
     for workload in chosen:
         workload.consistency = level
 

@@ -134,12 +134,14 @@ async def _on_links(
     """
     if fault == "cut":
         if "direction" in settings:
-            raise ValueError("the setting direction cannot be combined with links, because each link has a direction")
+            raise ValueError(
+                "the setting `direction` cannot be combined with `links`, because each link has a direction"
+            )
         context = cluster.cut_links(links, **settings)
     elif fault == "latency":
         context = cluster.latency(links, **{"latency_ms": 50, **settings})
     else:
-        raise ValueError(f"only cut and latency accept links; {fault} requires a target")
+        raise ValueError(f"only the faults cut and latency accept links; {fault} requires a target")
     nodes = tuple(sorted({node for link in links for node in link}))
     injection = Injection(description=f"{fault} {', '.join(f'{a}>{b}' for a, b in links)}", targets=nodes)
     async with context as done:

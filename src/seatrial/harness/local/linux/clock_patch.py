@@ -126,7 +126,7 @@ class ClockPatch:
             start, end = (int(bound, 16) for bound in span.split(b"-"))
             if start <= path < end and permissions.startswith(b"rw"):
                 return end - REPORT.size
-        raise OSError(errno.EFAULT, "the process has no initial stack")
+        raise OSError(errno.EFAULT, "the process's initial stack was not found among its writable memory mappings")
 
     def undo(self) -> None:
         """Restore the original clock functions.

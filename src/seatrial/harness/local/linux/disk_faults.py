@@ -80,7 +80,7 @@ def _probe(directory: Path) -> str | None:
             response = control.recv(seccomp_supervisor.MESSAGE_BYTES)
             control.settimeout(None)
             if not response:
-                raise OSError("it has exited")
+                raise OSError("the seccomp supervisor has exited")
             return json.loads(response)
 
         ask(do="add", id=1, on="write", nth=2, error=errno.EIO)

@@ -108,7 +108,9 @@ class DiskImages:
         descriptor = os.open(directory, os.O_RDONLY)
         try:
             if os.fstat(descriptor).st_dev != self._devices.get(directory):  # never shut down the host's file system
-                raise ClusterError(f"{directory} is not on its ext4 image")
+                raise ClusterError(
+                    f"cannot shut down the file system of {directory}: it is not the ext4 image that was mounted there"
+                )
             fcntl.ioctl(descriptor, _SHUTDOWN, _WITHOUT_FLUSH)
         finally:
             os.close(descriptor)
@@ -179,7 +181,7 @@ async def _run(*argv: str | Path) -> None:
     try:
         output, _ = await asyncio.wait_for(process.communicate(), COMMAND_TIMEOUT_S)
     except TimeoutError:
-        raise ClusterError(f"{argv[0]} of {argv[-1]} did not finish within {COMMAND_TIMEOUT_S:g} s") from None
+        raise ClusterError(f"running {argv[0]} on {argv[-1]} did not finish within {COMMAND_TIMEOUT_S:g} s") from None
     finally:
         if process.returncode is None:
             process.kill()

@@ -135,7 +135,9 @@ def _loaded(pid: int) -> int:
             with suppress(StopIteration):
                 return mapped(pid)[0]
             if time.monotonic() > deadline:
-                raise OSError(errno.ETIMEDOUT, f"the process has had no vDSO for {WITHIN_S:g} s")
+                raise OSError(
+                    errno.ETIMEDOUT, f"no vDSO appeared in the process's memory mappings within {WITHIN_S:g} s"
+                )
             time.sleep(0.001)
     raise ProcessLookupError(errno.ESRCH, "the process has exited")
 

@@ -308,7 +308,7 @@ class Supervisor:
     def _do_dump(self, node: Node, path: str) -> None:
         self._do_position(node)
         if not isinstance(node.tracker, Recorder):
-            raise OSError(f"node {node.number} is not being recorded")
+            raise OSError(f"the file operations of node {node.number} are not being recorded")
         Path(path).write_bytes(marshal.dumps([tuple(operation) for operation in node.tracker.log]))
 
     def _do_finish(self, node: Node) -> None:

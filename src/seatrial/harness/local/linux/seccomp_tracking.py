@@ -120,7 +120,10 @@ class Tracker(ABC):
         deadline = time.monotonic() + SETTLE_TIMEOUT_S
         while self._thread and not self._has_effect(request) and _may_be_in_call(self._thread):
             if time.monotonic() > deadline:
-                raise TimeoutError(f"{request.kind} {request.path} had no effect within {SETTLE_TIMEOUT_S:g} s")
+                raise TimeoutError(
+                    f"the {request.kind} call on {request.path} did not become visible in the file system "
+                    f"within {SETTLE_TIMEOUT_S:g} s"
+                )
             time.sleep(SETTLE_POLL_S)
         self._completing = request
         try:

@@ -275,7 +275,7 @@ class Galera(Driver):
             self.no_quorum_since.clear()
             await query(node, "SET GLOBAL wsrep_provider_options = 'pc.bootstrap=YES'")
         if synced != "Synced":
-            raise NotReady(f"the state of the node is {synced}")
+            raise NotReady(f"the node's Galera state is {synced}, not Synced")
         return Status(applied=int(applied or 0))
 
     async def digest(self, node: Node) -> str:

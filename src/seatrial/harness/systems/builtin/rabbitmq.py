@@ -209,7 +209,7 @@ class RabbitMq(Driver):
             # Example response: 17 {'%2F_main',rabbit@n2}
             applied, _, leader = (await reader.read()).decode().partition(" ")
         if not leader:
-            raise ConnectionError("its replica of the queue is down")
+            raise ConnectionError("the node's replica of the queue is down")
         return Status(leader=int(leader.split("@n")[1].rstrip("}")) if "@n" in leader else None, applied=int(applied))
 
     def documented(self, anomaly: str, faults: Collection[str]) -> str | None:

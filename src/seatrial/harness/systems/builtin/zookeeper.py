@@ -162,7 +162,7 @@ class ZooKeeper(Driver):
         if server["Mode"] == "standalone":
             return Status(leader=node.id)
         if file.read_text() != before:
-            raise ConnectionError("its epoch is changing")
+            raise ConnectionError("the node's epoch changed while its status was being read")
         epoch = int(before)
         if server["Mode"] == "leader":
             self.led[epoch] = node.id

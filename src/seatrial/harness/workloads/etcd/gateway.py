@@ -66,7 +66,7 @@ async def post(
     try:
         answer = response.json()
     except ValueError as error:
-        raise EtcdError(f"HTTP {response.status_code}, not JSON", definite=False) from error
+        raise EtcdError(f"the response (HTTP status {response.status_code}) is not JSON", definite=False) from error
     if response.status_code != 200 or not isinstance(answer, dict):
         code = answer.get("code") if isinstance(answer, dict) else None
         message = answer.get("message") or answer.get("error") if isinstance(answer, dict) else answer

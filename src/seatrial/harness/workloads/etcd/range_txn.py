@@ -96,4 +96,4 @@ async def _fill(http: httpx.AsyncClient, endpoints: Sequence[Endpoint], keys: Se
             else:
                 return
         await asyncio.sleep(RETRY_S)
-    raise SetupFailed(f"the keys from {keys[0]} on could not be written in time; {last}")
+    raise SetupFailed(f"the initial keys, starting at {keys[0]}, could not be written before the setup timeout; {last}")

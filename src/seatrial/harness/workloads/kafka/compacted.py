@@ -204,7 +204,9 @@ class ScanClient(aiokafka_final_reads.AsyncFinalReadClient):
             if found == before:
                 return found
         if node is not None:
-            raise aiokafka_final_reads.Incomplete(f"node {node} returned different records on each read")
+            raise aiokafka_final_reads.Incomplete(
+                f"node {node} returned different records on each read of the compacted partition"
+            )
         return found
 
 

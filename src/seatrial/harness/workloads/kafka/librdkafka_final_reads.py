@@ -122,4 +122,4 @@ class FinalReadClient:
                     last = f"broker {server} ended at offset {message.offset()}"
                 else:
                     last = error.str()
-        raise Unproven(f"incomplete: {wanted} was not reached in time; {last}")
+        raise Unproven(f"the final read is incomplete: {wanted} was not reached in time; {last}")
