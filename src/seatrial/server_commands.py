@@ -28,7 +28,10 @@ def sim(
     ] = False,
     bred_from: Annotated[
         str,
-        Option(help="With --seed, replay a case that --breed generated. Give the seeds of its ancestors, as printed."),
+        Option(
+            help="The seeds of the cases from which --breed derived a case, as printed in its replay command. Use "
+            "with --seed to replay that case."
+        ),
     ] = "",
     level: Annotated[
         str, Option(help="What to simulate: full (the whole server) or core (Raft only, which is faster).")
@@ -48,13 +51,16 @@ def sim(
     save: Annotated[
         Path | None,
         Option(
-            help="Save the failing case in this directory, or every failing case with --budget. With --mutant, write"
-            " the table of mutants to this file."
+            help="The directory in which to save the failing case (with --budget, every failing case). With "
+            "--mutant, the file to which the table of mutants is written."
         ),
     ] = None,
     mutant: Annotated[
         str | None,
-        Option(help="Apply this deliberate bug, or each of them with `all`, and search until it is detected."),
+        Option(
+            help="The name of a mutant (a deliberate bug) to apply, or `all` for each in turn. Search until the bug "
+            "is detected."
+        ),
     ] = None,
     coverage: Annotated[
         bool, Option("--coverage", help="Report INVALID if any coverage mark was never reached.")
@@ -101,12 +107,12 @@ def sim(
 
 
 def members(
-    action: Annotated[str, Argument(help="list, add, promote, remove, replace or move.")],
+    action: Annotated[str, Argument(help="The action: list, add, promote, remove, replace or move.")],
     arguments: Annotated[
         list[str] | None,
         Argument(
-            help="add NODE-ID HOST:RAFT-PORT; promote NODE-ID; remove NODE-ID; replace OLD-ID NEW-ID; "
-            "move TOPIC/PARTITION."
+            help="The arguments of the action: add NODE-ID HOST:RAFT-PORT; promote NODE-ID; remove NODE-ID; "
+            "replace OLD-ID NEW-ID; move TOPIC/PARTITION."
         ),
     ] = None,
     *,
@@ -152,7 +158,7 @@ def members(
 
 def serve() -> int:
     """Run one node of the built-in server."""
-    raise AssertionError("the launcher handles `serve` before this command runs")
+    raise AssertionError("internal error: the launcher should have handled `serve` before this command ran")
 
 
 def _numbers(option: str, text: str, what: str = "node ids") -> tuple[int, ...]:

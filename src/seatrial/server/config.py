@@ -504,7 +504,7 @@ def _checked(values: dict[str, Any]) -> ServerConfig:
     values["peers"] = peers
     if values.get("join") == () and not peers:
         raise UsageError(
-            f"--join {JOIN_WAIT} requires --peers, which lists the nodes that may connect: {PEERS_EXAMPLE}"
+            f"--join {JOIN_WAIT} requires --peers, which lists the nodes that may connect, for example {PEERS_EXAMPLE}"
         )
     heartbeat, election = values["heartbeat_ms"], values["election_timeout_ms"]
     if election < 3 * heartbeat:

@@ -69,7 +69,7 @@ def _read(files: Files, path: str) -> Directory | None:
         found = json.loads(content)
         return Directory(number=found["number"], incarnation=found["incarnation"], joined=found["joined"])
     except (ValueError, TypeError, KeyError):
-        raise StartError(13, f"{path} is damaged: {content[:80]!r}") from None
+        raise StartError(13, f"{path} is damaged and cannot be parsed; it begins with {content[:80]!r}") from None
 
 
 def _write(files: Files, data_dir: str, path: str, directory: Directory) -> None:

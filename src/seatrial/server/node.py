@@ -276,7 +276,7 @@ class Node:
             await self.listener.start(self.config.kafka_addr, partial(self._listen, **secured))
             await self._start_admin()
         except OSError as error:
-            raise StartError(10, f"cannot listen: {error}") from error
+            raise StartError(10, f"cannot listen for connections: {error}") from error
         self._spawn(self._register())
         self._spawn(self._sample_lag())
         self._spawn(self.broker.membership.run())

@@ -232,10 +232,10 @@ def _patched(module: Any, name: str, simulated: Callable[..., Any]) -> None:
 
 def _patch_sleep_and_threads() -> None:
     def sleep(_: Host, seconds: float) -> None:
-        raise escape(f"the thread would sleep for {seconds} s; use asyncio.sleep")
+        raise escape(f"time.sleep would block the thread for {seconds} s; use asyncio.sleep")
 
     def start(_: Host, thread: threading.Thread) -> None:
-        raise escape(f"{thread.name} was started; use tasks, or loop.run_in_executor, which is simulated")
+        raise escape(f"the thread {thread.name} was started; use tasks, or loop.run_in_executor, which is simulated")
 
     _patched(time, "sleep", sleep)
     _patched(threading.Thread, "start", start)
@@ -318,7 +318,10 @@ def _of_own_generator(name: str) -> Callable[..., Any]:
 
 def _kill(host: Host, pid: int, number: int) -> None:
     if pid != _FIRST_PID + host.number:
-        raise escape("a real process was sent a signal; crash, pause or signal a simulated host (`SimHost`) instead")
+        raise escape(
+            "the code tried to send a signal to a real process; crash, pause or signal a simulated host (`SimHost`) "
+            "instead"
+        )
     host.signals.send(number)
 
 

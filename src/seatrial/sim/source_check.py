@@ -59,6 +59,6 @@ def refuse_late_imports(before: Collection[str]) -> None:
     late = sorted(name for name in sys.modules.keys() - set(before) if name.split(".")[0] == "seatrial")
     if late:
         raise ImportedLate(
-            f"{', '.join(late)} was imported during the run instead of before it, so replays may differ; "
-            "please report this (add the name to harness/simulated/preload.py)"
+            f"{', '.join(late)} was imported during the run instead of before it, so replays may differ; please "
+            "report this bug (the module is missing from harness/simulated/preload.py)"
         )

@@ -115,8 +115,8 @@ class World:
         while queue and queue[0][0] <= until_us:
             if self.events >= self.events_max:
                 raise EventStorm(
-                    f"message storm: {self.events} events after {self.now_us / 1000000.0:.3f} s, and "
-                    f"{len(queue)} more are queued"
+                    f"message storm: the simulation reached its limit of {self.events} events after "
+                    f"{self.now_us / 1e6:.3f} s of virtual time, and {len(queue)} more are queued"
                 )
             self._run_some(until_us, min(_BETWEEN_LOOKS, self.events_max - self.events))
             if self.halted:

@@ -117,7 +117,7 @@ def _get_ready(control: socket.socket, go: int) -> NoReturn:
         if prepare is not None:
             function, argument = prepare
             function.resolve()(argument, partial(_fork_for_each, control, go, began))
-            raise RuntimeError(f"{function.qualname} returned unexpectedly")
+            raise RuntimeError(f"{function.qualname} returned, but the zygote (fork server) expects it never to return")
     except BaseException:  # sent to the caller, which raises it
         with suppress(OSError):
             control.send(pickle.dumps(traceback.format_exc()[-MESSAGE_BYTES_MAX // 2 :]))
@@ -230,6 +230,6 @@ def _read(channel: socket.socket, size: int) -> bytes:
     while len(parts) < size:
         part = channel.recv(min(size - len(parts), 1 << 20))
         if not part:
-            raise EOFError(f"the message ended after {len(parts)} of {size} bytes")
+            raise EOFError(f"the connection closed after {len(parts)} of the {size} expected bytes had arrived")
         parts += part
     return bytes(parts)

@@ -32,7 +32,7 @@ def test_a_client_id_may_carry_a_demand(client_id: str | None, age_us: int | Non
 
 @pytest.mark.parametrize("text", ["", "linearisable", "500", "1.5s", "-1ms", "1h", "99999999ms"])
 def test_a_demand_that_makes_no_sense_says_what_to_write(text: str) -> None:
-    with pytest.raises(BadDemand, match="linearizable, or an age such as 500ms"):
+    with pytest.raises(BadDemand, match="linearizable, or a maximum staleness such as 500ms"):
         demanded_age_us(f"billing?read={text}")
 
 

@@ -254,7 +254,7 @@ def test_a_history_knows_what_was_in_effect_at_each_index_until_that_is_forgotte
     ]
     history.forget_before(5)
     assert history.at(5) == conf("1234")
-    with pytest.raises(ValueError, match="the oldest is at 4"):
+    with pytest.raises(ValueError, match="the oldest is at index 4"):
         history.at(3)
 
 

@@ -135,7 +135,7 @@ def test_an_unknown_kind_is_refused_before_anything_runs() -> None:
 
 
 def test_a_case_of_another_level_is_refused() -> None:
-    with pytest.raises(ValueError, match="level 'full'"):
+    with pytest.raises(ValueError, match="is for the full level"):
         run_case(Case(level="full", seed=1))
 
 

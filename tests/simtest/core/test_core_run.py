@@ -87,7 +87,9 @@ def test_operations_end_when_the_load_has_had_its_number() -> None:
 def test_a_wait_that_times_out_reports_the_current_state() -> None:
     cluster = CoreCluster(Case(level="core", seed=1))
     cluster.cut(*cluster.network.links)
-    with pytest.raises(NotReached, match=r"not within 2 s: 1 pre_candidate|1 follower"):
+    with pytest.raises(
+        NotReached, match=r"not hold within 2 s of virtual time; cluster state: 1 pre_candidate|1 follower"
+    ):
         cluster.run_until_leader(within_us=2 * SECOND)
 
 

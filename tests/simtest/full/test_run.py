@@ -113,5 +113,5 @@ def test_first_violations_of_cases_that_run_together_come_in_the_order_of_the_ca
 
 
 def test_a_case_of_another_level_is_refused() -> None:
-    with pytest.raises(ValueError, match="level 'core'"):
+    with pytest.raises(ValueError, match="is for the core level"):
         run_case(Case(level="core", seed=1))

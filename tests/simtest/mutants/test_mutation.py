@@ -53,7 +53,7 @@ def test_bytecode_of_a_planted_bug_is_not_kept() -> None:
 def test_planting_what_does_not_fit_is_refused_in_the_process_itself() -> None:
     done = run(PROGRAM.format(module=MAJORITY.module, before="no such text", after=""))
     assert done.returncode != 0
-    assert "MutantDisarmed: mutant x: its text occurs 0 times in seatrial.server.raft.quorum" in done.stderr
+    assert "MutantDisarmed: mutant x: its `before` text occurs 0 times in seatrial.server.raft.quorum" in done.stderr
 
 
 def test_text_that_occurs_twice_is_refused() -> None:

@@ -305,7 +305,7 @@ def _precondition(request: Request) -> Precondition:
         return None
     version = match.strip().strip('"')
     if not version.isdigit():
-        raise BadRequest(f"If-Match: {match} is not a version; take it from an ETag")
+        raise BadRequest(f"If-Match: {match} is not a version; use the ETag header of an earlier response for this key")
     return int(version)
 
 

@@ -244,7 +244,9 @@ class MembersApi:
         learners = {*partition.learners, *change.learners} - {*change.remove, *change.add}
         strangers = sorted({*change.remove} - {*partition.hosts})
         if strangers:
-            raise RefusedRequest(404, "UNKNOWN_NODE", f"these nodes hold no replica of the partition: {strangers}")
+            raise RefusedRequest(
+                404, "UNKNOWN_NODE", f"cannot remove nodes that hold no replica of the partition: {strangers}"
+            )
         await self._decide(
             AssignReplicas(topic.topic_id, partition.index, tuple(replicas), tuple(sorted(learners)), change.override)
         )

@@ -172,12 +172,15 @@ class Dispatcher:
                 body = message("ApiVersionsResponse").encode(unsupported_api_versions(), 0)
                 return _framed(correlation_id, (body,), flexible=False)
             raise CloseConnection(
-                f"{api.message} version {version} is not supported; use {api.min_served} to {api.max_served}"
+                f"{api.message} version {version} is not supported; use a version from {api.min_served} to "
+                f"{api.max_served}"
             )
         if client.sasl is not None and (reason := client.sasl.why_early(api.key)) is not None:
             raise CloseConnection(reason)
         if len(data) > NAMES_BYTES_MAX and api.key not in _LARGE:
-            raise CloseConnection(f"the {api.message} request has {len(data)} bytes; the limit is {NAMES_BYTES_MAX}")
+            raise CloseConnection(
+                f"the {api.message} request has {len(data)} bytes; the limit is {NAMES_BYTES_MAX} bytes"
+            )
         position = _HEADER.size
         client_id: str | None = None
         if length >= 0:

@@ -35,6 +35,7 @@ def demanded_age_us(client_id: str | None) -> int | None:
     found = _AGE.fullmatch(text)
     if found is None:
         raise BadDemand(
-            f"client.id {client_id!r}: after {MARK!r} write {LINEARIZABLE}, or an age such as 500ms or 2s, not {text!r}"
+            f"client.id {client_id!r} has the invalid read consistency {text!r}; after {MARK!r} write {LINEARIZABLE}, "
+            "or a maximum staleness such as 500ms or 2s"
         )
     return int(found[1]) * _US[found[2]]

@@ -140,7 +140,9 @@ class RequestFault:
             response = await _finished(outcome)
             if self._rule.action == "drop":
                 self.counters.update(("responses_dropped", self._rule.api))
-                raise CloseConnection("a test dropped the response")  # the protocol cannot skip a response
+                raise CloseConnection(
+                    "an injected request fault dropped the response"
+                )  # the protocol cannot skip a response
             self.counters.update(("responses_delayed", self._rule.api))
             await asyncio.sleep(self._rule.delay_ms / 1000)
             return response

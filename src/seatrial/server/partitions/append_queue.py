@@ -51,7 +51,9 @@ class AppendQueue:
                 if not may_wait:
                     raise backend.ProposalDropped(error.reason) from None
         elif not may_wait:
-            raise backend.ProposalDropped(f"too much data is waiting (queued appends: {len(self._waiting)})")
+            raise backend.ProposalDropped(
+                f"too much data is waiting to be appended to the partition's log (queued appends: {len(self._waiting)})"
+            )
         reached("an append waited until its leader's log had room")
         loop = self._replica.host.loop
         self._waiting.append(_Waiting(command, loop.create_future(), loop.create_future()))

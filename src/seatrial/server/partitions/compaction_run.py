@@ -96,7 +96,9 @@ class CompactionRun:
         await self._write_piece()
         await self._put(encode_switch(run=self._term, pieces=self._pieces, end=self._end))
         if machine.compacted.end < self._end:
-            raise Interrupted("the entry that switches to the compacted records had no effect")
+            raise Interrupted(
+                "the partition did not switch to the compacted records, although the entry for the switch was applied"
+            )
         reached("a partition was compacted")
         return Done(self._end, compaction.records_seen, compaction.records_kept, self._written_bytes)
 

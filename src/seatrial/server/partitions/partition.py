@@ -165,7 +165,7 @@ class HostedPartition(HostedReplica):
     def known_as(self, producer_id: int, epoch: int, sequence: int) -> tuple[int, int]:
         if self.machine.transactions.open_of(producer_id) is not None:
             raise backend.TransactionRefused(
-                ErrorCode.INVALID_TXN_STATE, f"producer {producer_id} has a transaction open here"
+                ErrorCode.INVALID_TXN_STATE, f"producer {producer_id} has a transaction open on this partition"
             )
         return self.begins_at(producer_id, epoch, sequence)
 

@@ -74,7 +74,11 @@ def _applied(configuration: Configuration, change: ConfigurationChange) -> tuple
     seen: set[NodeId] = set()
     for operation, node_id in change.changes:
         if node_id in seen or node_id < 1:
-            raise ConfigurationRefused("repeated", f"node {node_id} is invalid or is named twice; name each node once")
+            raise ConfigurationRefused(
+                "repeated",
+                f"node {node_id} has an id below 1 or is named twice in the change; name each node once, with an id "
+                "of 1 or more",
+            )
         seen.add(node_id)
         if operation == ADD_VOTER:
             _refuse_if(node_id in voters, "already", f"node {node_id} is already a voter")
@@ -154,12 +158,12 @@ def encode_configuration(configuration: Configuration) -> bytes:
 def decode_configuration(data: bytes) -> Configuration:
     """Decode the output of `encode_configuration`, which may have no nodes. Raises ValueError for invalid data."""
     if len(data) < _HEAD.size:
-        raise ValueError(f"a configuration of {len(data)} bytes has a truncated header")
+        raise ValueError(f"an encoded Raft configuration of {len(data)} bytes has a truncated header")
     flags, *counts = _HEAD.unpack_from(data)
     if len(data) != _HEAD.size + _NODE_BYTES * sum(counts):
-        raise ValueError(f"a configuration of {sum(counts)} nodes has the wrong size ({len(data)} bytes)")
+        raise ValueError(f"an encoded Raft configuration of {sum(counts)} nodes has the wrong size ({len(data)} bytes)")
     if flags > _AUTO_LEAVE:
-        raise ValueError(f"a configuration has unknown flags {flags:#x}")
+        raise ValueError(f"an encoded Raft configuration has unknown flags {flags:#x}")
     nodes = [NodeId(n) for n in struct.unpack_from(f"<{sum(counts)}Q", data, _HEAD.size)]
     groups: list[list[NodeId]] = []
     at = 0
@@ -240,4 +244,6 @@ class ConfigurationHistory:
         for position in range(len(self._indexes) - 1, -1, -1):
             if self._indexes[position] <= index:
                 return self._configurations[position]
-        raise ValueError(f"the configuration at index {index} is no longer stored; the oldest is at {self._indexes[0]}")
+        raise ValueError(
+            f"the configuration at index {index} is no longer stored; the oldest is at index {self._indexes[0]}"
+        )

@@ -30,7 +30,10 @@ def _append(core: Core, data: bytes) -> Entry:
     waiting, limit = leadership.uncommitted_bytes, core.config.max_uncommitted_bytes
     if waiting and waiting + len(data) > limit:
         reached("a proposal was dropped because too much is uncommitted")
-        raise ProposalDropped(f"{waiting} bytes are not yet committed and applied; the limit is {limit}")
+        raise ProposalDropped(
+            f"{waiting} bytes are not yet committed and applied, and this proposal would exceed the limit of {limit} "
+            "bytes"
+        )
     leadership.uncommitted_bytes = waiting + len(data)
     leadership.dirty = True
     log = core.log

@@ -49,7 +49,7 @@ def unpack_kind(command: bytes) -> int:
 def unpack(decoder: msgspec.msgpack.Decoder[_T], data: bytes, version: int, what: str) -> _T:
     """Decode a format byte followed by msgpack, or raise MalformedCommand. `what` names the data in the error."""
     if data[:1] != bytes([version]):
-        raise MalformedCommand(f"{what} has format {data[:1].hex()}, but format {version} is required")
+        raise MalformedCommand(f"{what} has format version 0x{data[:1].hex()}, but version {version} is required")
     try:
         return decoder.decode(memoryview(data)[1:])
     except msgspec.DecodeError as error:

@@ -167,7 +167,10 @@ class Compacted:
         is_piece = data[0] == PIECE_KIND
         shape = _PIECE if is_piece else _SWITCH
         if len(data) < shape.size or data[1] != FORMAT_VERSION:
-            raise MalformedCommand(f"{len(data)} bytes that begin with {data[:2].hex()!r} are not a compaction command")
+            raise MalformedCommand(
+                f"the entry is not a compaction command: it has {len(data)} bytes and begins with hex "
+                f"{data[:2].hex()!r}"
+            )
         coming = self._coming
         if is_piece:
             _, _, run, number, offset, time = _PIECE.unpack_from(data)

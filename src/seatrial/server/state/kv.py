@@ -130,7 +130,7 @@ def once_id_of(command: bytes) -> bytes | None:
     Only commands with a client session are retried. Raises MalformedCommand if the command is too short.
     """
     if len(command) < HEAD.size + _BODY.size:
-        raise MalformedCommand(f"{len(command)} bytes are not a key-value command")
+        raise MalformedCommand(f"the entry is not a key-value command: it is too short ({len(command)} bytes)")
     _, _, client_length, _ = _BODY.unpack_from(command, HEAD.size)
     return None if client_length else request_id_of(command)
 
@@ -138,12 +138,18 @@ def once_id_of(command: bytes) -> bytes | None:
 def _decode(data: bytes) -> _Command:
     kind = unpack_kind(data)
     if kind not in (CommandKind.PUT, CommandKind.DELETE) or len(data) < HEAD.size + _BODY.size:
-        raise MalformedCommand(f"{len(data)} bytes of kind {kind} are not a key-value command")
+        raise MalformedCommand(
+            f"the entry is not a key-value command: its command type ({kind}) is not PUT or DELETE, or it is too "
+            f"short ({len(data)} bytes)"
+        )
     expected, sequence, client_length, key_length = _BODY.unpack_from(data, HEAD.size)
     start = HEAD.size + _BODY.size
     key_start, value_start = start + client_length, start + client_length + key_length
     if len(data) < value_start:
-        raise MalformedCommand(f"a key-value command of {len(data)} bytes declares {value_start} bytes of id and key")
+        raise MalformedCommand(
+            f"a key-value command is truncated: it has {len(data)} bytes, but its header, client id and key need "
+            f"{value_start} bytes"
+        )
     session = Session(data[start:key_start], sequence) if client_length else None
     return _Command(kind, expected, session, data[key_start:value_start], data[value_start:])
 
@@ -241,7 +247,10 @@ class KeyValueMachine(Fingerprinted):
     def restoring(self, data: SnapshotData) -> Iterator[None]:
         """Restore in bounded steps, however large the state is."""
         if len(data) < self._SNAPSHOT.size or data[:1] != bytes([self._SNAPSHOT_VERSION]):
-            raise MalformedCommand(f"{len(data)} bytes are not a key-value snapshot, version {self._SNAPSHOT_VERSION}")
+            raise MalformedCommand(
+                f"the data ({len(data)} bytes) is not a key-value snapshot in the expected format (version "
+                f"{self._SNAPSHOT_VERSION})"
+            )
         reader = PartReader(data)
         _, index, digest, count = self._SNAPSHOT.unpack(reader.take(self._SNAPSHOT.size))
         items = OrderedMap[tuple[bytes, int]]()

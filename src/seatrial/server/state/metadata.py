@@ -191,7 +191,9 @@ def encode_command(command: Command, *, request_id: bytes) -> bytes:
 def decode_command(data: bytes) -> Command:
     """Decode a command. Raises MalformedCommand."""
     if unpack_kind(data) != COMMAND_KIND:
-        raise MalformedCommand(f"kind {data[1]} is not a metadata command")
+        raise MalformedCommand(
+            f"the entry is not a metadata command: its command type is {data[1]}, but type {COMMAND_KIND} is required"
+        )
     try:
         return _command_decoder.decode(memoryview(data)[HEAD.size :])
     except msgspec.DecodeError as error:
@@ -435,7 +437,10 @@ class MetadataMachine(Fingerprinted):
         Raises MalformedCommand for an unknown snapshot version.
         """
         if data[:1] != bytes([SNAPSHOT_VERSION]):
-            raise MalformedCommand(f"{len(data)} bytes are not a metadata snapshot, version {SNAPSHOT_VERSION}")
+            raise MalformedCommand(
+                f"the data ({len(data)} bytes) is not a metadata snapshot in the expected format (version "
+                f"{SNAPSHOT_VERSION})"
+            )
         try:
             state = _state_decoder.decode(memoryview(data)[1:])
         except msgspec.DecodeError as error:

@@ -349,7 +349,8 @@ class PartitionLog(Fingerprinted):
         batch_at = _BATCH_AT[data[0]] if data and data[0] < len(_BATCH_AT) else 0
         if not batch_at or len(data) < batch_at or data[1] != FORMAT_VERSION:
             raise MalformedCommand(
-                f"{len(data)} bytes that begin with {data[:2].hex()!r} are not a partition log command"
+                f"the entry is not a partition log command: it has {len(data)} bytes and begins with hex "
+                f"{data[:2].hex()!r}"
             )
         _, _, epoch, count, producer_id, sequence, timestamp = COMMAND_HEAD.unpack_from(data)
         return epoch, count, producer_id, sequence, timestamp
@@ -358,7 +359,9 @@ class PartitionLog(Fingerprinted):
 
     def _trim(self, data: bytes) -> TrimOutcome:
         if len(data) != TRIM.size or data[1] != FORMAT_VERSION:
-            raise MalformedCommand(f"{len(data)} bytes that begin with {data[:2].hex()!r} are not a trim command")
+            raise MalformedCommand(
+                f"the entry is not a trim command: it has {len(data)} bytes and begins with hex {data[:2].hex()!r}"
+            )
         _, _, offset = TRIM.unpack(data)
         start = min(offset, self._next_offset)
         if start > self._log_start_offset:
@@ -547,8 +550,8 @@ class PartitionLog(Fingerprinted):
         """Replace the state with a snapshot. Raises MalformedCommand for an unknown version."""
         if len(data) < self._SNAPSHOT.size or data[0] not in (self._SNAPSHOT_VERSION, self._SNAPSHOT_COMPACTED):
             raise MalformedCommand(
-                f"{len(data)} bytes are not a partition log's snapshot, version {self._SNAPSHOT_VERSION} or "
-                f"{self._SNAPSHOT_COMPACTED}"
+                f"the data ({len(data)} bytes) is not a partition log's snapshot in an expected format (version "
+                f"{self._SNAPSHOT_VERSION} or {self._SNAPSHOT_COMPACTED})"
             )
         _, index, chain, next_offset, start, known_to, refused, terms, members = self._SNAPSHOT.unpack_from(data)
         position = self._SNAPSHOT.size

@@ -54,7 +54,8 @@ def _check_identity(files: Files, directory: str, node_id: NodeId, cluster_id: s
     if not files.exists(path):
         if files.list_directory(f"{directory}/groups"):
             raise WrongDataDirectory(
-                f"{directory} holds Raft groups but has no 'identity' file, so their owner is unknown"
+                f"{directory} holds Raft groups but has no 'identity' file, so the node and cluster that they belong "
+                "to are unknown"
             )
         _write(files, directory, path, json.dumps(wanted, sort_keys=True).encode() + b"\n")
         return
@@ -65,7 +66,7 @@ def _check_identity(files: Files, directory: str, node_id: NodeId, cluster_id: s
         file.close()
     found = _parse(content)
     if found is None:
-        raise WrongDataDirectory(f"{path} is damaged: {content[:80]!r}")
+        raise WrongDataDirectory(f"{path} is damaged and cannot be parsed; it begins with {content[:80]!r}")
     if found["format"] != FORMAT:
         raise WrongDataDirectory(f"{directory} has format {found['format']}; this program reads format {FORMAT}")
     if found != wanted:

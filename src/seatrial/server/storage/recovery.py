@@ -220,7 +220,9 @@ class Recovery:
             index.reset(frame.log_index)
         before = index.term(frame.log_index - 1)
         if before is not None and frame.term < before:
-            raise self._damaged(sequence, frame.offset, f"term {frame.term} is out of order after term {before}")
+            raise self._damaged(
+                sequence, frame.offset, f"an entry of term {frame.term} is out of order after an entry of term {before}"
+            )
         index.extend(frame.log_index, (frame.term,))
         if frame.kind == CONFIGURATION:
             index.mark_configuration(frame.log_index)
@@ -240,7 +242,12 @@ class Recovery:
         else:
             known = "a later write shows that this data was durable"
         where = f"segment {durable.sequence}, byte {durable.offset}"
-        raise self._damaged(sequence, offset, f"{reason}; but the log up to {where} was synced: {known}", run)
+        raise self._damaged(
+            sequence,
+            offset,
+            f"{reason}; this is data loss, because the log up to {where} was synced: {known}",
+            run,
+        )
 
     def _refuse_missing_entries(self, replay: _Replay, run: dict[int, str], snapshot: Snapshot | None) -> None:
         covered = snapshot.meta.last_included_index if snapshot is not None else 0

@@ -215,7 +215,12 @@ def _check(file: File, path: str, group: GroupId, index: Index) -> tuple[Snapsho
     if found != crc:
         raise DamagedLog(path, _CRC_AT, "the snapshot's checksum does not match")
     if (of_group, last_index) != (group, index) or file_size != at + size:
-        raise DamagedLog(path, _CHECKED_FROM, f"the file holds the snapshot of group {of_group} at index {last_index}")
+        raise DamagedLog(
+            path,
+            _CHECKED_FROM,
+            f"the file has the wrong name or size for its contents: it holds the snapshot of group {of_group} at "
+            f"index {last_index}",
+        )
     try:
         members = decode_configuration(configuration)
     except ValueError as error:

@@ -100,7 +100,10 @@ class TransactionalAppends:
         """
         known, producer_id = self._hosted.machine.transactions, batch.producer_id
         if batch.producer_epoch < known.fenced_epoch(producer_id):
-            raise TransactionRefused(ErrorCode.INVALID_PRODUCER_EPOCH, "this producer has a newer epoch")
+            raise TransactionRefused(
+                ErrorCode.INVALID_PRODUCER_EPOCH,
+                "the batch's producer epoch is stale; the producer has been fenced by a newer epoch",
+            )
         if self._term != self._hosted.replica.node.term:
             self._term = self._hosted.replica.node.term
             self._entered.clear()

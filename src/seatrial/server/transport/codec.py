@@ -98,7 +98,7 @@ def decode_messages(kind: int, body: memoryview, sender: NodeId, to: NodeId) -> 
     try:
         return decoder(body, sender, to)
     except struct.error as error:
-        raise MalformedFrame(f"malformed frame of kind {kind} with a body of {len(body)} bytes: {error}") from error
+        raise MalformedFrame(f"malformed frame (frame kind {kind}, body of {len(body)} bytes): {error}") from error
 
 
 def _encode_numbers(kind: int, numbers: Sequence[int], into: list[Buffer]) -> int:
@@ -151,7 +151,7 @@ def _decode_append(body: memoryview, sender: NodeId, to: NodeId) -> Decoded:
     at = _GROUP_TERM.size + _APPEND.size
     data_at = at + count * _ENTRY.size
     if data_at > len(body):
-        raise MalformedFrame(f"an AppendEntries of {len(body)} bytes cannot hold {count} entries")
+        raise MalformedFrame(f"an AppendEntries message of {len(body)} bytes cannot hold {count} entries")
     entries: list[Entry] = []
     headers: Iterator[tuple[Term, int, int]] = _ENTRY.iter_unpack(body[at:data_at])
     for index, (entry_term, size, kind) in enumerate(headers, previous + 1):
@@ -161,7 +161,9 @@ def _decode_append(body: memoryview, sender: NodeId, to: NodeId) -> Decoded:
             _configuration(data)
         entries.append(Entry(entry_term, Index(index), kind, data))
     if data_at != len(body):
-        raise MalformedFrame(f"the entries of an AppendEntries of {len(body)} bytes end at {data_at}")
+        raise MalformedFrame(
+            f"an AppendEntries message has {len(body)} bytes, but its header and entries add up to {data_at} bytes"
+        )
     return [(group, AppendEntries(sender, to, term, previous, previous_term, commit, entries))]
 
 
@@ -193,7 +195,7 @@ def _decode_snapshot(body: memoryview, sender: NodeId, to: NodeId) -> Decoded:
     data_at = at + configured
     if data_at > len(body):
         raise MalformedFrame(
-            f"an InstallSnapshot of {len(body)} bytes cannot hold a configuration of {configured} bytes"
+            f"an InstallSnapshot message of {len(body)} bytes cannot hold a configuration of {configured} bytes"
         )
     configuration = _configuration(bytes(body[at:data_at]))
     meta = SnapshotMeta(Index(index), Term(last_term), configuration)

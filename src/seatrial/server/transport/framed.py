@@ -159,7 +159,7 @@ class FramedWire:
             raise
         if not connection.is_made:
             connection.is_abandoned = True
-            raise ConnectionResetError("closed before the handshake completed")
+            raise ConnectionResetError("the connection was closed before the handshake completed")
         return connection
 
     async def listen(self, where: ListenAddress, acceptor: Acceptor) -> FramedListener:

@@ -110,7 +110,9 @@ def check_hello(
     if sender not in known:
         raise Rejected(f"node {sender} is not known to node {node_id}", Refusal.STRANGER, NodeId(sender))
     if differs(directory, (directories or {}).get(sender, 0)):
-        raise Rejected(f"node {sender} had another data directory before", Refusal.DIRECTORY)
+        raise Rejected(
+            f"node {sender} had another data directory before, so it may have lost its votes and log", Refusal.DIRECTORY
+        )
     return Hello(sender=NodeId(sender), to=NodeId(to), cluster_id=theirs, purpose=purpose, directory=directory)
 
 

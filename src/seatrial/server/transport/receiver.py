@@ -102,7 +102,7 @@ class FrameReceiver(ABC):
                 raise MalformedFrame(f"invalid frame header{self._spoken()}")
             if length > self.frame_bytes_max:
                 most = self.frame_bytes_max
-                raise OversizedFrame(f"a frame has {length} bytes; at most {most} are allowed{self._spoken()}")
+                raise OversizedFrame(f"a frame has {length} bytes; at most {most} bytes are allowed{self._spoken()}")
             body_at = self._start + header_size
             if self._end - body_at >= length:
                 self._start = body_at + length

@@ -104,7 +104,7 @@ class SimFiles:
         Raises OSError for an injected disk error, or LifeEnded if the process has crashed.
         """
         if self._ended or self._left == 0:
-            raise LifeEnded(f"{operation} {path}: the process is gone")
+            raise LifeEnded(f"{operation} {path} failed: the simulated process is gone (it crashed or exited)")
         if self._left is not None:
             self._left -= 1
         if self._job_syncs is None and self._charge is not None:

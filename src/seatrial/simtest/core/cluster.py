@@ -133,7 +133,10 @@ class CoreCluster:
         until = self.world.now_us + within_us
         while not condition():
             if self.world.now_us >= until:
-                raise NotReached(f"not within {within_us / 1e6:g} s: {self.describe()}")
+                raise NotReached(
+                    f"the awaited condition did not hold within {within_us / 1e6:g} s of virtual time; cluster state: "
+                    f"{self.describe()}"
+                )
             self._run(min(self.world.now_us + step_us, until))
 
     def run_until_leader(self, *, within_us: int = 10_000_000) -> Host:

@@ -155,12 +155,13 @@ class InvariantChecker:
         if not watch.applied <= applied <= commit <= last:
             raise self.broken(
                 "index-order",
-                f"node {watch.node_id}: applied {applied} (before: {watch.applied}), committed {commit}, last {last}",
+                f"node {watch.node_id} violates the order previous applied index ({watch.applied}) <= applied index "
+                f"({applied}) <= commit index ({commit}) <= last log index ({last})",
             )
         if last < watch.last and watch.role == LEADER:
             raise self.broken(
                 "leader-append-only",
-                f"node {watch.node_id} truncated its log to {last} while leading term {watch.term}",
+                f"node {watch.node_id} truncated its log to index {last} while leading term {watch.term}",
             )
         watch.applied = applied
         watch.last = last
@@ -174,10 +175,11 @@ class InvariantChecker:
         term = core.term
         node_id = watch.node_id
         if term < watch.term:
-            raise self.broken("term-went-back", f"node {node_id} went from term {watch.term} to {term}")
+            raise self.broken("term-went-back", f"node {node_id} went back from term {watch.term} to term {term}")
         if term == watch.term and watch.voted_for is not None and core.voted_for != watch.voted_for:
             raise self.broken(
-                "vote-changed", f"node {node_id}, term {term}: its vote went from {watch.voted_for} to {core.voted_for}"
+                "vote-changed",
+                f"node {node_id} changed its vote in term {term} from node {watch.voted_for} to node {core.voted_for}",
             )
         became_leader = core.role == LEADER and (watch.role != LEADER or watch.term != term)
         watch.term = term
@@ -206,8 +208,9 @@ class InvariantChecker:
             if self.commit_terms[index] < term and log.term(index) != self.terms[index]:
                 raise self.broken(
                     name,
-                    f"node {node_id} leads term {term} without entry {self.terms[index]}/{index}, "
-                    f"which was committed in term {self.commit_terms[index]}; it has {log.term(index)}/{index}",
+                    f"node {node_id} leads term {term} without entry {index} of term {self.terms[index]}, which was "
+                    f"committed in term {self.commit_terms[index]}; the leader's entry at that index has term "
+                    f"{log.term(index)}",
                 )
             index -= 1
 
@@ -219,13 +222,16 @@ class InvariantChecker:
         """
         node_id = watch.node_id
         if commit < watch.commit:
-            raise self.broken("commit-went-back", f"node {node_id}'s commit index went from {watch.commit} to {commit}")
+            raise self.broken(
+                "commit-went-back", f"node {node_id}'s commit index went back from {watch.commit} to {commit}"
+            )
         known = len(self.terms) - 1
         if commit <= known:
             if term is not None and term != self.terms[commit]:
                 raise self.broken(
                     "committed-immutable",
-                    f"node {node_id} commits {term}/{commit}, but {self.terms[commit]}/{commit} was committed before",
+                    f"node {node_id} commits entry {commit} of term {term}, but an entry of term {self.terms[commit]} "
+                    "was committed before at that index",
                 )
         else:
             self._newly_committed(watch, core, known, commit, term)
@@ -240,8 +246,8 @@ class InvariantChecker:
         if not leads or not self._is_on_quorum(configuration, commit, term):
             raise self.broken(
                 "committed-on-quorum",
-                f"node {node_id} committed {term}/{commit} in term {core.term} before it was durable on a "
-                f"quorum of {configuration}: {self._holders(commit)}",
+                f"node {node_id} (in term {core.term}) committed entry {commit} of term {term} before the entry was "
+                f"durable on a quorum of {configuration}: {self._holders(commit)}",
             )
         for index in range(known + 1, commit + 1):
             self.terms.append((term if index == commit else log.term(index)) or 0)
@@ -283,7 +289,7 @@ class InvariantChecker:
         if first <= watch.settled:
             raise self.broken(
                 "committed-immutable",
-                f"node {watch.node_id} overwrote entry {first} after committing up to {watch.settled}",
+                f"node {watch.node_id} overwrote entry {first} after committing up to entry {watch.settled}",
             )
         before = watch.saved_term if first == watch.saved_index + 1 else core.log.term(first - 1)
         by_id = self._by_id
@@ -342,21 +348,21 @@ class InvariantChecker:
         if index > last or term > durable.hard_state.term:
             raise self.broken(
                 "promise-not-durable",
-                f"node {watch.node_id} acknowledged entries up to {index} in term {term}, but only entry "
-                f"{last} and term {durable.hard_state.term} are durable",
+                f"node {watch.node_id} acknowledged entries up to {index} in term {term}, but its durable log ends at "
+                f"entry {last} and its durable term is {durable.hard_state.term}",
             )
 
     def _check_vote(self, watch: Watch, term: int, candidate: int) -> None:
         before = watch.votes.setdefault(term, candidate)
         if before != candidate:
             raise self.broken(
-                "double-vote", f"node {watch.node_id} voted for {before} and for {candidate} in term {term}"
+                "double-vote", f"node {watch.node_id} voted for node {before} and for node {candidate} in term {term}"
             )
         durable = watch.disk.durable.hard_state
         if (durable.term, durable.voted_for) != (term, candidate) and durable.term <= term:
             raise self.broken(
                 "promise-not-durable",
-                f"node {watch.node_id} voted for {candidate} in term {term}, but its durable state is {durable}",
+                f"node {watch.node_id} voted for node {candidate} in term {term}, but its durable state is {durable}",
             )
 
     # -- applied state -----------------------------------------------------------------------------------------------
@@ -371,7 +377,9 @@ class InvariantChecker:
         if known is None:
             if entry.term != self.terms[index]:
                 raise self.broken(
-                    "state-machine-safety", f"node {watch.node_id} applied {entry}, not {self.terms[index]}"
+                    "state-machine-safety",
+                    f"node {watch.node_id} applied {entry}, but the entry committed at that index has term "
+                    f"{self.terms[index]}",
                 )
             self.entries[index] = entry
             self.chains[index] = chain
@@ -396,12 +404,13 @@ class InvariantChecker:
         """
         if index > self.committed:
             raise self.broken(
-                "index-order", f"node {watch.node_id} has a snapshot at {index}, which was never committed"
+                "index-order", f"node {watch.node_id} has a snapshot at index {index}, which was never committed"
             )
         if self.chains[index] not in (-1, chain):
             raise self.broken(
                 "replicas-differ",
-                f"node {watch.node_id} has a different state from its peers after the snapshot at {index}",
+                f"node {watch.node_id} has a different state from its peers after restoring the snapshot at index "
+                f"{index}",
             )
 
     def snapshot_made(self, watch: Watch, snapshot: Snapshot) -> None:
@@ -409,11 +418,12 @@ class InvariantChecker:
         if index > watch.commit:
             raise self.broken(
                 "index-order",
-                f"node {watch.node_id} has a snapshot at {index}, but has committed only up to {watch.commit}",
+                f"node {watch.node_id} has a snapshot at index {index}, but has committed only up to index "
+                f"{watch.commit}",
             )
         state = (crc32(snapshot.data[:]), len(snapshot.data))
         if self.snapshots.setdefault(index, state) != state:
             raise self.broken(
                 "replicas-differ",
-                f"node {watch.node_id} made a snapshot at {index} that differs from an earlier one at that index",
+                f"node {watch.node_id} made a snapshot at index {index} that differs from an earlier one at that index",
             )

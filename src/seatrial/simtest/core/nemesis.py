@@ -269,7 +269,9 @@ class Nemesis:
         self._proofs: dict[int, FaultEvidence] = {}
         for number, fault in enumerate(cluster.case.faults):
             if fault.kind not in CARRIED_OUT:
-                raise ValueError(f"level core does not support the fault {fault.kind!r}; see seatrial.sim.faults.KINDS")
+                raise ValueError(
+                    f"the core level does not support the fault {fault.kind!r}; see seatrial.sim.faults.KINDS"
+                )
             cluster.world.at(fault.at_us, self._begin, number)
 
     def _begin(self, number: int) -> None:

@@ -199,7 +199,7 @@ def compare_replicas(cluster: CoreCluster) -> None:
         if state != expected:
             raise cluster.ledger.broken(
                 "replicas-differ",
-                f"nodes {first} and {host.node_id} differ, although both have applied "
+                f"nodes {first} and {host.node_id} have different states, although both have applied "
                 f"{host.machine.applied_index} entries",
             )
 

@@ -49,7 +49,9 @@ def run_case(
         ValueError: The case is of another level or contains a fault that this level does not support.
     """
     if case.level != "core":
-        raise ValueError(f"this case has level {case.level!r}; run it with seatrial.simtest.{case.level}")
+        raise ValueError(
+            f"this case is for the {case.level} level, not the core level; run it with seatrial.simtest.{case.level}"
+        )
     marks.taken()
     cluster = CoreCluster(case, trace=trace, make_core=make_core)
     cluster.world.events_max = events_max

@@ -77,7 +77,8 @@ class Nemesis:
         for fault in faults:
             if fault.kind not in CARRIERS:
                 raise KeyError(
-                    f"level full does not support the fault {fault.kind!r}; it supports: {', '.join(sorted(CARRIERS))}"
+                    f"the full level does not support the fault {fault.kind!r}; it supports: "
+                    f"{', '.join(sorted(CARRIERS))}"
                 )
             self._cluster.world.at(fault.at_us, self._begin, fault)
 

@@ -169,7 +169,9 @@ def run_case(
         ValueError: The case is of another level.
     """
     if case.level != "full":
-        raise ValueError(f"this case has level {case.level!r}; run it with seatrial.simtest.{case.level}")
+        raise ValueError(
+            f"this case is for the {case.level} level, not the full level; run it with seatrial.simtest.{case.level}"
+        )
     warm()
     full_run = FullRun(case, trace=trace, unsafe=unsafe)
     full_run.cluster.observer.stops_at_first = stops_at_first

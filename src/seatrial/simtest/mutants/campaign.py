@@ -138,13 +138,15 @@ async def _hunting_process(arguments: list[str], seconds_max: float) -> dict[str
         async with asyncio.timeout(seconds_max):
             out, err = await process.communicate()
     except TimeoutError:
-        raise HuntFailed(f"the process for {arguments[0]} did not finish within {seconds_max:g} s") from None
+        raise HuntFailed(f"the process for mutant {arguments[0]} did not finish within {seconds_max:g} s") from None
     finally:
         if process.returncode is None:
             os.killpg(process.pid, 9)
             await process.wait()
     if process.returncode != 0:
         last = err.decode(errors="replace").strip().splitlines()[-1:]
-        raise HuntFailed(f"the process for {arguments[0]} exited with status {process.returncode}: {' '.join(last)}")
+        raise HuntFailed(
+            f"the process for mutant {arguments[0]} exited with status {process.returncode}: {' '.join(last)}"
+        )
     result: dict[str, Any] = json.loads(out.splitlines()[-1])
     return result

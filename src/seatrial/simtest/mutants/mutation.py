@@ -68,7 +68,7 @@ def mutated(mutant: Mutant, source: str) -> str:
     count = source.count(mutant.before)
     if count != 1:
         raise MutantDisarmed(
-            f"mutant {mutant.name}: its text occurs {count} times in {mutant.module}, but must occur once; "
+            f"mutant {mutant.name}: its `before` text occurs {count} times in {mutant.module}, but must occur once; "
             f"update `before` and `after` to match the current code:\n{mutant.before}"
         )
     return source.replace(mutant.before, mutant.after)

@@ -114,7 +114,8 @@ def _refuse_nonsense(asked: SimOptions) -> None:
         raise BadCase("--budget must be more than 0; write for example 30m")
     if asked.save is not None and not (asked.shrink or one or asked.mutant or asked.budget_s):
         raise BadCase(
-            "--save requires --seed N, a case file or --shrink to save one case, or --budget to save every failing case"
+            "--save requires --seed N, a case file or --shrink (to save one case), or --budget (to save every "
+            "failing case)"
         )
     if asked.mutant is not None and (one or asked.shrink):
         raise BadCase("--mutant can be combined only with --seeds, --first-seed, --jobs, --save and --json")

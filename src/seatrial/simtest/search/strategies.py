@@ -57,7 +57,8 @@ def faults(
     kinds = [case_file_name(kind) for kind in kinds]
     if unknown := set(kinds) - ON_LINKS - ON_NODES:
         raise ValueError(
-            f"no strategy for {', '.join(sorted(unknown))}; choose from: {', '.join(sorted(ON_LINKS | ON_NODES))}"
+            f"no strategy for generating the fault kind {', '.join(sorted(unknown))}; choose from: "
+            f"{', '.join(sorted(ON_LINKS | ON_NODES))}"
         )
     at_us = CALM_US
     plan = []

@@ -33,7 +33,7 @@ def test_a_kind_without_a_simple_form_is_refused() -> None:
     def draw(plan: object) -> None:
         raise AssertionError(f"drew {plan}")
 
-    with pytest.raises(ValueError, match="no strategy for wipe"):
+    with pytest.raises(ValueError, match="no strategy for generating the fault kind wipe"):
         draw()
 
 

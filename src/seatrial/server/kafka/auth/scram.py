@@ -89,7 +89,10 @@ class ScramExchange:
         fields = dict(part.split("=", 1) for part in unsigned.split(","))
         if fields["r"] != self._nonce or b64decode(fields["c"]).decode() != self._header:
             # Kafka 4 also rejects this (CVE-2024-56128).
-            raise WrongCredentials("the client returned a different nonce, as librdkafka before 2.6.1 does")
+            raise WrongCredentials(
+                "the client returned a different nonce or header than expected; if it uses librdkafka, upgrade to "
+                "2.6.1 or later"
+            )
         name, signed = HASHES[credential.mechanism], f"{self._so_far},{unsigned}".encode()
         signature, given = hmac.digest(credential.stored_key, signed, name), b64decode(proof)
         if len(given) != len(signature):

@@ -201,7 +201,9 @@ def _plan(call: Call, kind: int, name: str, changes: Sequence[Change], replaces:
         return _plan_group(call, name, changes, replaces)
     _refuse_other_types(kind)
     if name != EVERYWHERE and name not in {str(node) for node in call.backend.metadata.nodes}:
-        raise Refused(ErrorCode.INVALID_REQUEST, f"there is no broker {name!r}; brokers are named by their ids")
+        raise Refused(
+            ErrorCode.INVALID_REQUEST, f"there is no broker {name!r}; use a broker's numeric id as the resource name"
+        )
     fixed = {entry.name for entry in broker_entries(inherited(call.backend, call.settings), call.backend)}
     for change in changes:
         if change.name in fixed and change.name not in DYNAMIC_BROKER_CONFIGS:

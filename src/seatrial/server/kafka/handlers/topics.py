@@ -291,13 +291,13 @@ def _find(backend: Backend, name: str | None, topic_id: bytes) -> Topic:
         raise Refused(ErrorCode.INVALID_TOPIC_EXCEPTION, f"topic {name!r} is internal and cannot be deleted")
     if name is not None:
         if any(topic_id):
-            raise Refused(ErrorCode.INVALID_REQUEST, "name the topic by its name or by its id, not by both")
+            raise Refused(ErrorCode.INVALID_REQUEST, "give either a topic name or a topic id, not both")
         named = backend.metadata.topics.get(name)
         if named is None:
             raise Refused(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"there is no topic {name!r}")
         return named
     if not any(topic_id):
-        raise Refused(ErrorCode.INVALID_REQUEST, "name the topic by its name or by its id")
+        raise Refused(ErrorCode.INVALID_REQUEST, "the request identifies no topic; give a topic name or a topic id")
     found = backend.metadata.topic_by_id(topic_id)
     if found is None or found.name in INTERNAL_TOPICS:
         raise Refused(ErrorCode.UNKNOWN_TOPIC_ID, f"no topic has id {topic_id.hex()}")

@@ -99,7 +99,9 @@ class MessageCodec:
         try:
             message, end = decoder(data, position)
         except struct.error as error:
-            raise MalformedMessage(f"{self.schema.name} version {version} is truncated: {error}") from error
+            raise MalformedMessage(
+                f"the {self.schema.name} message (API version {version}) is truncated: {error}"
+            ) from error
         return message, end
 
     def prepare(self, version: int) -> None:

@@ -83,7 +83,7 @@ def decode_request(data: memoryview, position: int, version: int) -> FetchReques
     try:
         return _Reader(data, position, version).request()
     except struct.error as error:
-        raise MalformedMessage(f"FetchRequest version {version} is truncated: {error}") from error
+        raise MalformedMessage(f"the FetchRequest message (API version {version}) is truncated: {error}") from error
 
 
 def _partition_struct(version: int) -> struct.Struct:

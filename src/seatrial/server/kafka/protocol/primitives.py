@@ -60,7 +60,7 @@ def read_varlong(data: Readable, position: int) -> tuple[int, int]:
     value = shift = 0
     while True:
         if position >= len(data) or shift > 63:
-            raise MalformedMessage("a number in a record runs past its end")
+            raise MalformedMessage("a variable-length number in a record is truncated or has more than 10 bytes")
         byte = data[position]
         position += 1
         value |= (byte & 0x7F) << shift
@@ -73,7 +73,9 @@ def taken(data: Readable, position: int, length: int) -> int:
     """Return `position + length`. Raises MalformedMessage if `length` is negative or runs past the end of `data`."""
     end = position + length
     if length < 0 or end > len(data):
-        raise MalformedMessage(f"{length} bytes at {position} run past the end at {len(data)}")
+        raise MalformedMessage(
+            f"a field at byte {position} declares {length} bytes, which cannot fit in a message of {len(data)} bytes"
+        )
     return end
 
 
@@ -84,7 +86,9 @@ def counted(data: Readable, position: int, count: int) -> int:
     large allocation.
     """
     if count < 0 or count > len(data) - position:
-        raise MalformedMessage(f"{count} elements at {position} cannot fit before the end at {len(data)}")
+        raise MalformedMessage(
+            f"an array at byte {position} declares {count} elements, which cannot fit in a message of {len(data)} bytes"
+        )
     if count > ELEMENTS_MAX:
         raise MalformedMessage(f"an array has {count} elements, but the limit is {ELEMENTS_MAX}; split the request")
     return count
@@ -108,4 +112,4 @@ def read_string(data: Readable, position: int, length: int) -> tuple[str, int]:
     try:
         return str(data[position:end], "utf-8"), end
     except UnicodeDecodeError as error:
-        raise MalformedMessage(f"a string at {position} is not UTF-8: {error.reason}") from error
+        raise MalformedMessage(f"a string at byte {position} is not UTF-8: {error.reason}") from error

@@ -93,7 +93,7 @@ def decode_request(data: memoryview, position: int, version: int) -> ProduceRequ
     try:
         return _decode(data, position, flexible=version >= FLEXIBLE_FROM, by_id=version >= TOPIC_IDS_FROM)
     except struct.error as error:
-        raise MalformedMessage(f"ProduceRequest version {version} is truncated: {error}") from error
+        raise MalformedMessage(f"the ProduceRequest message (API version {version}) is truncated: {error}") from error
 
 
 def _decode(data: memoryview, position: int, *, flexible: bool, by_id: bool) -> ProduceRequest:

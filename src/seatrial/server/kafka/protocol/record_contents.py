@@ -150,7 +150,7 @@ def record_times(batch: memoryview) -> list[int] | None:
         length, position = read_varlong(contents, position)
         end = taken(contents, position, length)
         if length < 2:
-            raise MalformedMessage(f"invalid record length {length}")
+            raise MalformedMessage(f"invalid record length of {length} bytes; the minimum is 2 bytes")
         delta, _ = read_varlong(contents, position + 1)  # after the record's attributes
         times.append(base_timestamp + delta)
         position = end

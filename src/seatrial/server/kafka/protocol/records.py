@@ -110,15 +110,17 @@ def _check(records: Readable, max_message_bytes: int) -> BatchInfo:
     if size > max_message_bytes:
         raise InvalidRecords(
             ErrorCode.MESSAGE_TOO_LARGE,
-            f"the record batch has {size} bytes; this topic accepts at most {max_message_bytes} "
-            "(max.message.bytes, and always less than 64 MiB)",
+            f"the record batch has {size} bytes; this topic accepts at most {max_message_bytes} bytes (set by "
+            "max.message.bytes, and capped below 64 MiB)",
         )
     # google-crc32c accepts only bytes, and the copy is cheaper than a slower CRC would be.
     if google_crc32c.value(bytes(records[CRC_START:size])) != crc:
         raise InvalidRecords(ErrorCode.CORRUPT_MESSAGE, "the record batch does not match its CRC32C")
     if count < 1 or last_delta != count - 1:
         raise InvalidRecords(
-            ErrorCode.INVALID_RECORD, f"a record batch of {count} records ends at offset delta {last_delta}"
+            ErrorCode.INVALID_RECORD,
+            f"a record batch declares {count} records and a last offset delta of {last_delta}; the count must be "
+            "at least 1, and the delta must be the count minus 1",
         )
     if producer_id >= 0 and (epoch < 0 or sequence < 0) and not attributes & CONTROL:
         raise InvalidRecords(
