@@ -72,7 +72,7 @@ compiled: $(STAMP) ## build the hot path with mypyc into .venv-compiled, and run
 	.venv-compiled/bin/python -m pip uninstall --quiet --yes seatrial
 	.venv-compiled/bin/python -m pip install --quiet --force-reinstall --no-deps .venv-compiled/dist/seatrial-*.whl
 	.venv-compiled/bin/python -c 'import seatrial.server.raft.node as node; assert node.__file__.endswith(".so"), node.__file__'
-	.venv-compiled/bin/pytest -q -n 2
+	.venv-compiled/bin/pytest -q -n 4 --dist worksteal
 
 docs:            ## build the manual into site/ with MkDocs, failing on broken links
 	test -x .venv-docs/bin/python || $(PYTHON) -m venv .venv-docs
