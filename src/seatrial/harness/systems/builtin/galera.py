@@ -51,6 +51,7 @@ APPEND = "INSERT INTO trial.lists VALUES (%s, %s) ON DUPLICATE KEY UPDATE value 
 WRITE = "INSERT INTO trial.registers VALUES (%s, %s) ON DUPLICATE KEY UPDATE value = VALUES(value)"
 # The start script writes the node's last committed position to a file. It then waits until `Galera.operate` has told it
 # to either join or bootstrap.
+# That file is outside the node's directory, in which disk faults and exploration expect only the node's own writes.
 START = """set -e; cd "$1"; echo $$ > pid; mkdir -p data
 base=$(dirname "$(dirname "$(readlink -f "$(command -v wsrep_sst_rsync)")")"); PATH=$base/sbin:$base/bin:$PATH
 provider=$(find "$base"/lib*/galera* /usr/lib*/galera* -name libgalera_smm.so 2>/dev/null | head -n 1)
@@ -60,9 +61,9 @@ if grep -qs '^uuid:.*[1-9]' data/grastate.dat; then
     at=$(mariadbd "$@" "$provider" --wsrep-recover 2>&1 | sed -n 's/.*Recovered position: //p')
 fi
 echo "${at:-none:-1}" > position
-until [ -s role ]; do sleep 0.1; done
+until [ -s ../role ]; do sleep 0.1; done
 rm position
-if [ "$(cat role)" = bootstrap ]; then
+if [ "$(cat ../role)" = bootstrap ]; then
     if [ -f data/grastate.dat ]; then
         rm -f data/gvwstate.dat; sed -i 's/^safe_to_bootstrap: 0/safe_to_bootstrap: 1/' data/grastate.dat
     else
@@ -232,7 +233,7 @@ class Galera(Driver):
     def start(self, node: Node) -> list[object]:
         self.directories[node.id] = node.directory
         self.no_quorum_since.pop(node.id, None)
-        for stale in ("position", "role"):
+        for stale in ("position", "../role"):
             (node.directory / stale).unlink(missing_ok=True)
         return ["sh", "-c", START, "galera", node.directory]
 
@@ -251,8 +252,8 @@ class Galera(Driver):
         else:
             return
         for place, role in roles.items():
-            if not (place / "role").exists():
-                (place / "role").write_text(role)
+            if not (place / "../role").exists():
+                (place / "../role").write_text(role)
 
     async def ready(self, node: Node) -> None:
         await self.status(node)
