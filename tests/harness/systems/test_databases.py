@@ -179,7 +179,7 @@ def test_galera_starts_a_cluster_only_when_every_position_is_known(positions, ro
         if position:
             (node.directory / "position").write_text(position)
     driver.operate(nodes[0])
-    files = [node.directory / "role" for node in nodes]
+    files = [node.directory.with_suffix(".role") for node in nodes]
     assert tuple(file.read_text() if file.exists() else None for file in files) == roles
 
 

@@ -61,9 +61,9 @@ if grep -qs '^uuid:.*[1-9]' data/grastate.dat; then
     at=$(mariadbd "$@" "$provider" --wsrep-recover 2>&1 | sed -n 's/.*Recovered position: //p')
 fi
 echo "${at:-none:-1}" > position
-until [ -s ../role ]; do sleep 0.1; done
+until [ -s "$PWD.role" ]; do sleep 0.1; done
 rm position
-if [ "$(cat ../role)" = bootstrap ]; then
+if [ "$(cat "$PWD.role")" = bootstrap ]; then
     if [ -f data/grastate.dat ]; then
         rm -f data/gvwstate.dat; sed -i 's/^safe_to_bootstrap: 0/safe_to_bootstrap: 1/' data/grastate.dat
     else
@@ -233,8 +233,8 @@ class Galera(Driver):
     def start(self, node: Node) -> list[object]:
         self.directories[node.id] = node.directory
         self.no_quorum_since.pop(node.id, None)
-        for stale in ("position", "../role"):
-            (node.directory / stale).unlink(missing_ok=True)
+        for stale in (node.directory / "position", node.directory.with_suffix(".role")):
+            stale.unlink(missing_ok=True)
         return ["sh", "-c", START, "galera", node.directory]
 
     def operate(self, node: Node) -> None:
@@ -252,8 +252,8 @@ class Galera(Driver):
         else:
             return
         for place, role in roles.items():
-            if not (place / "../role").exists():
-                (place / "../role").write_text(role)
+            if not place.with_suffix(".role").exists():
+                place.with_suffix(".role").write_text(role)
 
     async def ready(self, node: Node) -> None:
         await self.status(node)
