@@ -40,6 +40,7 @@ EOF
 "$python" -m pytest -q -n 2 --dist worksteal --durations 5 -k "not asyncio" \
   tests/checkers/test_anomalies.py \
   tests/cli/test_endings.py \
+  tests/cli/test_shipped.py::test_every_page_is_listed_and_printed_by_its_full_or_short_name \
   tests/harness/faults/test_nemesis.py \
   tests/harness/proxy/test_ours.py \
   tests/harness/trial/test_runs.py::test_our_own_cluster_keeps_its_promises_under_faults \

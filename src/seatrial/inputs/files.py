@@ -18,7 +18,7 @@ _PLACE: Final = re.compile(r" \(at (?:line (\d+), column (\d+)|end of document)\
 def shipped(name: str) -> Path:
     """Return the path of a bundled file or directory, such as `docs`, in the installed package or in a checkout."""
     inside = PACKAGE / name
-    return inside if inside.is_dir() else PACKAGE.parents[1] / name  # an editable install from a checkout
+    return inside if inside.exists() else PACKAGE.parents[1] / name  # an editable install from a checkout
 
 
 def text_of(data: bytes) -> str:
