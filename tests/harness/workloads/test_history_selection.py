@@ -31,5 +31,5 @@ def test_selection_is_indexed_by_op_index() -> None:
     part = two_workloads().select(lambda op: op.key == "log/0")
     assert part[2].value == [0, 9]
     assert part[-1].index == 2
-    with pytest.raises(IndexError, match="no event 3"):
+    with pytest.raises(IndexError, match="no event with index 3"):
         part[3]

@@ -154,7 +154,7 @@ def _built_in(name: str, *, fetch: bool = True) -> type[BroughtDriver]:
     except installer.CannotInstall as error:
         raise plugins.BadExtension(f"{missing} (it could not be fetched: {error})") from error
     if place is None:
-        raise plugins.BadExtension(f"{missing}, or let the first run fetch it")
+        raise plugins.BadExtension(f"{missing}; `seatrial run` can also install the library for you")
     sys.path.append(str(place))
     return _brought(reference)
 
