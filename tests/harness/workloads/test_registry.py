@@ -45,5 +45,5 @@ def test_reading_from_followers_is_for_the_log() -> None:
     reading, usual = by_names("log", read_from="followers"), by_names("log,kv")
     assert [checker.name for checker in reading[0].checkers()] == ["partition-log (log)", "log-sessions (log)"]
     assert [checker.name for checker in usual[0].checkers()] == ["partition-log (log)"]
-    with pytest.raises(UnknownWorkload, match="add it, or omit --read-from"):
+    with pytest.raises(UnknownWorkload, match="add --workload log, or omit --read-from"):
         by_names("kv", read_from="followers")

@@ -59,7 +59,7 @@ def test_a_package_that_does_not_exist_is_told_and_leaves_nothing(
 
 
 def test_an_unknown_bug_is_refused_with_those_that_there_are(capsys: pytest.CaptureFixture[str]) -> None:
-    assert run_arguments(["zoo", "etcd-14307"]) == 64
+    assert run_arguments(["zoo", "etdc-14370"]) == 64
     assert "did you mean 'etcd-14370'" in capsys.readouterr().err
 
 
