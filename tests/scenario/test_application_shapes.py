@@ -221,7 +221,7 @@ def test_exactly_once_is_undecided_until_the_input_is_committed(app: Bench) -> N
     app.feed()
     app.work(app.copy, commits="first")
     assert app.check(exactly_once=True) == ("UNKNOWN", set())
-    with pytest.raises(WaitTimeout, match=f"offset 1 of {COUNT}"):
+    with pytest.raises(WaitTimeout, match=f"offset 1 in .*, whose end offset is {COUNT}"):
         app.run(app.cluster.wait_for_commits(app.source, app.group, timeout=0))
     app.work(app.copy)  # the replay after a crash
     assert app.check(exactly_once=True) == outcome(True, "duplicated")

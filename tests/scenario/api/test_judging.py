@@ -94,7 +94,7 @@ def test_traffic_goes_on_through_a_fault_and_is_judged_by_its_own_checkers(simul
             return
         await traffic.assert_valid()
         assert set(traffic.gaps()) == {"registers", "traffic-1/0", "traffic-1/1"}
-        with pytest.raises(Unavailable, match="0 operations"):
+        with pytest.raises(Unavailable, match="only 0 of 1 operations"):
             await traffic.progress(1, timeout=0.2)
         cluster.check()
 
