@@ -16,8 +16,6 @@ from seatrial.harness.zoo.entry import Entry, entries
 from seatrial.harness.zoo.page import ROW, Figures, write
 
 PAGE = Path(__file__).parents[3] / "docs/reference/known-bugs.md"
-# The rows of these entries come from an overloaded host. Remove a name once its row has been measured again.
-PARTLY_MEASURED = {"galera-lost-commits", "mongodb-w1", "patroni-async"}
 
 
 @pytest.mark.parametrize("entry", entries().values(), ids=lambda entry: entry.name)
@@ -33,9 +31,6 @@ def test_the_page_has_a_row_of_each_bug_that_was_found_in_four_of_five_runs_and_
     rows = {row[1]: row[0].split(" | ") for row in ROW.finditer(PAGE.read_text())}
     assert rows.keys() == entries().keys()
     for name, (_, _, found, seconds, _, clean) in rows.items():
-        if name in PARTLY_MEASURED:
-            assert not found.startswith("0 "), name
-            continue
         assert found in ("4 of 5", "5 of 5") and int(seconds) <= 120 and clean == "5 of 5 |", name
 
 
