@@ -45,6 +45,13 @@ def pytest_collection_finish() -> None:
     gc.freeze()
 
 
+@pytest.fixture(autouse=True, scope="module")
+def _collect_clients():
+    """Finalize a module's unreferenced clients. Otherwise they keep reconnecting, and log between later tests."""
+    yield
+    gc.collect()
+
+
 def _of_the_process():
     handlers = {number.name: signal.getsignal(number) for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)}
     return {**handlers, "blocked signals": signal.pthread_sigmask(signal.SIG_BLOCK, []), "directory": Path.cwd()}
