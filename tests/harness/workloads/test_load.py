@@ -155,3 +155,24 @@ def test_the_fast_client_reads_each_framing_and_rejects_a_surplus_response(respo
 
     asyncio.run(scenario())
     assert len(accepted) == connections
+
+
+def test_a_response_that_is_cut_at_any_byte_is_an_error():
+    response = b'HTTP/1.1 200 OK\r\nETag: "3"\r\nServer: x\r\nContent-Length: 2\r\n\r\n17'
+    lengths = iter(range(len(response) + 1))
+
+    async def serve(reader, writer):
+        await reader.readuntil(b"\r\n\r\n")
+        writer.write(response[: next(lengths)])
+        writer.close()
+
+    async def scenario():
+        async with await asyncio.start_server(serve, "127.0.0.1", 0) as server:
+            http, url = LeanHttp(answer_s=30), f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}/"
+            for _ in response:
+                with pytest.raises(httpx.RemoteProtocolError):
+                    await http.request("GET", url)
+            assert (await http.request("GET", url)).content == b"17"
+            await http.aclose()
+
+    asyncio.run(scenario())

@@ -31,6 +31,7 @@ class Response:
         self.status_code = 0
         self.headers: dict[str, str] = {}
         self.content = b""
+        self.has_all_headers = False
         self.complete = False
         self.reusable = True  # whether the connection can carry another request
 
@@ -45,6 +46,9 @@ class Response:
 
     def on_header(self, name: bytes, value: bytes) -> None:
         self.headers[name.decode("latin-1").lower()] = value.decode("latin-1")
+
+    def on_headers_complete(self) -> None:
+        self.has_all_headers = True
 
     def on_body(self, body: bytes) -> None:
         self.content += body
@@ -132,7 +136,7 @@ async def _read(reader: asyncio.StreamReader) -> Response:
     while not response.complete:
         data = await reader.read(READ_BYTES)
         if not data:
-            if not response.headers or response.headers.keys() & {"content-length", "transfer-encoding"}:
+            if not response.has_all_headers or response.headers.keys() & {"content-length", "transfer-encoding"}:
                 raise httpx.RemoteProtocolError("the server closed the connection without a complete response")
             response.reusable = False  # the end of the connection is the end of the body
             break
