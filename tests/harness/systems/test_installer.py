@@ -10,6 +10,7 @@ import venv
 import zipfile
 from collections.abc import Callable
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -139,6 +140,18 @@ def test_python_packages_are_installed_from_an_environment_without_pip(tmp_path:
     done = subprocess.run(argv, env={"PATH": str(tmp_path), "HOME": str(tmp_path)}, capture_output=True, text=True)
     assert done.returncode == 0, done.stderr
     assert (tmp_path / "tiny.py").is_file()
+
+
+@pytest.mark.parametrize("has_home", [True, False])
+def test_maven_keeps_its_repository_under_home_if_the_user_database_has_no_home(has_home, tmp_path, monkeypatch):
+    (mvn := tmp_path / "mvn").write_text('#!/bin/sh\necho "$@" > arguments\n')
+    mvn.chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path))
+    monkeypatch.setenv("HOME", str(tmp_path))
+    monkeypatch.setattr("pwd.getpwuid", lambda uid: SimpleNamespace(pw_dir=tmp_path / ("." if has_home else "none")))
+    package_managers.fetch_maven(["group:artifact:1"], tmp_path)
+    is_moved = f"-Dmaven.repo.local={tmp_path}/.m2/repository" in (tmp_path / "arguments").read_text()
+    assert is_moved != has_home
 
 
 def test_the_cause_of_a_maven_failure_is_reported_without_colour_codes_or_advice() -> None:

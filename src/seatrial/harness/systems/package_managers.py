@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import importlib.util
 import os
+import pwd
 import re
 import shlex
 import shutil
@@ -135,7 +136,18 @@ def fetch_maven(coordinates: Sequence[str], place: Path) -> None:
         dependencies += f"<version>{version}</version></dependency>"
     (place / "pom.xml").write_text(POM.format(dependencies))
     copy = ["dependency:copy-dependencies", "-DincludeScope=runtime", "-DoutputDirectory=."]
-    _run(["mvn", "-q", "-B", *copy], "mvn dependency:copy-dependencies", place)
+    _run(["mvn", "-q", "-B", *_maven_repository(), *copy], "mvn dependency:copy-dependencies", place)
+
+
+def _maven_repository() -> list[str]:
+    """Return the arguments that move Maven's local repository to $HOME if its default place is not writable.
+
+    Java takes the home directory from the user database, which has none for `nobody` or a container's arbitrary user.
+    """
+    with suppress(KeyError):
+        if os.access(pwd.getpwuid(os.getuid()).pw_dir, os.W_OK):
+            return []
+    return [f"-Dmaven.repo.local={Path.home() / '.m2' / 'repository'}"]
 
 
 def fetch_go(programs: Mapping[str, str], place: Path) -> None:
