@@ -403,6 +403,20 @@ def test_the_proxy_of_a_dead_node_refuses_connections():
     asyncio.run(run())
 
 
+@pytest.mark.parametrize("driver", ["SelfDialling", "UniqueName"])
+def test_a_restarted_node_finds_its_advertised_address_as_it_expects(driver):
+    async def run():
+        async with spawn_cluster(spec_of(driver, nodes=2)) as cluster:
+            for _ in range(3):
+                await cluster.kill(1)
+                with pytest.raises(ConnectionRefusedError):
+                    socket.create_connection(split_address(cluster.places[1].peers[1]), 30)
+                await cluster.start(1)
+            assert not cluster.unexpected_exits
+
+    asyncio.run(run())
+
+
 def test_a_server_outside_the_node_is_noticed():
     async def run():
         async with spawn_cluster(spec_of(shape="single")) as cluster:

@@ -123,7 +123,9 @@ class ProcessCluster(Nodes, Cluster):
     async def _start(self, node: int, timeout: float | None) -> None:
         await self._proxies_updated(node)
         was_refusing = node in self._refusing
-        if was_refusing and self.spec.toxiproxy is not None:  # Toxiproxy does not notice that the node is back.
+        # Toxiproxy does not notice that the node is back. The built-in proxy does, but only some milliseconds later.
+        opens_first = self.spec.toxiproxy is not None or getattr(self.driver, "connects_to_itself", False)
+        if was_refusing and opens_first:
             await self._set_down(node, down=False)
         await super().start(node, timeout)
         if was_refusing and self.node_state(node).state != "down":

@@ -37,6 +37,51 @@ class Misspelt(Probe):
         pass
 
 
+class SelfDialling(Driver):
+    """Like MongoDB, a node connects once to its advertised address as soon as it listens. It exits if that fails."""
+
+    links = "per_destination"
+    connects_to_itself = True
+    start_timeout = 60
+    PROGRAM = """
+import socket, sys
+server = socket.create_server((sys.argv[1], int(sys.argv[2])))
+socket.create_connection((sys.argv[3], int(sys.argv[4]))).sendall(b"me")
+while server.accept()[0].recv(2) != b"me":
+    pass
+open(sys.argv[5], "w").close()
+while True:
+    server.accept()
+"""
+
+    def start(self, node):
+        (found := node.directory / "found").unlink(missing_ok=True)
+        return [sys.executable, "-I", "-S", "-c", self.PROGRAM, *node.address(), *node.peers[node.id], found]
+
+    def ready(self, node):
+        (node.directory / "found").stat()
+
+
+class UniqueName(Driver):
+    """Like Patroni, a restarted node exits if its advertised address accepts a connection before it listens."""
+
+    links = "per_destination"
+    start_timeout = 60
+    PROGRAM = """
+import os, socket, sys
+if os.path.exists(sys.argv[5]) and socket.socket().connect_ex((sys.argv[3], int(sys.argv[4]))) == 0:
+    sys.exit("another node has my address")
+open(sys.argv[5], "w").close()
+server = socket.create_server((sys.argv[1], int(sys.argv[2])))
+while True:
+    server.accept()
+"""
+
+    def start(self, node):
+        member = node.directory / "member"
+        return [sys.executable, "-I", "-S", "-c", self.PROGRAM, *node.address(), *node.peers[node.id], member]
+
+
 async def main(directory):
     from seatrial.harness.cluster.spec import ClusterSpec
     from seatrial.harness.local.spawn import spawn_cluster
