@@ -17,6 +17,8 @@ from nats.js.errors import BadRequestError, NotFoundError
 from seatrial.api import Client, Driver, Node, NotReady, Status
 
 NO_MESSAGE = 10037  # JetStream's error code for a subject without a message
+# Under these faults, a leader can miss the election of its successor.
+HIDE_AN_ELECTION = {"partition", "isolate", "cut", "bridge", "flapping", "timeout", "reset", "pause"}
 
 
 async def connected(node: Node) -> Any:
@@ -144,6 +146,8 @@ class Nats(Driver):
             return "a stream in memory storage is lost when all of its replicas restart"
         if self.options.get("sync_interval") != "always" and any("power" in fault for fault in faults):
             return "JetStream acknowledges a write before it is synced, unless sync_interval is always"
+        if anomaly == "nonlinearizable" and HIDE_AN_ELECTION & set(faults):
+            return "JetStream does not guarantee read-your-writes; a deposed leader serves reads until it steps down"
         return None
 
     async def maintain(self, operation: str, node: Node) -> None:
