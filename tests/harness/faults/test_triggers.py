@@ -52,7 +52,7 @@ def fault(kind="kill", target="trigger", at_us=0, duration_us=0, **more):
     return {"kind": kind, "target": target, "at_us": at_us, "duration_us": duration_us, **more}
 
 
-def events_of(*faults, **spec):
+def events_of(*faults, overtime_ns=None, **spec):
     plan, events = FaultPlan.from_data(faults), []
 
     async def run():
@@ -60,7 +60,14 @@ def events_of(*faults, **spec):
         async with spawn_cluster(ClusterSpec(**{"system": DUMMY, "needs": needs, **spec})) as cluster:
             await cluster.wait_for_consensus(30)
             began_ns = time.monotonic_ns()
-            await run_plan(plan, cluster, events.append, now_ns=lambda: time.monotonic_ns() - began_ns, rng=Rng(1))
+            await run_plan(
+                plan,
+                cluster,
+                events.append,
+                now_ns=lambda: time.monotonic_ns() - began_ns,
+                rng=Rng(1),
+                overtime_ns=overtime_ns,
+            )
             assert cluster.running() == cluster.nodes
             assert not cluster.crashes()
 
@@ -138,6 +145,18 @@ def test_ordered_faults_keep_their_order_although_restarts_take_longer_than_plan
     )
     steps = [(event.type, *event.targets) for event in events]
     assert steps == [("inject", 1), ("inject", 2), ("heal", 2), ("inject", 3), ("heal", 3), ("heal", 1)]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("overtime_ns", "injected"), [(0, ["kill", "terminate"]), (1000 * MINUTE_US, ["kill", "kill", "terminate"])]
+)
+def test_in_overtime_only_the_kinds_that_have_not_taken_effect_are_injected(overtime_ns, injected):
+    faults = [
+        fault(kind, target=[1], at_us=10 * number, duration_us=5, ordered=True)
+        for number, kind in enumerate(["kill", "kill", "terminate"])
+    ]
+    assert [event.fault for event in events_of(*faults, overtime_ns=overtime_ns) if event.type == "inject"] == injected
 
 
 def test_triggers_survive_a_trial_file(tmp_path):

@@ -56,6 +56,7 @@ async def run_plan(
     stop: asyncio.Event | None = None,
     heal_timeout: float = HEAL_TIMEOUT_S,
     patience: float = PATIENCE_S,
+    overtime_ns: int | None = None,
 ) -> None:
     """Execute every fault of the plan at its time, and return when the cluster is healed.
 
@@ -63,6 +64,8 @@ async def run_plan(
         now_ns: Returns the nanoseconds since the run began. Planned times and event times use this clock.
         stop: Ends the plan early when it is set.
         patience: How many seconds a fault may wait for earlier faults to heal. After that it is skipped.
+        overtime_ns: From this time on, an ordered fault is omitted if its kind has already taken effect. A plan that
+            runs late then gets to its remaining kinds sooner.
 
     Raises:
         ValueError: A fault has an unknown setting. Nothing was injected.
@@ -70,7 +73,7 @@ async def run_plan(
             after the last fault.
     """
     heal_timeout += cluster.driver.start_timeout or 0
-    nemesis = _Nemesis(plan, cluster, emit, now_ns, rng, stop or asyncio.Event(), patience)
+    nemesis = _Nemesis(plan, cluster, emit, now_ns, rng, stop or asyncio.Event(), patience, overtime_ns)
     faults = [(planned, planned.build()) for planned in plan.faults]
     tasks = [asyncio.ensure_future(nemesis.carry_out(number, *fault)) for number, fault in enumerate(faults)]
     try:
@@ -126,6 +129,7 @@ class _Nemesis:
         rng: Rng,
         stop: asyncio.Event,
         patience_s: float,
+        overtime_ns: int | None,
     ) -> None:
         self._cluster = cluster
         self._emit = emit
@@ -133,6 +137,7 @@ class _Nemesis:
         self._rng = rng
         self._stop = stop
         self._patience_s = patience_s
+        self._overtime_ns = overtime_ns
         self._steps = Steps(plan.faults, now_ns)
         self._out: dict[int, tuple[int, ...]] = {}  # fault number -> the nodes that it makes unavailable
         self._aiming = asyncio.Lock()  # Faults choose their targets one at a time, in arrival order.
@@ -168,7 +173,10 @@ class _Nemesis:
         self._late_ns.update(dict.fromkeys(named, turn.late_ns))
         try:
             if planned.ordered:
-                await self._until_ns(await self._steps.due_ns(start_of(number, planned)))
+                due_ns = await self._steps.due_ns(start_of(number, planned))
+                if self._overtime_ns is not None and due_ns >= self._overtime_ns and self._bit.get(fault.name):
+                    return
+                await self._until_ns(due_ns)
             else:
                 delays_ns = [await asyncio.shield(delay_ns) for delay_ns in before]
                 await self._until_ns(planned.at_us * 1000 + max(delays_ns, default=0))

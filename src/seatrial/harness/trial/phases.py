@@ -215,6 +215,7 @@ async def carry_out(
             rng=rng.child("faults"),
             stop=enough,
             patience=trial.duration_s + LATE_S_MAX,
+            overtime_ns=None if trial.plan else int(trial.duration_s * 1e9),  # A handwritten plan runs in full.
         )
         if violation is not None:
             background.append(asyncio.ensure_future(_end_early(violation, enough, collected)))
