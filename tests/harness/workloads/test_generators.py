@@ -13,6 +13,7 @@ from seatrial.harness.workloads.generators import RegisterGenerator
 from seatrial.harness.workloads.kafka.groups import LATE_BY, GroupsGenerator
 from seatrial.harness.workloads.kafka.log import POLLS_PER_ASSIGNMENT, LogGenerator
 from seatrial.harness.workloads.kv_register import SET, KvWorkload
+from seatrial.harness.workloads.queues import BACKLOG_MAX, Queue
 from seatrial.history import OpType
 
 
@@ -133,3 +134,18 @@ def test_each_member_that_joined_again_commits_late_what_it_had_held() -> None:
         assert len(late) > 5
         assert {turn - LATE_BY for turn in late} <= set(joined)
         assert all("late-commit" in turns[turn : turn + 2 * LATE_BY + 1] for turn in joined[:-1])
+
+
+@pytest.mark.parametrize("loses_all_every", [10**9, 5000])
+def test_the_queue_stays_short_enough_to_drain_and_fills_again_after_a_loss(loses_all_every):
+    requests, queue, lengths = Queue().requests(Rng(1)), [], []
+    request = next(requests)
+    for step in range(1, 30_000):
+        if step % loses_all_every == 0:
+            queue.clear()
+        if request.f == "enqueue":
+            queue.append(request.value)
+        value = queue.pop(0) if request.f == "dequeue" and queue else None
+        request = requests.send(Completion(type=OpType.OK, value=value))
+        lengths.append(len(queue))
+    assert BACKLOG_MAX // 2 < max(lengths[-10_000:]) <= max(lengths) < BACKLOG_MAX + 100

@@ -14,9 +14,12 @@ from seatrial.checkers.registry import by_model
 from seatrial.env import Rng
 from seatrial.harness.workloads.base import Completion, Request
 from seatrial.harness.workloads.user_workload import Workload, integer
+from seatrial.history import OpType
 
 NAME: Final = "main"  # the name of the only queue or stream
 ENQUEUES: Final = 0.55  # The fraction of enqueues. It is above one half, so the queue slowly grows.
+# Above this length, the queue slowly shrinks instead, so that the final drain fits into one operation's timeout.
+BACKLOG_MAX: Final = 500
 
 
 class Queue(Workload):
@@ -33,14 +36,16 @@ class Queue(Workload):
 
     def __init__(self) -> None:
         self._values = 0
+        self._backlog = 0  # The estimated length of the queue.
 
     def requests(self, rng: Rng) -> Generator[Request, Completion, None]:
         while True:
-            if rng.chance(ENQUEUES):
+            if rng.chance(ENQUEUES if self._backlog < BACKLOG_MAX else 1 - ENQUEUES):
                 self._values += 1
-                yield Request(ENQUEUE, NAME, self._values)
-            else:
-                yield Request(DEQUEUE, NAME)
+                enqueued = yield Request(ENQUEUE, NAME, self._values)
+                self._backlog += enqueued.type is not OpType.FAIL
+            elif (dequeued := (yield Request(DEQUEUE, NAME))).type is OpType.OK:
+                self._backlog = 0 if dequeued.value is None else max(0, self._backlog - 1)
 
     def final(self) -> Sequence[Request]:
         return [Request(DRAIN, NAME)]
