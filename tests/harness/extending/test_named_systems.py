@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+import asyncio
 import shutil
 import subprocess
 import sys
 from pathlib import Path
 
+import psutil
 import pytest
 
-from seatrial.harness.systems.registry import systems
+from seatrial.harness.cluster.spec import ClusterSpec
+from seatrial.harness.local.spawn import spawn_cluster
+from seatrial.harness.systems.registry import BUILT_IN, by_name, systems
 
 LAUNCH = [sys.executable, "-c", "from seatrial.launcher import main; main()"]
 UNSYNCED = ("--nodes", "1", "--faults", "power-failure", "--duration", "6s", "--option")
@@ -38,6 +42,21 @@ def exit_status(system: str, directory: Path, *words: str) -> tuple[int, str]:
 def test_it_keeps_what_it_acknowledged(system: str, faults: str, tmp_path: Path) -> None:
     status, said = exit_status(system, tmp_path, "--faults", faults, "--duration", "8s")
     assert status == 0, said
+
+
+@pytest.mark.parametrize("system", BUILT_IN)
+def test_a_requested_version_is_fetched_or_rejected_but_never_ignored(system):
+    driver = by_name(system, "98.7.6", {})
+    assert "98.7.6" in f"{driver.unavailable()} {driver._packages}"
+
+
+def test_the_nodes_of_pysyncobj_import_the_requested_version():
+    async def environment_of_a_node():
+        async with spawn_cluster(ClusterSpec(system="pysyncobj", version="0.3.15", nodes=2)) as cluster:
+            return psutil.Process(cluster.node_state(1).pid).environ()
+
+    command = [sys.executable, "-c", "from pysyncobj.version import VERSION; print(VERSION)"]
+    assert subprocess.check_output(command, env=asyncio.run(environment_of_a_node()), text=True) == "0.3.15\n"
 
 
 @pytest.mark.full

@@ -70,7 +70,9 @@ BUILT_IN: Mapping[str, BuiltIn] = {
         ("psycopg[binary]>=3.2",),
     ),
     "pysyncobj": BuiltIn(
-        "pysyncobj_dict:Dict", "A dict of PySyncObj; options: journal, and SyncObjConf.", ("pysyncobj>=0.3.14",)
+        "pysyncobj_dict:Dict",
+        "A dict of PySyncObj (the installed version, or any from PyPI); options: journal, and SyncObjConf.",
+        ("pysyncobj>=0.3.14",),
     ),
     "rabbitmq": BuiltIn(
         "rabbitmq:RabbitMq",
@@ -79,7 +81,7 @@ BUILT_IN: Mapping[str, BuiltIn] = {
     ),
     "redis": BuiltIn(
         "redis_with_sentinel:Redis",
-        "Redis with Sentinel (from the PATH or Debian); options: appendonly, appendfsync, down_after_ms.",
+        "Redis with Sentinel (PATH, Debian or a conda-forge version); options: appendonly, appendfsync, down_after_ms.",
         ("redis>=6.0",),
     ),
     "zookeeper": BuiltIn(

@@ -49,13 +49,18 @@ class Dict(Driver):
     maintenance = ("compact",)
     tunables = {"logCompactionMinEntries": (None, 100, 1000), "appendEntriesBatchSizeBytes": (None, 1024)}
 
+    def packages(self) -> dict[str, Any]:
+        return {"pip": [f"pysyncobj=={self.version}"]} if self.version else {}
+
     def start(self, node: Node) -> list[object]:
         known_as, *others = [node.peers[node.id], *(address for id, address in node.peers.items() if id != node.id)]
         own = [node.directory / "data", node.address("client"), node.address("peer"), known_as]
         return [sys.executable, __file__, json.dumps(self.options), *own, *others]
 
     def environment(self, node: Node) -> dict[str, str]:
-        """Let the node import the same PySyncObj as the harness, which may have fetched it into its cache."""
+        """Unless a version was requested, let the node import the harness's PySyncObj, which may be in its cache."""
+        if self.version:
+            return {}
         library = str(Path(inspect.getfile(SyncObj)).parents[1])
         return {"PYTHONPATH": os.pathsep.join(filter(None, [os.environ.get("PYTHONPATH"), library]))}
 

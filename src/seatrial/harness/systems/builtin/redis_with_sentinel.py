@@ -89,7 +89,7 @@ class Stream(Registers):
 
 
 class Redis(Driver):
-    """Redis with Sentinel (from the PATH or Debian); options: appendonly, appendfsync, down_after_ms."""
+    """Redis with Sentinel (PATH, Debian or a conda-forge version); options: appendonly, appendfsync, down_after_ms."""
 
     ports = {"peer": 6379, "sentinel": 26379}
     failover_time = 2
@@ -102,6 +102,8 @@ class Redis(Driver):
     explore_options = {"appendfsync": "always"}
 
     def packages(self) -> dict[str, Any]:
+        if self.version:
+            return {"conda": {f"redis-server={self.version}": "redis-server"}}
         return {"debian": {"redis-server": "redis-server"}}
 
     def configure(self, node: Node) -> None:  # node 1 is the first primary
