@@ -17,10 +17,10 @@ import psutil
 import pytest
 
 from seatrial.env import Rng
-from seatrial.harness.cluster.errors import DeadlineExceeded
+from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded
 from seatrial.harness.cluster.ports import split_address
 from seatrial.harness.cluster.spec import ClusterSpec
-from seatrial.harness.faults.base import injected
+from seatrial.harness.faults.base import Fault, injected
 from seatrial.harness.faults.machine import (
     BitFlip,
     ClockJump,
@@ -40,6 +40,7 @@ from seatrial.harness.faults.machine import (
 from seatrial.harness.faults.process import Cpu, Kill, Pause, Restart, Terminate
 from seatrial.harness.local import subreaper
 from seatrial.harness.local.machine_faults import machine_lacks, needed_at_start
+from seatrial.harness.local.process_tree import unless_gone
 from seatrial.harness.local.spawn import spawn_cluster
 
 pytestmark = pytest.mark.slow
@@ -413,6 +414,36 @@ def test_a_restarted_node_finds_its_advertised_address_as_it_expects(driver):
                     socket.create_connection(split_address(cluster.places[1].peers[1]), 30)
                 await cluster.start(1)
             assert not cluster.unexpected_exits
+
+    asyncio.run(run())
+
+
+def test_access_that_is_denied_is_ignored_only_if_the_process_is_exiting():
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as cat:
+        with pytest.raises(PermissionError), unless_gone(cat.pid):
+            raise PermissionError
+        cat.kill()
+        os.waitid(os.P_PID, cat.pid, os.WEXITED | os.WNOWAIT)
+        with unless_gone(cat.pid):
+            raise PermissionError
+
+
+def test_an_exit_that_a_fault_allows_is_not_a_crash_even_if_undoing_the_fault_fails():
+    class Fatal(Fault):
+        may_exit = True
+
+        async def inject(self, cluster, nodes, rng):
+            os.kill(cluster.node_state(1).pid, 9)
+            await eventually(lambda: cluster.exits_of(1))
+            yield None
+            raise ClusterError("cannot undo")
+
+    async def run():
+        async with spawn_cluster(spec_of(shape="single")) as cluster:
+            with pytest.raises(ClusterError, match="cannot undo"):
+                async with injected(Fatal(), cluster, [1], Rng(1)):
+                    pass
+            assert (cluster.crashes(), cluster.running()) == ([], (1,))
 
     asyncio.run(run())
 

@@ -210,6 +210,8 @@ async def injected(fault: Fault, cluster: Cluster, nodes: Sequence[int], rng: Rn
             # Keep the evidence, because it may explain why a node did not restart.
             if effect is not None and any(effect.counted.values()):
                 injection.complete(effect)
+            if fault.may_exit:  # The exits are still the fault's effect, and not crashes.
+                await _start_who_gave_up(cluster, exits)
             raise _as_told(fault, error) from error
         if fault.may_exit:
             await _start_who_gave_up(cluster, exits)

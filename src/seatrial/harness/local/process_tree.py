@@ -17,7 +17,7 @@ from seatrial.inputs.cancellation import run_shielded
 
 AGAIN_S = 0.05
 STATES = {"R": "running", "S": "sleeping", "D": "disk-sleep", "T": "stopped", "t": "tracing-stop"}
-PF_FORKNOEXEC = 0x40
+PF_EXITING, PF_FORKNOEXEC = 0x4, 0x40
 COMM_BYTES = 15
 
 subreapers: set[int] = set()  # The pids of the running subreapers, one for each node that is up.
@@ -63,6 +63,22 @@ def inspect(pid: int) -> ProcessInfo | None:
         forked=bool(int(fields[6]) & PF_FORKNOEXEC),
         exit_status=-(status & 0x7F) or status >> 8,
     )
+
+
+@contextmanager
+def unless_gone(pid: int) -> Iterator[None]:
+    """Leave the block without an error if it fails because the process has exited or is exiting.
+
+    The entries in /proc of an exiting process belong to root, so other users get a PermissionError for them.
+    """
+    try:
+        yield
+    except (ProcessLookupError, FileNotFoundError):
+        return
+    except PermissionError:
+        fields = read_proc(f"{pid}/stat").rpartition(b")")[2].split()
+        if fields and not int(fields[6]) & PF_EXITING:
+            raise
 
 
 def living(root: int) -> list[ProcessInfo]:

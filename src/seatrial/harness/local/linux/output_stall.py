@@ -15,14 +15,14 @@ import termios
 import time
 from collections import Counter
 from collections.abc import AsyncIterator
-from contextlib import ExitStack, asynccontextmanager, suppress
+from contextlib import ExitStack, asynccontextmanager
 from functools import partial
 from pathlib import Path
 from typing import BinaryIO
 
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.local.linux.ptrace import Tracee, with_tracee
-from seatrial.harness.local.process_tree import family
+from seatrial.harness.local.process_tree import family, unless_gone
 from seatrial.inputs.cancellation import run_shielded
 
 OPENAT, CLOSE, DUP2, FCNTL = 257, 3, 33, 72
@@ -56,13 +56,12 @@ class _Stall:
         fcntl.fcntl(self._reader, fcntl.F_SETPIPE_SZ, PIPE_BYTES)
         for process in family(self._pid):
             try:
-                paths = {output: Path(f"/proc/{process}/fd/{output}") for output in OUTPUTS}
-                if outputs := [output for output, path in paths.items() if path.is_file()]:
-                    if self._log == os.devnull:
-                        self._log = str(paths[outputs[-1]].readlink())
-                    with_tracee(process, partial(self._redirect, outputs))
-            except (ProcessLookupError, FileNotFoundError):
-                continue
+                with unless_gone(process):
+                    paths = {output: Path(f"/proc/{process}/fd/{output}") for output in OUTPUTS}
+                    if outputs := [output for output, path in paths.items() if path.is_file()]:
+                        if self._log == os.devnull:
+                            self._log = str(paths[outputs[-1]].readlink())
+                        with_tracee(process, partial(self._redirect, outputs))
             except OSError as error:
                 raise ClusterError(f"cannot redirect the output of process {process}: {error.strerror}") from error
 
@@ -86,7 +85,7 @@ class _Stall:
             # A process that was forked during the fault has inherited the pipe, and would get SIGPIPE later.
             while not self._drain(log) and time.monotonic() < deadline:
                 for process in family(self._pid):
-                    with suppress(ProcessLookupError, FileNotFoundError):
+                    with unless_gone(process):
                         if self._stalled_outputs(process):
                             with_tracee(process, self._restore)
                             deadline = time.monotonic() + DRAIN_S

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Literal
 
 from seatrial.harness.cluster.errors import ClusterError
-from seatrial.harness.local.process_tree import family, kept_up
+from seatrial.harness.local.process_tree import family, kept_up, unless_gone
 from seatrial.harness.systems.unprivileged import NOBODY
 
 if sys.platform == "linux":
@@ -59,17 +59,19 @@ class _Limits:
         """Lower the limit of each process to its current use. Raises ClusterError."""
         for process in family(self._pid):
             try:
-                soft, hard = _prlimit(process, self._resource)
-                original = self._original.setdefault(process, self._replaced.get(soft, soft))
-                in_use = self._in_use(process)
-                if soft == resource.RLIM_INFINITY or in_use < soft:
-                    self._replaced[in_use] = original
-                    _prlimit(process, self._resource, (in_use, hard))
-                    self._counted["limits_set"] += 1
-            except (ProcessLookupError, FileNotFoundError):
-                continue
+                with unless_gone(process):
+                    self._lower(process)
             except PermissionError as error:
                 raise ClusterError(f"cannot change the limits of process {process}: {error.strerror}") from error
+
+    def _lower(self, process: int) -> None:
+        soft, hard = _prlimit(process, self._resource)
+        original = self._original.setdefault(process, self._replaced.get(soft, soft))
+        in_use = self._in_use(process)
+        if soft == resource.RLIM_INFINITY or in_use < soft:
+            self._replaced[in_use] = original
+            _prlimit(process, self._resource, (in_use, hard))
+            self._counted["limits_set"] += 1
 
     def restore(self) -> None:
         """Restore the limits, also in processes that inherited a lowered one."""
