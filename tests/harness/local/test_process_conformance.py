@@ -20,7 +20,7 @@ from seatrial.env import Rng
 from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded
 from seatrial.harness.cluster.ports import split_address
 from seatrial.harness.cluster.spec import ClusterSpec
-from seatrial.harness.faults.base import Fault, injected
+from seatrial.harness.faults.base import Effect, Fault, injected
 from seatrial.harness.faults.machine import (
     BitFlip,
     ClockJump,
@@ -444,6 +444,23 @@ def test_an_exit_that_a_fault_allows_is_not_a_crash_even_if_undoing_the_fault_fa
                 async with injected(Fatal(), cluster, [1], Rng(1)):
                     pass
             assert (cluster.crashes(), cluster.running()) == ([], (1,))
+
+    asyncio.run(run())
+
+
+@pytest.mark.parametrize(
+    ("driver", "distorted", "incarnation"), [("ClockSensitive", 1, 2), ("ClockSensitive", 0, 1), ("Probe", 1, 1)]
+)
+def test_a_node_with_distorted_deadlines_is_restarted_if_its_driver_asks(driver, distorted, incarnation):
+    class Distort(Fault):
+        async def inject(self, cluster, nodes, rng):
+            yield Effect(details={"deadlines_distorted": distorted})
+
+    async def run():
+        async with spawn_cluster(spec_of(driver, shape="single")) as cluster:
+            async with injected(Distort(), cluster, [1], Rng(1)):
+                pass
+            assert (cluster.node_state(1).incarnation, cluster.crashes()) == (incarnation, [])
 
     asyncio.run(run())
 

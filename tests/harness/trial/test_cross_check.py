@@ -55,10 +55,10 @@ def test_other_operations_are_not(facts, operation):
 
 
 @pytest.mark.parametrize(("distorted", "validity"), [(0, Validity.INVALID), (1, Validity.UNKNOWN)])
-def test_a_distorted_deadline_excuses_an_outage_and_nothing_else(distorted, validity):
+def test_a_distorted_deadline_excuses_an_outage_and_a_stuck_replica_and_nothing_else(distorted, validity):
     found = [
         Verdict(checker=name, validity=Validity.INVALID, anomalies=(Anomaly(name="found", message=""),))
-        for name in ("availability", "linearizability")
+        for name in ("availability", "catch-up", "linearizability")
     ]
-    outage, other = discount_distorted_deadlines(found, evidence_of({"deadlines_distorted": distorted}))
-    assert (outage.validity, other) == (validity, found[1])
+    outage, stuck, other = discount_distorted_deadlines(found, evidence_of({"deadlines_distorted": distorted}))
+    assert (outage.validity, stuck.validity, other) == (validity, validity, found[2])

@@ -221,6 +221,7 @@ async def injected(fault: Fault, cluster: Cluster, nodes: Sequence[int], rng: Rn
                 cluster.allow_late_exit(node, injection.description)
         if fault.may_exit and fault.needs in ("disks", "calls") and injection.bit:
             await _restart_after_errors(cluster, injection)
+        await _restart_after_distorted_deadlines(cluster, injection)
 
     async def reached(step: asyncio.Future[Any], what: str, seconds: float) -> None:
         nonlocal given_up
@@ -276,6 +277,17 @@ async def _restart_after_errors(cluster: Cluster, injection: Injection) -> None:
         injection.evidence["restarted_for_recovery"] = nodes = [n for n in injection.targets if n in cluster.running()]
         await asyncio.gather(*map(cluster.kill, nodes))
         await asyncio.gather(*map(cluster.start, nodes))
+
+
+async def _restart_after_distorted_deadlines(cluster: Cluster, injection: Injection) -> None:
+    """Restart the targets one at a time if a clock fault left them waiting for distant deadlines that stall them."""
+    if injection.evidence.get("deadlines_distorted") and getattr(cluster.driver, "restart_after_clock_faults", False):
+        injection.evidence["restarted_for_recovery"] = restarted = []
+        for node in injection.targets:
+            if node in cluster.running():
+                await cluster.kill(node)
+                await cluster.start(node)
+                restarted.append(node)
 
 
 async def choose_nodes(

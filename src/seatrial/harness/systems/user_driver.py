@@ -87,6 +87,8 @@ class Driver:
     rolls_back: bool = False
     # True if a node keeps running after an I/O error, but only recovers when it is restarted.
     restart_after_disk_errors: bool = False
+    # True if a node stalls while it waits for a deadline that it computed from a skewed clock.
+    restart_after_clock_faults: bool = False
     # True if a starting node connects to its own advertised address as soon as it listens, and does not retry.
     connects_to_itself: bool = False
     # Option -> the values from which each seed picks one, unless the user sets the option. None leaves it unset.
@@ -267,6 +269,7 @@ class UserDriver:
         self.gives_digests = self._implements("digest")
         self.rolls_back = brought.rolls_back
         self.restart_after_disk_errors = brought.restart_after_disk_errors
+        self.restart_after_clock_faults = brought.restart_after_clock_faults
         self.connects_to_itself = brought.connects_to_itself
         self.tunables, self.log_events, self.documented = brought.tunables, brought.log_events, brought.documented
         check_declarations(self.tunables, self.log_events)

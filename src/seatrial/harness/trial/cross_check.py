@@ -10,6 +10,7 @@ from dataclasses import replace
 
 from seatrial.checkers.availability import Availability
 from seatrial.checkers.base import Evidence, Validity, Verdict
+from seatrial.checkers.catch_up import CatchUp
 from seatrial.history import FaultEvent, Op, OpType
 
 # A client cannot complete these without a server. It can complete others, such as a poll, from its own buffers.
@@ -64,7 +65,7 @@ def _describe(heal: FaultEvent, completed: Sequence[Op], nodes: Sequence[int]) -
 
 
 def discount_distorted_deadlines(verdicts: Sequence[Verdict], evidence: Evidence) -> list[Verdict]:
-    """Return the verdicts, with an availability violation changed to UNKNOWN if the harness may have caused it.
+    """Return the verdicts, with an outage or a stuck replica changed to UNKNOWN if the harness may have caused it.
 
     That can happen during a clock fault. A node may compute a deadline from its skewed clock and pass it to the kernel,
     whose clock is not skewed. The node then waits too long.
@@ -78,7 +79,7 @@ def discount_distorted_deadlines(verdicts: Sequence[Verdict], evidence: Evidence
     )
     return [
         replace(verdict, validity=Validity.UNKNOWN, anomalies=(), reason=reason)
-        if verdict.checker == Availability().name and verdict.validity is Validity.INVALID
+        if verdict.checker in (Availability().name, CatchUp().name) and verdict.validity is Validity.INVALID
         else verdict
         for verdict in verdicts
     ]

@@ -26,6 +26,10 @@ class Watched(Probe):
     critical_processes = ("probe_node.py",)
 
 
+class ClockSensitive(Probe):
+    restart_after_clock_faults = True
+
+
 class Misspelt(Probe):
     critical_processes = ("probe-node",)
     start_timeout = 0.3

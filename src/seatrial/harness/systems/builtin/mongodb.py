@@ -154,6 +154,7 @@ class MongoDb(Driver):
     start_timeout = 90
     failover_time = 4
     rolls_back = True
+    restart_after_clock_faults = True  # A primary stops serving its oplog until a skewed deadline has passed.
     connects_to_itself = True  # A member that cannot find itself in the configuration considers itself removed.
     maintenance = ("fsync",)
     tunables = {"replBatchLimitOperations": (None, 5)}
