@@ -17,7 +17,7 @@ import psutil
 import pytest
 
 from seatrial.env import Rng
-from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded
+from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded, NodeExited
 from seatrial.harness.cluster.ports import split_address
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.faults.base import Effect, Fault, injected
@@ -444,6 +444,26 @@ def test_an_exit_that_a_fault_allows_is_not_a_crash_even_if_undoing_the_fault_fa
                 async with injected(Fatal(), cluster, [1], Rng(1)):
                     pass
             assert (cluster.crashes(), cluster.running()) == ([], (1,))
+
+    asyncio.run(run())
+
+
+def test_an_exit_that_makes_the_undo_fail_stays_a_crash():
+    class Replace(Fault):
+        may_exit = True
+
+        async def inject(self, cluster, nodes, rng):
+            yield None
+            os.kill(cluster.node_state(1).pid, 9)
+            await eventually(lambda: cluster.exits_of(1))
+            raise cluster.unexpected_exits[0]  # `cluster.start` raises this if the node exits before it is ready.
+
+    async def run():
+        async with spawn_cluster(spec_of(shape="single")) as cluster:
+            with pytest.raises(NodeExited):
+                async with injected(Replace(), cluster, [1], Rng(1)):
+                    pass
+            assert [crash.who for crash in cluster.crashes()] == ["node 1"]
 
     asyncio.run(run())
 

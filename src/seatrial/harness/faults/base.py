@@ -29,7 +29,7 @@ import msgspec
 from seatrial.env import Rng
 from seatrial.former_names import link_renamed_attributes
 from seatrial.harness.cluster.cluster import Cluster
-from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded
+from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded, NodeExited
 from seatrial.harness.faults.roles import node_with
 from seatrial.harness.faults.targets import NEED_LEADER, Role, Target, View, choose
 from seatrial.inputs import cancellation, plugins
@@ -210,7 +210,8 @@ async def injected(fault: Fault, cluster: Cluster, nodes: Sequence[int], rng: Rn
             # Keep the evidence, because it may explain why a node did not restart.
             if effect is not None and any(effect.counted.values()):
                 injection.complete(effect)
-            if fault.may_exit:  # The exits are still the fault's effect, and not crashes.
+            # The exits are still the fault's effect, unless the undo failed because a node did not start.
+            if fault.may_exit and not isinstance(error, NodeExited):
                 await _start_who_gave_up(cluster, exits)
             raise _as_told(fault, error) from error
         if fault.may_exit:
