@@ -56,7 +56,9 @@ def test_a_clock_is_off_for_its_node_alone_and_then_right_again() -> None:
                     while (await clocks(cluster))[0] < HOUR_S - 30:
                         await asyncio.sleep(0.02)
             assert await clocks(cluster) == (pytest.approx(0, abs=30), pytest.approx(0, abs=30))
-            assert off == {"wall_clock_off_us": HOUR_S * 1_000_000, "clock_readers": 2}
+            # Reads are polled from a process's memory, so the first process may have been killed before the next poll.
+            assert off.pop("clock_readers") in (1, 2)
+            assert off == {"wall_clock_off_us": HOUR_S * 1_000_000}
 
     asyncio.run(run())
 
