@@ -175,6 +175,14 @@ class Mistyped(Fault):
         yield
 
 
+class FailsToUndo(Fault):
+    async def inject(self, cluster, nodes, rng):
+        effect = Effect()
+        effect.counted["changes"] = 1
+        yield effect
+        await cluster.no_such_thing()
+
+
 def step(state, f, value, answer):
     """A register."""
     if f == "write":

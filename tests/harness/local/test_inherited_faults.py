@@ -1,6 +1,9 @@
 """A process that starts during a fault inherits it, and must be restored when the fault ends."""
 
 import asyncio
+import contextlib
+import os
+import resource
 import socket
 import subprocess
 import sys
@@ -8,6 +11,7 @@ from collections import Counter
 
 import pytest
 
+from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.local.linux import output_stall, ptrace, rlimits
 
 pytestmark = pytest.mark.slow
@@ -56,3 +60,24 @@ def test_a_child_that_starts_during_a_fault_is_restored(fault, start, tmp_path):
         asyncio.run(run(node.pid))
         assert node.wait(60) == 0
     assert (tmp_path / "log").read_text() == "restored\n"
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can start a process that changes its user")
+def test_a_limit_that_cannot_be_restored_is_an_error():
+    program = "import os; print(flush=True); input(); os.setuid(1); print(flush=True); input()"
+
+    async def run(node):
+        node.stdout.readline()
+        async with rlimits.limited(node.pid, "files", Counter()):
+            node.stdin.write(b"\n")
+            node.stdout.readline()
+            with contextlib.suppress(PermissionError):
+                resource.prlimit(node.pid, resource.RLIMIT_NOFILE)
+                pytest.skip("this user may change the limits of every process")
+
+    with subprocess.Popen([sys.executable, "-I", "-S", "-c", program], stdin=-1, stdout=-1, bufsize=0) as node:
+        try:
+            with pytest.raises(ClusterError, match=f"cannot restore the limits of process {node.pid}"):
+                asyncio.run(run(node))
+        finally:
+            node.kill()

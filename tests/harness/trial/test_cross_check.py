@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
-from seatrial.harness.trial.cross_check import discount_distorted_deadlines, find_contradictions
+from seatrial.harness.trial.cross_check import discount_harness_outages, find_assisted_recoveries, find_contradictions
 from seatrial.history import FaultEvent, History, Op, OpType
 
 
@@ -54,11 +54,18 @@ def test_other_operations_are_not(facts, operation):
     assert find_contradictions(evidence_of(facts, **operation)) == []
 
 
-@pytest.mark.parametrize(("distorted", "validity"), [(0, Validity.INVALID), (1, Validity.UNKNOWN)])
-def test_a_distorted_deadline_excuses_an_outage_and_a_stuck_replica_and_nothing_else(distorted, validity):
+@pytest.mark.parametrize("cause", ["deadlines_distorted", "undo_failed"])
+@pytest.mark.parametrize(("count", "validity"), [(0, Validity.INVALID), (1, Validity.UNKNOWN)])
+def test_a_side_effect_of_the_harness_excuses_an_outage_and_a_stuck_replica_and_nothing_else(cause, count, validity):
     found = [
         Verdict(checker=name, validity=Validity.INVALID, anomalies=(Anomaly(name="found", message=""),))
         for name in ("availability", "catch-up", "linearizability")
     ]
-    outage, stuck, other = discount_distorted_deadlines(found, evidence_of({"deadlines_distorted": distorted}))
+    outage, stuck, other = discount_harness_outages(found, evidence_of({cause: count}))
     assert (outage.validity, stuck.validity, other) == (validity, validity, found[2])
+
+
+def test_a_restart_that_the_driver_requests_is_reported():
+    (found,) = find_assisted_recoveries(evidence_of({"restarted_for_recovery": [1]}))
+    assert found.startswith("recovery from pause was tested only with a restart")
+    assert find_assisted_recoveries(evidence_of({"restarted_for_recovery": []})) == []

@@ -27,6 +27,10 @@ class DeadlineExceeded(ClusterError, TimeoutError):
         super().__init__(f"no {waited_for} within {timeout:g} s; last seen:{lines or ' nothing'}")
 
 
+class StartTimedOut(DeadlineExceeded):
+    """A node was started and is running, but did not become ready in time."""
+
+
 class NodeExited(ClusterError):
     """A process exited although the harness did not stop it.
 

@@ -220,9 +220,7 @@ async def injected(fault: Fault, cluster: Cluster, nodes: Sequence[int], rng: Rn
         for node in targets if fault.may_exit and injection.bit else ():
             if cluster.exits_of(node) == exits[node]:
                 cluster.allow_late_exit(node, injection.description)
-        if fault.may_exit and fault.needs in ("disks", "calls") and injection.bit:
-            await _restart_after_errors(cluster, injection)
-        await _restart_after_distorted_deadlines(cluster, injection)
+        await _restart_for_recovery(fault, cluster, injection)
 
     async def reached(step: asyncio.Future[Any], what: str, seconds: float) -> None:
         nonlocal given_up
@@ -272,23 +270,39 @@ async def _start_who_gave_up(cluster: Cluster, exits: dict[int, int]) -> None:
                 await cluster.start(node)
 
 
-async def _restart_after_errors(cluster: Cluster, injection: Injection) -> None:
-    """Restart the targets if their system stays up after an I/O error but recovers only through a restart."""
-    if getattr(cluster.driver, "restart_after_disk_errors", False):
-        injection.evidence["restarted_for_recovery"] = nodes = [n for n in injection.targets if n in cluster.running()]
+async def _restart_for_recovery(fault: Fault, cluster: Cluster, injection: Injection) -> None:
+    """Restart the running targets if the driver declares that they recover from this fault only through a restart.
+
+    After I/O errors the nodes restart together, because none of them may be able to serve. After a clock fault that
+    left them waiting for distant deadlines, they restart one at a time.
+    """
+    had_errors = fault.may_exit and fault.needs in ("disks", "calls") and injection.bit
+    groups: list[tuple[int, ...]] = []
+    if had_errors and getattr(cluster.driver, "restart_after_disk_errors", False):
+        groups = [injection.targets]
+    elif injection.evidence.get("deadlines_distorted") and getattr(cluster.driver, "restart_after_clock_faults", False):
+        groups = [(node,) for node in injection.targets]
+    for group in groups:
+        nodes = [node for node in group if node in cluster.running()]
+        injection.evidence.setdefault("restarted_for_recovery", []).extend(nodes)
         await asyncio.gather(*map(cluster.kill, nodes))
-        await asyncio.gather(*map(cluster.start, nodes))
+        await start_again(cluster, nodes)
 
 
-async def _restart_after_distorted_deadlines(cluster: Cluster, injection: Injection) -> None:
-    """Restart the targets one at a time if a clock fault left them waiting for distant deadlines that stall them."""
-    if injection.evidence.get("deadlines_distorted") and getattr(cluster.driver, "restart_after_clock_faults", False):
-        injection.evidence["restarted_for_recovery"] = restarted = []
-        for node in injection.targets:
-            if node in cluster.running():
-                await cluster.kill(node)
-                await cluster.start(node)
-                restarted.append(node)
+async def start_again(cluster: Cluster, targets: Sequence[int]) -> None:
+    """Start all stopped targets concurrently, because some systems are only ready once a majority is up."""
+    down = [node for node in targets if cluster.node_state(node).state == "down"]
+    await asyncio.gather(*(_start(cluster, node) for node in down))
+
+
+async def _start(cluster: Cluster, node: int) -> None:
+    """Start a node. If another fault kills it during its recovery, leave the restart to that fault."""
+    exits = cluster.exits_of(node)
+    try:
+        await cluster.start(node)
+    except NodeExited:
+        if cluster.exits_of(node) > exits:
+            raise
 
 
 async def choose_nodes(

@@ -18,8 +18,7 @@ from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.file_corruption import Damage
 from seatrial.harness.cluster.machine_faults import WRITTEN_BACK_S, CallKind
-from seatrial.harness.faults.base import CENTURY_MS, GIVE_UP_S, Delay, Effect, Fault, Period, node_names
-from seatrial.harness.faults.process import start_again
+from seatrial.harness.faults.base import CENTURY_MS, GIVE_UP_S, Delay, Effect, Fault, Period, node_names, start_again
 from seatrial.harness.faults.targets import Target
 from seatrial.inputs.durations import format_ms
 

@@ -18,7 +18,7 @@ from typing import Any
 
 from seatrial.env import Rng
 from seatrial.harness.cluster.cluster import Cluster
-from seatrial.harness.cluster.errors import ClusterError, Unavailable
+from seatrial.harness.cluster.errors import ClusterError, NodeExited, StartTimedOut, Unavailable
 from seatrial.harness.cluster.node_group import NodeState
 from seatrial.harness.faults.base import Fault, FaultFailed, Injection, NoTarget, choose_nodes, injected
 from seatrial.harness.faults.ordering import Steps, end_of, start_of
@@ -322,6 +322,8 @@ class _Nemesis:
             if injection is None:
                 raise
             reason = str(error)
+            if not isinstance(error, NodeExited | StartTimedOut):  # The checkers judge a node that does not restart.
+                turn.evidence["undo_failed"] = True
         except asyncio.CancelledError:
             reason = "the run was ended"
             raise

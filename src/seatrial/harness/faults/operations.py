@@ -15,8 +15,7 @@ from seatrial.env import Rng
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.driver import NoAnswer, maintenance_of
 from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded
-from seatrial.harness.faults.base import LEADER_TIMEOUT_S, Effect, Fault, Period, node_names
-from seatrial.harness.faults.process import start_again
+from seatrial.harness.faults.base import LEADER_TIMEOUT_S, Effect, Fault, Period, node_names, start_again
 from seatrial.harness.faults.targets import Target
 from seatrial.inputs.cancellation import cancel_and_wait
 from seatrial.inputs.suggestions import unknown_name_message

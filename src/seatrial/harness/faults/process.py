@@ -18,10 +18,10 @@ import msgspec
 
 from seatrial.env import Rng
 from seatrial.harness.cluster.cluster import Cluster
-from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded, NodeExited
+from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded
 from seatrial.harness.cluster.node_group import ExitReport
 from seatrial.harness.cluster.status import majority_of
-from seatrial.harness.faults.base import Effect, Fault, Period, node_names
+from seatrial.harness.faults.base import Effect, Fault, Period, node_names, start_again
 from seatrial.harness.faults.targets import Target
 
 FIRST_LEADER_S = 10.0
@@ -207,19 +207,3 @@ def _replaced(cluster: Cluster, report: ExitReport) -> dict[str, Any]:
         "exit_status": report.exit_status,
         "new_pid": cluster.node_state(report.node).pid,
     }
-
-
-async def start_again(cluster: Cluster, targets: Sequence[int]) -> None:
-    """Start all stopped targets concurrently, because some systems are only ready once a majority is up."""
-    down = [node for node in targets if cluster.node_state(node).state == "down"]
-    await asyncio.gather(*(_start(cluster, node) for node in down))
-
-
-async def _start(cluster: Cluster, node: int) -> None:
-    """Start a node. If another fault kills it during its recovery, leave the restart to that fault."""
-    exits = cluster.exits_of(node)
-    try:
-        await cluster.start(node)
-    except NodeExited:
-        if cluster.exits_of(node) > exits:
-            raise

@@ -22,7 +22,7 @@ from typing import Literal, TypeVar
 import httpx
 
 from seatrial.harness.cluster.driver import Driver, NoAnswer, NodeAddresses, NodePlace, NotReady
-from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded, NodeExited
+from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded, NodeExited, StartTimedOut
 from seatrial.harness.cluster.file_corruption import ConfigurationFiles
 from seatrial.harness.cluster.node_group import TERMINATE_TIMEOUT_S, ExitReport, NodeGroup, NodeState
 from seatrial.harness.local.node_tree import NodeTree, spawn_tree
@@ -282,7 +282,7 @@ class Nodes(NodeGroup):
                 if loop.time() >= deadline:
                     node = this.place.node
                     tail = "".join(f"\n  | {line}" for line in process.log_tail().splitlines())
-                    late = DeadlineExceeded(
+                    late = StartTimedOut(
                         f"response from node {node} after its start", timeout, {node: f"{error}{tail}"}
                     )
                     this.overdue = str(late)

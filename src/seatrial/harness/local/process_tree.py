@@ -35,6 +35,7 @@ class ProcessInfo:
     state: str  # A value of STATES, or "gone" for a zombie.
     started: int  # In clock ticks since boot. It distinguishes two processes that had the same pid.
     forked: bool  # True if the process has not called `exec` since it was forked.
+    exiting: bool  # True if the main thread has begun to exit, or has exited.
     exit_status: int  # Meaningful only for a zombie.
 
     def has_name(self, name: str) -> bool:
@@ -61,6 +62,7 @@ def inspect(pid: int) -> ProcessInfo | None:
         state=next((STATES.get(letter, "sleeping") for letter in letters if letter not in "ZX"), "gone"),
         started=int(fields[19]),
         forked=bool(int(fields[6]) & PF_FORKNOEXEC),
+        exiting=bool(int(fields[6]) & PF_EXITING),
         exit_status=-(status & 0x7F) or status >> 8,
     )
 
@@ -76,8 +78,7 @@ def unless_gone(pid: int) -> Iterator[None]:
     except (ProcessLookupError, FileNotFoundError):
         return
     except PermissionError:
-        fields = read_proc(f"{pid}/stat").rpartition(b")")[2].split()
-        if fields and not int(fields[6]) & PF_EXITING:
+        if (info := inspect(pid)) is not None and not info.exiting:
             raise
 
 

@@ -18,7 +18,7 @@ import msgspec
 from seatrial.env import Clock, Rng
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.driver import Driver, NoAnswer, NodeAddresses
-from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded, NodeExited
+from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded, NodeExited, StartTimedOut
 from seatrial.harness.cluster.links import Message, message_of
 from seatrial.harness.cluster.message_filters import FilterFault
 from seatrial.harness.cluster.node_group import TERMINATE_TIMEOUT_S, ExitReport, NodeState
@@ -150,6 +150,7 @@ class SimulatedCluster(Cluster):
             f"response from node {node} after its start",
             timeout or START_TIMEOUT_S,
             node,
+            StartTimedOut,
         )
         if len(server.exits) > exits:
             server.hold()  # like an exited process, it stays down until started explicitly
@@ -207,12 +208,19 @@ class SimulatedCluster(Cluster):
             raise ClusterError(f"node {node} is {self.node_state(node).describe()}; kill it before wiping its data")
         server.disk.wipe()
 
-    async def _until(self, condition: Callable[[], bool], what: str, timeout: float, node: int) -> None:
+    async def _until(
+        self,
+        condition: Callable[[], bool],
+        what: str,
+        timeout: float,
+        node: int,
+        error: type[DeadlineExceeded] = DeadlineExceeded,
+    ) -> None:
         loop = asyncio.get_running_loop()
         deadline = loop.time() + timeout
         while not condition():
             if loop.time() >= deadline:
-                raise DeadlineExceeded(what, timeout, {node: f"{self._seen(node)}\n{self._log(node)}"})
+                raise error(what, timeout, {node: f"{self._seen(node)}\n{self._log(node)}"})
             await asyncio.sleep(POLL_S)
 
     # -- status and calls

@@ -22,7 +22,7 @@ from seatrial.checkers.replica_equality import ReplicaEquality
 from seatrial.harness.cluster.driver import Driver, log_pattern
 from seatrial.harness.cluster.errors import NodeExited
 from seatrial.harness.rundir import RunDirectory
-from seatrial.harness.trial.cross_check import discount_distorted_deadlines, find_contradictions
+from seatrial.harness.trial.cross_check import discount_harness_outages, find_contradictions, find_failed_undos
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.reached import count_log_lines
 from seatrial.harness.trial.verdict import check_assumptions, document
@@ -56,8 +56,8 @@ def judge(
     checkers: list[Checker] = [checker for workload in workloads for checker in workload.checkers()]
     checkers += [by_model(name) for name in trial.checkers]
     checkers += cluster_checkers(trial, driver, evidence.statuses)
-    found = discount_distorted_deadlines([*run_checkers(checkers, evidence), *more], evidence)
-    unfinished = [*unfinished, *find_contradictions(evidence)]
+    found = discount_harness_outages([*run_checkers(checkers, evidence), *more], evidence)
+    unfinished = [*unfinished, *find_contradictions(evidence), *find_failed_undos(evidence)]
     if merge(found) is Validity.UNKNOWN and (full := nearly_full(run)):
         unfinished = [*unfinished, full]
     verdicts = [*found, check_assumptions(trial, evidence, unfinished)]

@@ -64,19 +64,36 @@ def _describe(heal: FaultEvent, completed: Sequence[Op], nodes: Sequence[int]) -
     )
 
 
-def discount_distorted_deadlines(verdicts: Sequence[Verdict], evidence: Evidence) -> list[Verdict]:
+def find_failed_undos(evidence: Evidence) -> list[str]:
+    """Return a message for each fault that may have stayed active, because undoing it failed."""
+    return [
+        f"the fault '{event.description}' could not be undone: {event.reason}"
+        for event in evidence.faults
+        if (event.evidence or {}).get("undo_failed")
+    ]
+
+
+def find_assisted_recoveries(evidence: Evidence) -> list[str]:
+    """Return a message for each kind of fault after which the driver had a node restarted."""
+    kinds = {event.fault for event in evidence.faults if (event.evidence or {}).get("restarted_for_recovery")}
+    return [f"recovery from {kind} was tested only with a restart, which the driver requests" for kind in sorted(kinds)]
+
+
+def discount_harness_outages(verdicts: Sequence[Verdict], evidence: Evidence) -> list[Verdict]:
     """Return the verdicts, with an outage or a stuck replica changed to UNKNOWN if the harness may have caused it.
 
-    That can happen during a clock fault. A node may compute a deadline from its skewed clock and pass it to the kernel,
-    whose clock is not skewed. The node then waits too long.
+    That can happen if a fault could not be undone. It can also happen during a clock fault: a node may compute a
+    deadline from its skewed clock and pass it to the kernel, whose clock is not skewed. The node then waits too long.
     """
-    distorted = [event for event in evidence.faults if (event.evidence or {}).get("deadlines_distorted")]
-    if not distorted:
+    causes = find_failed_undos(evidence) + [
+        f"during the fault '{event.description}', a thread passed a deadline from the skewed clock to the kernel, "
+        "whose own clock is not skewed, and so waited too long"
+        for event in evidence.faults
+        if (event.evidence or {}).get("deadlines_distorted")
+    ]
+    if not causes:
         return list(verdicts)
-    reason = (
-        f"the outage may have been caused by the harness: during the fault '{distorted[0].description}', a thread "
-        "passed a deadline from the skewed clock to the kernel, whose own clock is not skewed, and so waited too long"
-    )
+    reason = f"the outage may have been caused by the harness: {causes[0]}"
     return [
         replace(verdict, validity=Validity.UNKNOWN, anomalies=(), reason=reason)
         if verdict.checker in (Availability().name, CatchUp().name) and verdict.validity is Validity.INVALID

@@ -22,7 +22,7 @@ from seatrial.harness.rundir import RunDirectory
 from seatrial.harness.systems import registry as systems
 from seatrial.harness.trial.checking import cluster_checkers, verdict_of_exits
 from seatrial.harness.trial.crash_watch import load_crashes
-from seatrial.harness.trial.cross_check import discount_distorted_deadlines, find_contradictions
+from seatrial.harness.trial.cross_check import discount_harness_outages, find_contradictions, find_failed_undos
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.verdict import ASSUMPTIONS, document
 from seatrial.harness.workloads.registry import by_names
@@ -55,9 +55,9 @@ def check_run(run: RunDirectory, *, allow_code: bool = False, consistency: str |
             *run_checkers([*checkers, *cluster_checkers(trial, driver, evidence.statuses)], evidence),
             *unavailable,
         ]
-    verdicts = discount_distorted_deadlines(verdicts, evidence)
+    verdicts = discount_harness_outages(verdicts, evidence)
     if not run.verdict.exists():
-        problems += find_contradictions(evidence)
+        problems += [*find_contradictions(evidence), *find_failed_undos(evidence)]
         verdicts += [verdict_of_exits(crashes)] if (crashes := load_crashes(run)) else []
     repeated = {verdict.checker for verdict in verdicts}
     verdicts += [_copied(one) for one in recorded.checkers if one.checker not in repeated and _is_of_the_cluster(one)]

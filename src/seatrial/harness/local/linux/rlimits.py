@@ -74,17 +74,29 @@ class _Limits:
             self._counted["limits_set"] += 1
 
     def restore(self) -> None:
-        """Restore the limits, also in processes that inherited a lowered one."""
-        restored: set[int] = set()
+        """Restore the limits, also in processes that inherited a lowered one.
+
+        Raises ClusterError if a process whose limit was lowered denies access. The others are restored first.
+        """
+        seen: set[int] = set()
+        denied = []
         for _ in range(RESTORE_ROUNDS):
-            for process in [*self._original.keys() - restored, *family(self._pid)]:
-                # `lower` has already reported a PermissionError.
-                with contextlib.suppress(ProcessLookupError, PermissionError):
-                    soft, hard = _prlimit(process, self._resource)
-                    if soft in self._replaced and process not in restored:
-                        original = self._original.get(process, self._replaced[soft])
-                        _prlimit(process, self._resource, (original, hard))
-                restored.add(process)
+            for process in {*self._original, *family(self._pid)} - seen:
+                seen.add(process)
+                try:
+                    with unless_gone(process):
+                        self._restore(process)
+                except PermissionError:
+                    denied.append(process)
+        if lowered := sorted(self._original.keys() & denied):  # `lower` reports a process that always denied access.
+            raise ClusterError(
+                f"cannot restore the limits of process {lowered[0]}, because it now runs as another user"
+            )
+
+    def _restore(self, process: int) -> None:
+        soft, hard = _prlimit(process, self._resource)
+        if soft in self._replaced:
+            _prlimit(process, self._resource, (self._original.get(process, self._replaced[soft]), hard))
 
 
 @contextlib.asynccontextmanager
