@@ -186,11 +186,10 @@ def test_an_interrupt_is_one_line_its_own_exit_status_and_leaves_nothing(
             preexec_fn=lambda: signal.signal(signal.SIGINT, signal.default_int_handler),  # not ignored, as by nohup
         )  # fmt: skip
     deadline = time.monotonic() + 120
-    while begun not in said.read_text():
+    # A mutant search prints each result after one worker has exited and before the next one starts.
+    while begun not in said.read_text() or not (children := psutil.Process(process.pid).children(recursive=True)):
         assert process.poll() is None and time.monotonic() < deadline, said.read_text()
         time.sleep(0.02)
-    children = psutil.Process(process.pid).children(recursive=True)
-    assert children
     os.killpg(process.pid, signal.SIGINT)
     assert process.wait(timeout=60) == 2, said.read_text()
     _, alive = psutil.wait_procs(children, timeout=20)
