@@ -9,6 +9,7 @@ from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
+from types import ModuleType
 
 import pytest
 import uvicorn
@@ -19,6 +20,7 @@ from starlette.routing import Route
 
 from seatrial.harness.workloads import http_outcomes
 from seatrial.harness.workloads.base import Endpoint
+from seatrial.harness.workloads.kafka import aiokafka_clients, librdkafka_clients, librdkafka_settings
 
 HERE = Path(__file__).parent
 sys.path += [
@@ -31,6 +33,28 @@ sys.path += [
 def _patience(monkeypatch: pytest.MonkeyPatch) -> None:
     """A busy machine may take longer to connect than a client waits for a node."""
     monkeypatch.setattr(http_outcomes, "CONNECT_S", 30.0)
+
+
+@pytest.fixture
+def long_kafka_timeouts(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Raise the timeouts of the Kafka clients, for a test that requires every operation to succeed.
+
+    The clients normally give up after about a second, and a busy machine can stall a healthy broker for that long.
+    """
+    seconds = 15
+
+    def lengthen(module: ModuleType, function: str, *names: str) -> None:
+        settings = getattr(module, function)
+        longer = dict.fromkeys(names, seconds * 1000)
+        monkeypatch.setattr(module, function, lambda *args, **kwargs: settings(*args, **kwargs) | longer)
+
+    connection = ("socket.timeout.ms", "socket.connection.setup.timeout.ms", "api.version.request.timeout.ms")
+    lengthen(librdkafka_settings, "_shared", *connection)
+    lengthen(librdkafka_clients, "producer_settings", "message.timeout.ms", "request.timeout.ms")
+    monkeypatch.setattr(librdkafka_clients, "APPEND_S_MAX", seconds + 1)
+    lengthen(aiokafka_clients, "shared_settings", "request_timeout_ms")
+    for name in ("APPEND_S", "START_S", "POLL_S_MAX"):
+        monkeypatch.setattr(aiokafka_clients, name, seconds)
 
 
 class FakeClock:

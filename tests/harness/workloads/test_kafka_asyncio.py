@@ -113,6 +113,7 @@ async def polled(client: Client, count: int) -> list[object]:
 
 
 @pytest.mark.parametrize("idempotent", [True, False])
+@pytest.mark.usefixtures("long_kafka_timeouts")
 def test_an_acknowledged_append_has_its_offset(mock_servers: str, idempotent: bool) -> None:
     async def scenario(client: Client) -> None:
         completions = [await client.perform(append(value)) for value in (11, 12, 13)]
@@ -122,6 +123,7 @@ def test_an_acknowledged_append_has_its_offset(mock_servers: str, idempotent: bo
     with_clients(scenario, lambda: AsyncAppendClient(mock_servers, "append", idempotent=idempotent))
 
 
+@pytest.mark.usefixtures("long_kafka_timeouts")
 def test_a_poller_reads_in_order_and_goes_on_where_it_left_a_partition(mock_servers: str) -> None:
     async def scenario(appender: Client, poller: Client) -> None:
         for value in (1, 2):

@@ -52,6 +52,7 @@ ASSIGN, POLL = Request(f="assign", key="log/0"), Request(f="poll", key="log/0")
 
 @pytest.mark.slow
 @pytest.mark.parametrize("idempotent", [True, False])
+@pytest.mark.usefixtures("long_kafka_timeouts")
 def test_an_acknowledged_append_has_its_offset(mock_cluster: list[Endpoint], idempotent: bool) -> None:
     client = AppendClient(bootstrap(mock_cluster), "append", idempotent=idempotent)
     completions = perform(client, *(append(value) for value in (11, 12, 13)))
@@ -60,6 +61,7 @@ def test_an_acknowledged_append_has_its_offset(mock_cluster: list[Endpoint], ide
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("long_kafka_timeouts")
 def test_a_poller_reads_in_order_and_goes_on_where_it_left_a_partition(mock_cluster: list[Endpoint]) -> None:
     servers = bootstrap(mock_cluster)
     perform(AppendClient(servers, "append", idempotent=False), append(1), append(2))
@@ -96,7 +98,8 @@ def test_an_append_that_nobody_answers_is_unknown_in_time(idempotent: bool) -> N
         client = AppendClient(f"127.0.0.1:{silent.getsockname()[1]}", "append", idempotent=idempotent)
         (completion,) = perform(client, append(1))
         assert completion.type is OpType.INFO
-        assert "_MSG_TIMED_OUT" in (completion.error or "") or "no report" in (completion.error or "")
+        # On a busy machine, the client's own deadline can pass before librdkafka reports the timeout.
+        assert (completion.error or "").startswith(("_MSG_TIMED_OUT", "no delivery report within")), completion
 
 
 @pytest.mark.slow
@@ -122,6 +125,7 @@ def test_errors_that_kafka_also_answers_after_an_append_are_never_definite() -> 
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("long_kafka_timeouts")
 def test_a_final_read_proves_its_node_or_fails(mock_cluster: list[Endpoint]) -> None:
     """The mock's followers serve nothing by rack, so that only the leader's own read can be proven."""
     servers = bootstrap(mock_cluster)
