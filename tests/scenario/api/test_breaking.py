@@ -73,9 +73,12 @@ def test_messages_are_dropped_delayed_and_doubled_by_name_and_by_link(run: Run) 
     async def scenario(cluster: ScenarioCluster) -> None:
         leader = await cluster.wait_for_leader()
         no_votes = cluster.messages("drop-votes", at=cluster.nodes, group="metadata")
-        async with no_votes as dropped, cluster.isolate(leader):
-            with pytest.raises(DeadlineExceeded):
-                await cluster.wait_for_leader(1.5, other_than=leader)
+        async with no_votes as dropped:
+            # On a busy machine, another node may have won an election before votes were dropped.
+            leader = await cluster.leader() or leader
+            async with cluster.isolate(leader):
+                with pytest.raises(DeadlineExceeded):
+                    await cluster.wait_for_leader(1.5, other_than=leader)
         assert dropped.bit and "drop-votes" in dropped.description
         await cluster.wait_for_leader()
         links = cluster.all_links()

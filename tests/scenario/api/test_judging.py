@@ -144,7 +144,8 @@ def test_members_are_added_promoted_replaced_and_removed(run: Run) -> None:
                 await cluster.kv.get("x", via=third, timeout=1)
         assert cut.bit, "links of a node that came later are links like any other"
         await cluster.members.transfer(third, group="kv")
-        assert await cluster.leader("kv") == third
+        # Check the recorded statuses, because on a busy machine the node may lose its leadership before another query.
+        assert [leaders for leaders in cluster.leaders_seen("kv").values() if leaders][-1] == {third}
         await cluster.members.remove(1)
         fourth = await cluster.members.replace(second)
         assert list(cluster.nodes) == [third, fourth]
