@@ -84,18 +84,19 @@ def test_the_slider_replays_a_run(old_run: Path) -> None:
 @pytest.mark.external
 def test_a_run_is_shown_while_it_goes_on_and_then_how_it_ended(tmp_path: Path) -> None:
     words = ["run", "--view", "--workload", "kv", "--faults", "kill", "--duration", "15s", "--out", "shown"]
-    process = subprocess.Popen([*LAUNCH, *words], cwd=tmp_path, stderr=subprocess.PIPE, text=True)
-    try:
-        assert process.stderr is not None
-        url = next(found[1] for line in process.stderr if (found := re.match(r"view +(\S+)", line)))
-        with open_page(url) as page:
+    # Start the browser first. On a busy machine that can take as long as the run, and the page ends with the run.
+    with open_page("about:blank") as page:
+        process = subprocess.Popen([*LAUNCH, *words], cwd=tmp_path, stderr=subprocess.PIPE, text=True)
+        try:
+            assert process.stderr is not None
+            page.goto(next(found[1] for line in process.stderr if (found := re.match(r"view +(\S+)", line))))
             seen = "document.querySelector('#summary').textContent"
             page.wait_for_function("document.querySelector('#events').textContent.includes('kill node')")
             page.wait_for_selector("rect.ok")
             page.wait_for_function("document.querySelector('path.arrived')?.getAttribute('d').length > 100")
             process.communicate(timeout=120)
             page.wait_for_function(f"{seen}.includes('seatrial view shown')")
-        assert process.returncode == 0
-    finally:
-        process.kill()
-        process.wait()
+            assert process.returncode == 0
+        finally:
+            process.kill()
+            process.wait()
