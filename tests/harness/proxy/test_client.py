@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import socket
 from typing import Any
+from unittest import mock
 
 import pytest
 
@@ -110,11 +111,23 @@ def test_no_server_is_an_error_that_says_so() -> None:
 
 
 def test_a_silent_server_is_given_up_after_the_timeout() -> None:
-    with socket.create_server(("127.0.0.1", 0)) as silent:
+    async def scenario(silent: socket.socket) -> None:
         client = ProxyClient(f"127.0.0.1:{silent.getsockname()[1]}", timeout=0.05)
-        with pytest.raises(ProxyError, match=r"no response from .* within 0\.05 s") as caught:
-            asyncio.run(client.proxies())
+        loop = asyncio.get_running_loop()
+        began = loop.time()
+        # Stop the loop's clock until the request has arrived, because a timeout while connecting is a definite failure.
+        with mock.patch.object(loop, "time", lambda: began):
+            request = asyncio.ensure_future(client.proxies())
+            accepted, _ = await asyncio.to_thread(silent.accept)
+            accepted.settimeout(30)
+            await asyncio.to_thread(accepted.recv, 1)
+        with accepted, pytest.raises(ProxyError, match=r"no response from .* within 0\.05 s") as caught:
+            await request
         assert not caught.value.definite
+
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        silent.settimeout(30)
+        asyncio.run(scenario(silent))
 
 
 def test_an_address_without_port_is_refused() -> None:

@@ -123,15 +123,18 @@ def test_bandwidth_of_nothing_lets_nothing_pass(server: Any, make_link: Any, too
 
 
 def test_slow_close_delays_the_end_but_not_the_bytes(server: Any, make_link: Any, tools: Any) -> None:
-    link = make_link(server)
-    link.add("slow_close", "upstream", delay=1500)
-    client, upstream = link.connect()
+    def send_and_close(delay_ms: int) -> socket.socket:
+        link = make_link(server, f"delay-{delay_ms}")
+        link.add("slow_close", "upstream", delay=delay_ms)
+        client, upstream = link.connect()
+        client.sendall(b"bye")
+        client.close()
+        assert tools.read_exactly(upstream, 3) == b"bye"
+        return upstream
+
+    send_and_close(60_000)  # The read would time out if this delay applied to the bytes.
     began = time.monotonic()
-    client.sendall(b"bye")
-    client.close()
-    assert tools.read_exactly(upstream, 3) == b"bye"
-    assert time.monotonic() - began < 1.4
-    assert upstream.recv(1) == b""
+    assert send_and_close(1500).recv(1) == b""
     assert time.monotonic() - began >= 1.499
 
 
@@ -157,12 +160,18 @@ def test_timeout_zero_drops_until_removed_and_then_closes(server: Any, make_link
     assert tools.read_exactly(upstream, 100) == b""
 
 
+def send_unless_reset(link: Any) -> None:
+    """Connect and send one byte. If this process is descheduled, the proxy's RST can arrive during either step."""
+    with contextlib.suppress(BrokenPipeError, ConnectionResetError):
+        link.dial().sendall(b"x")
+
+
 def test_reset_peer_sends_an_rst(server: Any, make_link: Any) -> None:
     link = make_link(server)
     link.add("reset_peer", "upstream", timeout=100)
     began = time.monotonic()
-    client, upstream = link.connect()
-    client.sendall(b"x")
+    send_unless_reset(link)
+    upstream = link.accept()
     with pytest.raises(ConnectionResetError):
         upstream.recv(1)
     assert time.monotonic() - began >= 0.099
@@ -171,10 +180,8 @@ def test_reset_peer_sends_an_rst(server: Any, make_link: Any) -> None:
 def test_reset_peer_without_delay_reaches_the_upstream_first(server: Any, make_link: Any) -> None:
     link = make_link(server)
     link.add("reset_peer", "upstream")
-    client = link.dial()
+    send_unless_reset(link)
     upstream = link.accept()
-    with contextlib.suppress(BrokenPipeError, ConnectionResetError):
-        client.sendall(b"x")
     with pytest.raises(ConnectionResetError):
         upstream.recv(1)
 
@@ -188,14 +195,16 @@ def test_slicer_keeps_every_byte_in_order(server: Any, make_link: Any, tools: An
 
 
 def test_slicer_waits_between_slices(server: Any, make_link: Any, tools: Any) -> None:
-    link = make_link(server)
-    link.add("slicer", "upstream", average_size=100, size_variation=10, delay=30_000)
-    client, upstream = link.connect()
+    def send(delay_us: int) -> socket.socket:
+        link = make_link(server, f"delay-{delay_us}")
+        link.add("slicer", "upstream", average_size=100, size_variation=10, delay=delay_us)
+        client, upstream = link.connect()
+        client.sendall(b"x" * 1000)
+        return upstream
+
+    assert 0 < len(send(60_000_000).recv(1000)) < 500  # With a short delay, a late read would get several slices.
     began = time.monotonic()
-    client.sendall(b"x" * 1000)
-    first = upstream.recv(1000)
-    assert 0 < len(first) < 500
-    assert len(tools.read_exactly(upstream, 1000 - len(first))) == 1000 - len(first)
+    assert len(tools.read_exactly(send(30_000), 1000)) == 1000
     assert time.monotonic() - began >= 0.15
 
 
