@@ -16,6 +16,7 @@ from seatrial.harness.cluster.cluster import Cluster, LinkContext
 from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded, NodeExited, Unavailable
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.local.spawn import spawn_cluster
+from seatrial.scenario.waiting import eventually
 
 pytestmark = pytest.mark.slow
 TESTDATA = Path(__file__).parent / "testdata"
@@ -157,7 +158,11 @@ def test_what_makes_no_sense_is_refused_and_says_how_the_node_is() -> None:
     with_cluster(scenario, links=False)
 
 
-def test_an_expired_wait_says_what_it_last_saw_of_every_node() -> None:
+def test_an_expired_wait_says_what_it_last_saw_of_every_node(monkeypatch: pytest.MonkeyPatch) -> None:
+    # The last poll must get a response from node 3, even if that node is descheduled.
+    monkeypatch.setattr("seatrial.harness.cluster.cluster.LAST_LOOK_S", 30)
+    monkeypatch.setattr("seatrial.harness.local.nodes.READY_TIMEOUT_S", 30)
+
     async def scenario(cluster: Cluster) -> None:
         await cluster.wait_for_leader(5)
         await cluster.kill(1)
@@ -242,6 +247,13 @@ def test_settings_in_the_harness_environment_do_not_reach_the_nodes(
     with_cluster(scenario, links=False, nodes=1)
 
 
+async def every_cut_link_holds_bytes(cluster: Any) -> bool:
+    """Return whether each cut link has held a heartbeat. A node that is descheduled sends none."""
+    proxies = (await cluster.links._client.proxies()).values()
+    held = [name for proxy in proxies for name, toxic in proxy["counters"]["toxics"].items() if toxic["bytes_held"]]
+    return all(f"hold-1-{source}-{target}-upstream" in held for source, target in cluster.links.cuts.links())
+
+
 @pytest.mark.parametrize("system", [DUMMY, DUMMY_ONE_ADDRESS], ids=["per link", "per destination"])
 def test_a_cut_off_node_is_no_leader_and_the_cut_heals(system: str) -> None:
     async def scenario(cluster: Cluster) -> None:
@@ -249,6 +261,7 @@ def test_a_cut_off_node_is_no_leader_and_the_cut_heals(system: str) -> None:
         async with cluster.isolate(1) as cut:
             assert cluster.connected_majority() == (2, 3)
             await cluster.wait_for_leader(5, among=[2])
+            await eventually(lambda: every_cut_link_holds_bytes(cluster), 30)
         assert cut.bit
         assert set(cut.by_link) == {"1->2", "1->3", "2->1", "3->1"}
         assert all(evidence.get("bytes_held") for evidence in cut.by_link.values())

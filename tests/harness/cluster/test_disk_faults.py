@@ -55,7 +55,7 @@ async def put(cluster: ProcessCluster, node: int = 1) -> str:
 
 
 async def held_put(cluster: ProcessCluster, calls: set[int]) -> asyncio.Future[str]:
-    """A write to node 1, half a second after it has come to one of these system calls."""
+    """Start a write to node 1, and return it half a second after the active fault has held one of these calls."""
 
     def is_in_the_call() -> bool:
         for thread in Path(f"/proc/{cluster.node_state(1).pid}/task").iterdir():
@@ -64,7 +64,13 @@ async def held_put(cluster: ProcessCluster, calls: set[int]) -> asyncio.Future[s
                     return True
         return False
 
+    async def is_counted() -> bool:  # The thread blocks before the supervisor has received its call.
+        disks = cluster._local._calls()
+        (rule,) = disks._hit
+        return bool((await disks.ask(1, "hits", rule=rule))["hit"])
+
     begun = asyncio.ensure_future(put(cluster))
+    await eventually(is_counted, 15)
     await eventually(is_in_the_call, 15)
     await asyncio.sleep(0.5)
     return begun

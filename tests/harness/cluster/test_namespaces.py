@@ -28,7 +28,7 @@ TESTDATA = Path(__file__).parent / "testdata"
 CAP_NET_ADMIN, CAP_SYS_ADMIN, PR_CAPBSET_DROP = 12, 21, 24
 QUESTIONS = 40
 
-# Answers every datagram at a port that no driver names.
+# Answers every datagram at a port that no driver names, and prints a dot after each answer.
 ANSWERING = """
 import socket, sys
 s = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
@@ -37,6 +37,7 @@ print("ready", flush=True)
 while True:
     data, who = s.recvfrom(99)
     s.sendto(data, who)
+    print(end=".", flush=True)
 """
 # Asks so many times; prints how many answers came, and after how long the first.  It waits so long for another one.
 ASKING = """
@@ -106,6 +107,8 @@ def test_every_packet_of_a_link_is_cut_lost_delayed_or_doubled() -> None:
             assert (await answers(cluster))[0] == QUESTIONS
             async with cluster.cut(2, 1) as cut:
                 assert await silence(cluster)
+                # Keep the cut until node 2 has answered both rounds of questions.
+                await asyncio.wait_for(asyncio.to_thread(answering.stdout.read, 2 * QUESTIONS), 30)
             assert cut.by_link["2->1"]["bytes_held"], "the questions arrived, and were answered"
             async with cluster.cut(1, 2, mode="reset") as cut:
                 assert await silence(cluster)

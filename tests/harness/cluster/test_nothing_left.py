@@ -11,6 +11,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -47,8 +48,9 @@ def start_harness(
         below = []
     known = {process.pid for process in below}
     for pid in printed["pids"]:
-        if pid not in known and psutil.pid_exists(pid):
-            below.append(psutil.Process(pid))
+        if pid not in known:
+            with contextlib.suppress(psutil.NoSuchProcess):
+                below.append(psutil.Process(pid))
     return harness, printed, below
 
 
@@ -60,10 +62,12 @@ def poll(what: str, holds: Callable[[], bool]) -> None:
 
 
 def assert_nothing_left(printed: dict[str, Any], below: list[psutil.Process]) -> None:
-    def alive() -> list[psutil.Process]:
-        return [p for p in below if p.is_running() and p.status() != psutil.STATUS_ZOMBIE]
+    def is_alive(process: psutil.Process) -> bool:
+        with contextlib.suppress(psutil.NoSuchProcess):  # The process can be reaped between the two calls.
+            return process.is_running() and process.status() != psutil.STATUS_ZOMBIE
+        return False
 
-    poll("every process has ended", lambda: not alive())
+    poll("every process has ended", lambda: not any(map(is_alive, below)))
     poll("the directory is gone", lambda: not Path(printed["root"]).exists())
     for address in printed["addresses"]:
         with socket.socket() as server:
@@ -103,6 +107,9 @@ def test_namespaces_end_with_the_harness(request: pytest.FixtureRequest, how: st
     networks = networks_now()
     own = {networks[process.pid] for process in below if process.pid in networks} - {networks[os.getpid()]}
     assert len(own) == (1 if how == "down" else 4), "the network between the nodes, and one for each that runs"
+    # Keep the namespaces open. Otherwise the kernel can reuse their numbers for the namespaces of a concurrent test.
+    for pid in {network: pid for pid, network in networks.items() if network in own}.values():
+        request.addfinalizer(partial(os.close, os.open(f"/proc/{pid}/ns/net", os.O_RDONLY)))
     harness.kill()
     harness.wait(DEADLINE_S)
     assert_nothing_left(printed, below)

@@ -90,10 +90,11 @@ def test_well_known_ports_of_two_clusters_differ_before_anything_listens_on_them
 
 
 def test_a_well_known_port_that_another_program_has_is_passed_over() -> None:
-    with listen("127.0.0.1:9394", reuse=True):
-        claimed = claim_for_clients({"kafka": 9392}, 3)
+    # Each test has its own port numbers, because the tests can run concurrently.
+    with listen("127.0.0.1:9594", reuse=True):
+        claimed = claim_for_clients({"kafka": 9592}, 3)
         claimed.close()
-    assert claimed.by_node[1] == {"kafka": "127.0.0.1:19392"}
+    assert claimed.by_node[1] == {"kafka": "127.0.0.1:19592"}
 
 
 def test_the_ports_of_before_are_had_again_where_another_cluster_takes_one_in_passing() -> None:

@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
+from collections.abc import Awaitable, Callable
+from functools import partial
 from pathlib import Path
+from typing import Any
 
 import httpx
 import psutil
@@ -18,6 +21,7 @@ from seatrial.harness.faults.process import Cpu
 from seatrial.harness.local.cluster import ProcessCluster
 from seatrial.harness.local.linux import rlimits
 from seatrial.harness.local.spawn import spawn_cluster
+from seatrial.scenario.waiting import eventually
 
 pytestmark = pytest.mark.slow
 limited = pytest.mark.skipif(rlimits.unavailable() is not None, reason=str(rlimits.unavailable()))
@@ -33,11 +37,23 @@ def test_a_node_stands_still_for_the_rest_of_its_share_and_runs_afterwards(share
     async def run() -> None:
         async with spawn_cluster(spec()) as cluster:
             loop = asyncio.get_running_loop()
+            delays_s = []
+
+            async def timed(step: Callable[[Any], Awaitable[None]], argument: float) -> None:
+                before = loop.time()
+                await step(argument)
+                delays_s.append(loop.time() - before)
+
+            cluster.pause = partial(timed, cluster.pause)  # type: ignore[method-assign,assignment]
             began = loop.time()
             async with injected(Cpu(share=share, period_ms=period_ms), cluster, [1], Rng(1)) as injection:
-                await asyncio.sleep(2)
-            stopped = injection.evidence["stopped_ms"] / 1000 / (loop.time() - began)
-            assert 1 - share - 0.3 < stopped < 1 - share + 0.15
+                while (ending := loop.time()) < began + 2:
+                    await timed(asyncio.sleep, 0.01)
+            ended = loop.time()
+            stopped = injection.evidence["stopped_ms"] / 1000 / (ended - began)
+            # The fault cannot compensate for a late stall of the harness or the node, so allow for the longest one.
+            stalled = max(*delays_s, ended - ending) / (ended - began)
+            assert 1 - share - 0.3 - stalled < stopped < 1 - share + 0.15 + stalled
             assert cluster.running() == (1,)
             assert cluster.process_state(1) != "stopped"
 
@@ -76,6 +92,8 @@ def test_a_node_without_open_files_left_takes_no_connection_until_it_has_some() 
     async def run() -> None:
         async with spawn_cluster(spec()) as cluster:
             await put(cluster)
+            # Wait until the handler has closed its connection. Otherwise that frees a descriptor below the limit.
+            await eventually(lambda: psutil.Process(cluster.node_state(1).pid).num_threads() == 1, 30)
             async with cluster.machines.limited(1, "files", Counter()):
                 waiting = asyncio.ensure_future(put(cluster))
                 await asyncio.sleep(1)
