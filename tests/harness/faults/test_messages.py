@@ -17,7 +17,7 @@ from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.faults.base import Injection, injected
 from seatrial.harness.faults.messages import MESSAGE_RULES, Messages
-from seatrial.harness.faults.nemesis import run_plan
+from seatrial.harness.faults.nemesis import _Nemesis, run_plan
 from seatrial.harness.faults.plan import FaultPlan, PlannedFault
 from seatrial.harness.faults.targets import Target
 from seatrial.harness.local.spawn import spawn_cluster
@@ -43,14 +43,14 @@ async def filters_of(cluster: Cluster, node: int) -> list[Any]:
     return told
 
 
-async def until_counted(cluster: Cluster, node: int) -> int:
-    """How many messages the node's filters have delayed, once it is any."""
+async def until_counted(cluster: Cluster, node: int, counter: str = "delayed") -> int:
+    """Wait until this counter of the node's filters is not zero, and return its value."""
     deadline = time.monotonic() + 10
     while True:
-        count = sum(int(one["counters"].get("delayed", 0)) for one in await filters_of(cluster, node))
+        count = sum(int(one["counters"].get(counter, 0)) for one in await filters_of(cluster, node))
         if count:
             return count
-        assert time.monotonic() < deadline, "no message was delayed"
+        assert time.monotonic() < deadline, f"no message was {counter}"
 
 
 def test_plans_name_only_rules_that_the_server_has_and_numbers_that_it_takes() -> None:
@@ -62,9 +62,18 @@ def test_plans_name_only_rules_that_the_server_has_and_numbers_that_it_takes() -
 
 
 @pytest.mark.slow
-def test_a_plan_of_message_faults_bites_on_every_node_and_leaves_no_filter() -> None:
+def test_a_plan_of_message_faults_bites_on_every_node_and_leaves_no_filter(monkeypatch: pytest.MonkeyPatch) -> None:
     async def scenario(cluster: Cluster) -> None:
         events: list[FaultEvent] = []
+        keep_active = _Nemesis._keep_active
+
+        async def prolonged(nemesis: _Nemesis, turn: Any, ending: Any) -> None:
+            """Keep the fault active until it has affected a message, because its node can be descheduled."""
+            await keep_active(nemesis, turn, ending)
+            ((node,),) = [event.targets for event in events if event.id == turn.number]
+            await until_counted(cluster, node, ("delayed", "dropped")[turn.number])
+
+        monkeypatch.setattr(_Nemesis, "_keep_active", prolonged)
         began = time.monotonic_ns()
         faults = [
             PlannedFault(
@@ -78,7 +87,7 @@ def test_a_plan_of_message_faults_bites_on_every_node_and_leaves_no_filter() -> 
         ]
         now_ns = lambda: time.monotonic_ns() - began  # noqa: E731
         await run_plan(FaultPlan(tuple(faults)), cluster, events.append, now_ns=now_ns, rng=Rng(3))
-        heals = [event for event in events if event.type == "heal"]
+        heals = sorted((event for event in events if event.type == "heal"), key=lambda event: event.id)
         assert [event.bit for event in heals] == [True, True], events
         assert heals[0].evidence["delayed"] > 0 and heals[1].evidence["dropped"] > 0
         assert [await filters_of(cluster, node) for node in cluster.nodes] == [[], [], []]

@@ -15,14 +15,16 @@ import pytest
 from seatrial.env import Rng
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.errors import Unavailable
+from seatrial.harness.cluster.links import PROOF
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.faults import registry
 from seatrial.harness.faults.base import NoTarget, choose_nodes, injected
-from seatrial.harness.faults.nemesis import run_plan
+from seatrial.harness.faults.nemesis import _Nemesis, run_plan
 from seatrial.harness.faults.plan import FaultPlan, PlannedFault
 from seatrial.harness.faults.targets import Target
 from seatrial.harness.local.spawn import spawn_cluster
 from seatrial.history import FaultEvent, to_json
+from seatrial.scenario.waiting import eventually
 
 pytestmark = pytest.mark.slow
 DUMMY = str(Path(__file__).parents[1] / "cluster" / "testdata" / "dummy.toml")
@@ -79,9 +81,33 @@ PROCESS_FAULTS: list[tuple[str, dict[str, Any], str]] = [
 ]
 
 
+def prolong_link_faults_until_they_take_effect(cluster: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Keep each fault active until the proxy has counted an effect. A node that is descheduled sends no heartbeat."""
+    keep_active = _Nemesis._keep_active
+
+    async def effects() -> int:
+        proxies = (await cluster.links._client.proxies()).values()
+        toxics = [toxic for proxy in proxies for toxic in proxy["counters"]["toxics"].values()]
+        return sum(toxic.get(name, 0) for toxic in toxics for name in PROOF)
+
+    async def prolonged(*arguments: Any) -> None:
+        async def took_effect() -> bool:
+            return await effects() > before
+
+        before = await effects()
+        await keep_active(*arguments)
+        await eventually(took_effect, 30)
+
+    monkeypatch.setattr(_Nemesis, "_keep_active", prolonged)
+
+
 @pytest.mark.parametrize("faults", [NETWORK_FAULTS, PROCESS_FAULTS], ids=["network", "processes"])
-def test_a_fault_bites_takes_out_its_target_and_heals(faults: list[tuple[str, dict[str, Any], str]]) -> None:
+def test_a_fault_bites_takes_out_its_target_and_heals(
+    faults: list[tuple[str, dict[str, Any], str]], monkeypatch: pytest.MonkeyPatch
+) -> None:
     async def scenario(cluster: Cluster) -> None:
+        if faults is NETWORK_FAULTS:
+            prolong_link_faults_until_they_take_effect(cluster, monkeypatch)
         for kind, settings, proof in faults:
             one = planned(kind, duration_ms=500, target=Target.HALF, settings=settings)
             inject, heal = await run(cluster, one)
@@ -102,7 +128,9 @@ def test_a_fault_bites_takes_out_its_target_and_heals(faults: list[tuple[str, di
     with_cluster(scenario)
 
 
-def test_the_evidence_of_a_kill_is_the_exit_status_and_the_new_process() -> None:
+def test_the_evidence_of_a_kill_is_the_exit_status_and_the_new_process(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("DUMMY_SILENCE_S", "60")  # Node 1 stays the leader even if it is descheduled.
+
     async def scenario(cluster: Cluster) -> None:
         before = {node: cluster.node_state(node).pid for node in cluster.nodes}
         _, heal = await run(cluster, planned("kill", duration_ms=100, target=Target.LEADER))
@@ -253,7 +281,8 @@ def test_what_only_slows_a_node_down_is_done_to_one_that_is_there() -> None:
         events = await run(cluster, *plan)
         assert all(event.bit for event in events if event.type == "heal")
         healed = next(place for place, event in enumerate(events) if (event.type, event.fault) == ("heal", "isolate"))
-        assert not any({1, 2}.issuperset(event.targets) for event in events[1:healed])
+        # The faults start concurrently, so the first event can belong to any of them.
+        assert not any({1, 2}.issuperset(event.targets) for event in events[:healed] if event.fault == "latency")
 
     with_cluster(scenario, nodes=5)
 
@@ -390,10 +419,15 @@ def test_a_plan_with_a_wrong_setting_is_refused_before_anything_is_done() -> Non
 def test_the_same_seed_hits_the_same_nodes() -> None:
     async def scenario(cluster: Cluster) -> None:
         plan = [planned("latency", at_ms=at_ms, duration_ms=10) for at_ms in (0, 50, 100, 150)]
-        hit = [{event.id: event.targets for event in await run(cluster, *plan, rng=Rng(3))} for _ in range(2)]
-        assert hit[0] == hit[1]
-        fewer = {event.id: event.targets for event in await run(cluster, *plan[:2], rng=Rng(3))}
-        assert fewer == {number: hit[0][number] for number in (0, 1)}
+
+        async def targets(count: int) -> list[tuple[int, ...]]:
+            # If no heartbeat falls into these short faults, the nemesis adds retries, which have higher ids.
+            by_id = {event.id: event.targets for event in await run(cluster, *plan[:count], rng=Rng(3))}
+            return [by_id[number] for number in range(count)]
+
+        first = await targets(4)
+        assert await targets(4) == first
+        assert await targets(2) == first[:2]
 
     with_cluster(scenario)
 

@@ -3,14 +3,17 @@
 usage: dummy_node.py NODE DATA_DIR PEER_ADDRESS HTTP_ADDRESS NODE=ADDRESS,NODE=ADDRESS,...
 GET /health: status 200 if it has lately heard of a majority, else 503.
 GET /status: {"raft": {"leader": "node-1", "term": 1, "heard": [1, 2, 3]}}
+The environment variable DUMMY_SILENCE_S sets how long a silent peer still counts as heard.
 """
 
 import asyncio
 import json
+import os
 import sys
 from pathlib import Path
 
 node, data_dir, peer_address, http_address, peers = sys.argv[1:6]
+silence_s = float(os.environ.get("DUMMY_SILENCE_S", "0.3"))
 heard = {}
 
 
@@ -34,7 +37,7 @@ async def beat(address):
 async def on_http(reader, writer):
     path = (await reader.readuntil(b"\r\n\r\n")).split()[1].decode()
     now = asyncio.get_running_loop().time()
-    lately = sorted({int(node), *(peer for peer, at in heard.items() if now - at < 0.3)})
+    lately = sorted({int(node), *(peer for peer, at in heard.items() if now - at < silence_s)})
     status = {"raft": {"leader": f"node-{lately[0]}", "term": 1, "heard": lately}}
     body = json.dumps(status if path == "/status" else {})
     ready = path != "/health" or 2 * len(lately) > len(peers.split(","))
