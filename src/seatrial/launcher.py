@@ -18,6 +18,7 @@ def main() -> NoReturn:
     """Run the command in sys.argv and exit with its status."""
     status = run_command(_run)
     if sys.argv[1:2] != ["serve"]:  # The server is exempt, because its threads must finish writing data.
+        signal.signal(signal.SIGINT, signal.SIG_IGN)  # A late Ctrl-C must not replace the exit status.
         leave_threads_behind(status)
     gc.freeze()  # collecting garbage at exit takes a quarter of a short command's time
     sys.exit(status)

@@ -108,6 +108,20 @@ sys.exit(run_command(run))
 
 
 @pytest.mark.slow
+def test_an_interrupt_after_the_command_has_finished_changes_nothing() -> None:
+    program = """
+import atexit, signal
+from seatrial.launcher import main
+
+signal.signal(signal.SIGINT, signal.default_int_handler)
+atexit.register(signal.raise_signal, signal.SIGINT)
+main()
+"""
+    done = subprocess.run([sys.executable, "-c", program, "--version"], capture_output=True, text=True, timeout=50)
+    assert (done.returncode, done.stderr) == (0, "")
+
+
+@pytest.mark.slow
 def test_progress_that_finds_no_room_changes_no_verdict(tmp_path: Path) -> None:
     command = [*LAUNCH, "sim", "--level", "core", "--seeds", "2", "--duration", "1s", "--json"]
     with FULL.open("wb") as full:
