@@ -158,10 +158,21 @@ def test_what_makes_no_sense_is_refused_and_says_how_the_node_is() -> None:
     with_cluster(scenario, links=False)
 
 
+def test_a_status_request_waits_as_long_as_its_caller_allows() -> None:
+    async def scenario(cluster: Cluster) -> None:
+        process = psutil.Process(cluster.node_state(1).pid)
+        process.suspend()
+        (hasty,) = await cluster.status(1, timeout=0.1)
+        asyncio.get_running_loop().call_later(1.5, process.resume)
+        (patient,) = await cluster.status(1, timeout=60)
+        assert (hasty.error, patient.error) == ("no answer within 0.1 s", None)
+
+    with_cluster(scenario, links=False, nodes=1)
+
+
 def test_an_expired_wait_says_what_it_last_saw_of_every_node(monkeypatch: pytest.MonkeyPatch) -> None:
     # The last poll must get a response from node 3, even if that node is descheduled.
     monkeypatch.setattr("seatrial.harness.cluster.cluster.LAST_LOOK_S", 30)
-    monkeypatch.setattr("seatrial.harness.local.nodes.READY_TIMEOUT_S", 30)
 
     async def scenario(cluster: Cluster) -> None:
         await cluster.wait_for_leader(5)

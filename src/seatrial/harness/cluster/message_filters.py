@@ -18,6 +18,8 @@ from seatrial.harness.cluster.errors import ClusterError
 from seatrial.inputs.cancellation import run_shielded
 
 PATH = "/api/v1/test/filters"
+CHANGE_S = 10.0  # The timeout for attaching or detaching a filter. A node still applies a request that has timed out.
+COUNTERS_S = 1.0  # The timeout for reading counters before a kill. It is short, because the node may be paused.
 HARMLESS = frozenset({"seen", "passed"})
 
 
@@ -68,7 +70,7 @@ class NodeFilters:
         if not numbers:
             return
         try:
-            response = await self._http.get(f"{self._urls[node]}{PATH}")
+            response = await self._http.get(f"{self._urls[node]}{PATH}", timeout=COUNTERS_S)
             told = {one["id"]: one["counters"] for one in response.json()["filters"]}
             for number in numbers:
                 self.fault.count(node, told[number])
@@ -95,7 +97,7 @@ class NodeFilters:
     async def _detach_from(self, node: int, number: int) -> None:
         fault = self.fault
         try:
-            response = await self._http.delete(f"{self._urls[node]}{PATH}/{number}")
+            response = await self._http.delete(f"{self._urls[node]}{PATH}/{number}", timeout=CHANGE_S)
             if response.status_code == 200:
                 fault.count(node, response.json()["counters"])
             else:
@@ -122,7 +124,7 @@ async def filtered(filters: NodeFilters, under_way: list[NodeFilters]) -> AsyncI
 
 async def _attach(http: httpx.AsyncClient, node: int, url: str, request: Mapping[str, Any]) -> int:
     try:
-        response = await http.post(f"{url}{PATH}", json=dict(request))
+        response = await http.post(f"{url}{PATH}", json=dict(request), timeout=CHANGE_S)
     except httpx.HTTPError as error:
         raise ClusterError(
             f"could not attach a message filter to node {node}: {error or type(error).__name__}"

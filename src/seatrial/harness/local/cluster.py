@@ -26,7 +26,7 @@ from seatrial.harness.local.linux import disk_faults
 from seatrial.harness.local.listeners import has_foreign_listener
 from seatrial.harness.local.machine_faults import LocalMachines
 from seatrial.harness.local.netns.client import Network
-from seatrial.harness.local.nodes import Nodes, http_client
+from seatrial.harness.local.nodes import ANSWER_S, Nodes, http_client
 from seatrial.harness.local.process import NodeProcess
 from seatrial.harness.local.process_tree import family
 from seatrial.harness.rundir import RunDirectory
@@ -34,7 +34,6 @@ from seatrial.inputs import cancellation
 from seatrial.inputs.cancellation import run_shielded
 
 LATE_EXIT_S = 10.0  # PostgreSQL, for example, exits about 4 s after its disk was full.
-ANSWER_S = 120.0  # A generous limit, because callers set their own timeouts.
 
 
 class ProcessCluster(Nodes, Cluster):

@@ -34,6 +34,7 @@ T = TypeVar("T")
 EXIT_POLL_S = 0.05
 READY_POLL_S = 0.02  # polling takes CPU time from a starting node
 READY_TIMEOUT_S = 1.0
+ANSWER_S = 120.0  # A generous limit, because callers set their own timeouts.
 SIGNAL_POLL_S = 0.001
 SIGNAL_TIMEOUT_S = 5.0
 ONE_TRY_TIMEOUTS = 5  # One call of a driver method may wait internally, for up to this many start timeouts.
@@ -78,7 +79,8 @@ class Nodes(NodeGroup):
         self.processes = Processes(self._process_ended)
         self.configuration = ConfigurationFiles()
         self.http_headers: Mapping[str, str] = getattr(self.driver, "http_headers", {})  # optional in a driver
-        self._http = http_client(READY_TIMEOUT_S, self.http_headers)
+        self._http = http_client(ANSWER_S, self.http_headers)
+        self._ready_http = http_client(READY_TIMEOUT_S, self.http_headers)
         self._start_timeout = start_timeout
         self._critical: Sequence[str] = getattr(driver, "critical_processes", ())  # Optional in a driver.
         self._nodes = {node: _Node(place) for node, place in sorted(places.items())}
@@ -89,6 +91,7 @@ class Nodes(NodeGroup):
             await self.processes.close()
         finally:
             await self._http.aclose()
+            await self._ready_http.aclose()
 
     def _process_ended(self, process: NodeProcess) -> None:
         this = next((this for this in self._nodes.values() if this.process is process), None)
@@ -254,7 +257,7 @@ class Nodes(NodeGroup):
 
     async def _check_ready(self, this: _Node, process: NodeTree, timeout: float) -> None:
         """Ask the driver once whether the node is ready. Raises NoAnswer, or NodeExited as soon as the node exits."""
-        asking = asyncio.ensure_future(one_try(self.driver.check_ready(this.place, self._http), "ready", timeout))
+        asking = asyncio.ensure_future(one_try(self.driver.check_ready(this.place, self._ready_http), "ready", timeout))
         exiting = asyncio.ensure_future(process.wait())
         try:
             await asyncio.wait([asking, exiting], return_when=asyncio.FIRST_COMPLETED)
