@@ -10,7 +10,17 @@ from seatrial.history import FaultEvent, History, Standstill, StatusSample
 SECOND = 1_000_000_000
 
 
-def check(leader, follower, *, field="last_applied", seconds=40, healed=0, incarnation=lambda second: 1, **more):
+def check(
+    leader,
+    follower,
+    *,
+    rolls_back=False,
+    field="last_applied",
+    seconds=40,
+    healed=0,
+    incarnation=lambda second: 1,
+    **more,
+):
     statuses = [
         StatusSample(
             time_ns=second * SECOND,
@@ -23,7 +33,8 @@ def check(leader, follower, *, field="last_applied", seconds=40, healed=0, incar
         for second in range(seconds + 1)
         for node, role, position in ((1, "leader", leader), (2, "follower", follower))
     ]
-    return CatchUp().check(Evidence(history=History(), statuses=statuses, duration_ns=healed * SECOND, **more))
+    evidence = Evidence(history=History(), statuses=statuses, duration_ns=healed * SECOND, **more)
+    return CatchUp(rolls_back=rolls_back).check(evidence)
 
 
 @pytest.mark.parametrize(("field", "ahead", "behind"), [("last_applied", 9, 5), ("digest", "new", "old")])
@@ -54,6 +65,17 @@ def test_a_replica_that_may_still_catch_up_is_unknown(case):
 
 def test_a_replica_may_trail_a_leader_that_keeps_writing():
     assert check(lambda second: second + 1, lambda second: second).validity is Validity.VALID
+
+
+def test_a_leader_behind_its_follower_is_stuck_unless_the_follower_may_roll_back():
+    verdict = check(lambda second: 1, lambda second: 99)
+    assert [(anomaly.name, anomaly.node) for anomaly in verdict.anomalies] == [("replica-stuck", 1)]
+    assert "and node 2 with 99" in verdict.anomalies[0].message
+    assert check(lambda second: 1, lambda second: 99, rolls_back=True).validity is Validity.VALID
+
+
+def test_a_follower_that_is_polled_after_its_leader_may_be_ahead():
+    assert check(lambda second: second, lambda second: second + 1).validity is Validity.VALID
 
 
 def test_nothing_is_checked_without_positions():

@@ -1,10 +1,10 @@
-"""Checks that every replica catches up with its leader after all faults have been healed.
+"""Checks that every replica catches up with the others after all faults have been healed.
 
 A replica's position is its applied index or, if the system reports none, the digest of its state. A finite run cannot
 show that a slow replica never catches up, so a replica that still advances is UNKNOWN.
 
 Invariant: a replica is reported only if it responded, in one incarnation, with the same position for `STUCK_S` seconds
-after the faults, while the leader was ahead of it. Time in which the harness was stalled does not count.
+after the faults, while another replica was ahead of it. Time in which the harness was stalled does not count.
 """
 
 from __future__ import annotations
@@ -23,7 +23,13 @@ _NANOSECONDS: Final = 1_000_000_000
 
 @dataclass(frozen=True, slots=True)
 class CatchUp:
-    """Checks that no replica stays behind its leader in a healed cluster."""
+    """Checks that no replica stays behind in a healed cluster that has a leader.
+
+    The reference is the replica with the highest applied index, because a leader can itself be stuck. Set `rolls_back`
+    if the system may discard applied entries. The reference is then always the leader, as it is for digests.
+    """
+
+    rolls_back: bool = False
 
     @property
     def name(self) -> str:
@@ -40,11 +46,16 @@ class CatchUp:
         behind: list[Anomaly] = []
         for by_node in groups.values():
             leaders = [samples for samples in by_node.values() if samples[-1].role == "leader"]
-            for samples in by_node.values() if len(leaders) == 1 else ():
-                if samples is leaders[0]:
+            if len(leaders) != 1:
+                continue
+            reference = leaders[0]
+            if not self.rolls_back and reference[-1].last_applied is not None:
+                reference = max([reference, *by_node.values()], key=lambda samples: samples[-1].last_applied or 0)
+            for samples in by_node.values():
+                if samples is reference:
                     continue
                 compared += 1
-                if anomaly := _lag(samples, leaders[0], evidence):
+                if anomaly := _lag(samples, reference, evidence):
                     (stuck if anomaly.name == "replica-stuck" else behind).append(anomaly)
         stats = {"replicas": compared}
         if stuck:
@@ -61,20 +72,21 @@ def _position(sample: StatusSample) -> int | str | None:
     return sample.digest if sample.last_applied is None else sample.last_applied
 
 
-def _has_reached(replica: StatusSample, leader: StatusSample) -> bool:
-    if replica.last_applied is None or leader.last_applied is None:
-        return replica.digest == leader.digest
-    return replica.last_applied >= leader.last_applied
+def _has_reached(replica: StatusSample, reference: StatusSample) -> bool:
+    if replica.last_applied is None or reference.last_applied is None:
+        return replica.digest == reference.digest
+    return replica.last_applied >= reference.last_applied
 
 
-def _lag(replica: Sequence[StatusSample], leader: Sequence[StatusSample], evidence: Evidence) -> Anomaly | None:
-    """Return an anomaly if the replica was behind the leader at the end of the run, or else None.
+def _lag(replica: Sequence[StatusSample], reference: Sequence[StatusSample], evidence: Evidence) -> Anomaly | None:
+    """Return an anomaly if the replica was behind the reference at the end of the run, or else None.
 
-    `replica` and `leader` are the status samples of the two nodes. The replica need not have the writes that the leader
-    applied in the last second.
+    `replica` and `reference` are the status samples of the two nodes. The replica need not have the writes that the
+    reference applied in the last second.
     """
     last = replica[-1]
-    recent = [sample for sample in leader if sample.time_ns >= min(last.time_ns, leader[-1].time_ns) - _NANOSECONDS]
+    recent_ns = min(last.time_ns, reference[-1].time_ns) - _NANOSECONDS
+    recent = [sample for sample in reference if sample.time_ns >= recent_ns]
     if any(_has_reached(last, sample) for sample in recent):
         return None
     since_ns = last.time_ns
@@ -82,12 +94,13 @@ def _lag(replica: Sequence[StatusSample], leader: Sequence[StatusSample], eviden
         if (_position(sample), sample.incarnation) != (_position(last), last.incarnation):
             break
         since_ns = sample.time_ns
-    since_ns = max([since_ns, *(sample.time_ns for sample in leader if _has_reached(last, sample))])
+    since_ns = max([since_ns, *(sample.time_ns for sample in reference if _has_reached(last, sample))])
     stalled_ns = sum(still.end_ns - still.time_ns for still in evidence.standstills if still.end_ns > since_ns)
     seconds = (last.time_ns - since_ns - stalled_ns) / _NANOSECONDS
     what = "digest" if last.last_applied is None else "applied index"
-    message = f"node {last.node} ended with the {what} {_position(last)}, and the leader, node {leader[-1].node}, "
-    message += f"with {_position(leader[-1])}"
+    ahead = reference[-1]
+    other = f"the leader, node {ahead.node}," if ahead.role == "leader" else f"node {ahead.node}"
+    message = f"node {last.node} ended with the {what} {_position(last)}, and {other} with {_position(ahead)}"
     if seconds >= STUCK_S:
         message += f"; node {last.node} had made no progress for {seconds:.0f} s although all faults were healed"
     return Anomaly(

@@ -85,7 +85,8 @@ def cluster_checkers(trial: Trial, driver: Driver | None, statuses: Sequence[Sta
         checkers += status_checkers(driver)
         checkers += [ReplicaEquality()] if has_indexes and has_digests else []
         # The built-in server needs no CatchUp. Its statuses always include digests, so ReplicaEquality covers it.
-        checkers += [CatchUp()] if (has_indexes or has_digests) and trial.nodes > 1 and trial.system != "own" else []
+        if (has_indexes or has_digests) and trial.nodes > 1 and trial.system != "own":
+            checkers.append(CatchUp(rolls_back=getattr(driver, "rolls_back", False)))
     return [*checkers, Availability(gap_max_s=trial.unavailability_max_s)]
 
 
