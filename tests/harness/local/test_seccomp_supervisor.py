@@ -115,6 +115,25 @@ assert os.pwrite(f, b'abcd', 0) == 2 and error(os.pwrite, f, b'cd', 2) == 28 and
     assert Tree(operations).content("log") == b"ab!"
 
 
+@pytest.mark.parametrize(("error", "truncation"), [(errno.ENOSPC, None), (errno.EIO, errno.EIO)])
+def test_a_file_can_be_truncated_on_a_full_disk_but_not_on_a_broken_one(tmp_path, error, truncation):
+    program = f"""
+def error(call, *arguments):
+    try: call(*arguments)
+    except OSError as failure: return failure.errno
+assert [error(os.ftruncate, f, size) for size in (9000, 1)] == [{truncation}] * 2
+assert error(os.write, f, b'a') == error(os.posix_fallocate, f, 0, 9000) == {error}
+"""
+
+    async def run():
+        async with opened(tmp_path) as bench:
+            await bench.run("")
+            async with bench.disks.hit(1, "write", error=error):
+                await bench.run(program)
+
+    asyncio.run(run())
+
+
 @pytest.mark.parametrize(("action", "content"), [("stop", b"a"), ("stop-after", b"ab")])
 def test_a_node_can_be_killed_at_an_exact_operation(tmp_path, action, content):
     async def run():

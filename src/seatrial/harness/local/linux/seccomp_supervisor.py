@@ -85,8 +85,10 @@ class Rule:
 
     def takes(self, call: Call, request: Request, operation: Operation) -> bool:
         """Return whether the rule applies to a syscall. This counts matches, so pass each syscall only once."""
+        # Truncation allocates no blocks, even if it extends the file, so it succeeds on a full disk.
+        is_exempt = self.error in (errno.ENOSPC, errno.EDQUOT) and call.name in ("truncate", "ftruncate")
         classes = {
-            "write": call.name in seccomp_exec.WRITES,
+            "write": call.name in seccomp_exec.WRITES and not is_exempt,
             "sync": request.durable or request.kind in ("sync", "flush"),
             "": request.kind not in ("map", "close", "flush"),
         }
