@@ -3,6 +3,7 @@
 seatrial run --system pysyncobj_dict.py:Dict --faults kill,isolate
 """
 
+import _thread
 import asyncio
 import hashlib
 import inspect
@@ -118,9 +119,15 @@ def serve(options: str, data: str, address: str, bound: str, known_as: str, *oth
                 answer = commands[request]() if isinstance(request, str) else execute(*request)
                 self.wfile.write(json.dumps(answer).encode() + b"\n")
 
+    class Server(ThreadingTCPServer):
+        allow_reuse_address, request_queue_size = True, 128
+
+        def process_request(self, request: Any, client_address: Any) -> None:
+            # `threading.Thread.start` waits forever if the new thread runs out of memory while it starts.
+            _thread.start_new_thread(self.process_request_thread, (request, client_address))
+
     host, _, port = address.rpartition(":")
-    ThreadingTCPServer.allow_reuse_address, ThreadingTCPServer.request_queue_size = True, 128
-    ThreadingTCPServer((host, int(port)), Answering).serve_forever()
+    Server((host, int(port)), Answering).serve_forever()
 
 
 if __name__ == "__main__":
