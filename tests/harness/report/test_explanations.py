@@ -88,6 +88,19 @@ def test_a_mismatch_is_not_an_error_and_latency_is_split_by_operation(synthetic)
     assert sorted(bins.latencies) == ["kv cas", "kv read", "kv write", "log append"]
 
 
+@pytest.mark.parametrize(
+    ("reason", "headline"),
+    [
+        ("no consensus; last seen:\n  node 1: down\n  node 2: up", "No consensus; last seen: node 1: down node 2: up."),
+        ("it failed:\nTraceback (most recent call last):\n  File x\nKeyError: 1\n", "It failed: … KeyError: 1."),
+        ("its log:" + "\n  | early" * 20 + "\n  | last", "Its log: … | last."),
+    ],
+)
+def test_the_headline_keeps_the_start_of_a_reason_with_several_lines(reason, headline):
+    checker = CheckerSummary(checker="assumptions", validity="UNKNOWN", reason=reason)
+    assert one_sentence(RunSummary(validity="UNKNOWN", checkers=(checker,))) == f"{headline} This is not a pass."
+
+
 def test_the_headline_counts_the_anomalies_that_are_not_listed() -> None:
     edges = [{"from": "T1", "to": "T2"}, {"from": "T2", "to": "T1"}]
     skew = AnomalySummary(name="G2-item", detail={"known_as": "write skew", "because": ["…"], "edges": edges})

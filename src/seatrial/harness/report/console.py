@@ -184,10 +184,9 @@ def _checkers(summary: RunSummary) -> Table:
 
 
 def _remark(checker: CheckerSummary) -> str:
-    reason = checker.reason.strip().rpartition("\n")[2]  # the last line of a traceback
     count = verdict_text.anomaly_count(checker.stats, len(checker.anomalies)) if checker.anomalies else 0
     found = plural(count, "anomaly", "anomalies") + " found" if count else ""
-    first = "; ".join(filter(None, dict.fromkeys((found, checker.not_checked, reason, checker.coverage))))
+    first = "; ".join(filter(None, dict.fromkeys((found, checker.not_checked, checker.brief_reason, checker.coverage))))
     return "\n".join((first, *verdict_text.remarks(checker.stats)))
 
 

@@ -16,6 +16,7 @@ from seatrial.inputs.wording import plural as plural
 
 UNFINISHED = "UNFINISHED"
 NOT_CHECKED = "not checked"
+REASON_LINES_MAX = 8  # This is enough for a timeout that lists what was last seen of seven nodes.
 _WORST_FIRST = ("INVALID", "UNKNOWN", "VALID", NOT_CHECKED)
 
 
@@ -52,6 +53,14 @@ class CheckerSummary(msgspec.Struct, frozen=True, kw_only=True):
     def state(self) -> str:
         """The validity, or NOT_CHECKED for a checker that had nothing to examine."""
         return NOT_CHECKED if self.not_checked and self.validity == "VALID" else self.validity
+
+    @property
+    def brief_reason(self) -> str:
+        """The reason as one line. The middle of a traceback or of a long log excerpt is omitted."""
+        lines = [line.strip() for line in self.reason.strip().splitlines()]
+        if len(lines) > REASON_LINES_MAX or any(line.startswith("Traceback (") for line in lines):
+            lines = [lines[0], "…", lines[-1]]
+        return " ".join(lines)
 
     @property
     def coverage(self) -> str:
@@ -182,7 +191,7 @@ def one_sentence(summary: RunSummary, *, acknowledged: int | None = None) -> str
             else f"{first} In all, {total:,} anomalies were found."
         )
     if summary.validity == "UNKNOWN":
-        reasons = [c.reason.strip().splitlines()[-1] for c in summary.checkers if c.validity == "UNKNOWN" and c.reason]
+        reasons = [c.brief_reason for c in summary.checkers if c.validity == "UNKNOWN" and c.reason]
         return _sentence("; ".join(reasons) or "nothing was checked") + " This is not a pass."
     if summary.validity == "VALID":
         effective = sum(summary.faults.bit.values())
