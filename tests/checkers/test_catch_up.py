@@ -78,6 +78,24 @@ def test_a_follower_that_is_polled_after_its_leader_may_be_ahead():
     assert check(lambda second: second, lambda second: second + 1).validity is Validity.VALID
 
 
+@pytest.mark.parametrize(("first_role", "validity"), [("follower", Validity.INVALID), ("leader", Validity.VALID)])
+def test_replicas_are_compared_in_a_system_without_leaders_but_not_after_a_leader_is_lost(first_role, validity):
+    statuses = [
+        StatusSample(
+            time_ns=second * SECOND,
+            node=node,
+            group="g",
+            role=first_role if (second, node) == (0, 1) else "follower",
+            incarnation=1,
+            last_applied=node,
+        )
+        for second in range(40)
+        for node in (1, 2)
+    ]
+    verdict = CatchUp().check(Evidence(history=History(), statuses=statuses))
+    assert (verdict.validity, bool(verdict.not_checked)) == (validity, first_role == "leader")
+
+
 def test_nothing_is_checked_without_positions():
     assert check(lambda second: None, lambda second: None).not_checked
 

@@ -23,7 +23,7 @@ _NANOSECONDS: Final = 1_000_000_000
 
 @dataclass(frozen=True, slots=True)
 class CatchUp:
-    """Checks that no replica stays behind in a healed cluster that has a leader.
+    """Checks that no replica stays behind in a healed cluster.
 
     The reference is the replica with the highest applied index, because a leader can itself be stuck. Set `rolls_back`
     if the system may discard applied entries. The reference is then always the leader, as it is for digests.
@@ -44,13 +44,10 @@ class CatchUp:
         compared = 0
         stuck: list[Anomaly] = []
         behind: list[Anomaly] = []
-        for by_node in groups.values():
-            leaders = [samples for samples in by_node.values() if samples[-1].role == "leader"]
-            if len(leaders) != 1:
+        led = {sample.group for sample in evidence.statuses if sample.role == "leader"}
+        for group, by_node in groups.items():
+            if (reference := self._reference(list(by_node.values()), has_leaders=group in led)) is None:
                 continue
-            reference = leaders[0]
-            if not self.rolls_back and reference[-1].last_applied is not None:
-                reference = max([reference, *by_node.values()], key=lambda samples: samples[-1].last_applied or 0)
             for samples in by_node.values():
                 if samples is reference:
                     continue
@@ -66,6 +63,15 @@ class CatchUp:
         if not compared:
             return Verdict.skipped(self.name, "no leader and follower reported their state after the faults")
         return Verdict(checker=self.name, validity=Validity.VALID, stats=stats)
+
+    def _reference(self, replicas: Sequence[list[StatusSample]], *, has_leaders: bool) -> list[StatusSample] | None:
+        """Return the samples of the replica that the others must reach, or None if there is no such replica."""
+        leaders = [samples for samples in replicas if samples[-1].role == "leader"]
+        if has_leaders and len(leaders) != 1:  # A follower cannot catch up without a leader.
+            return None
+        if self.rolls_back or any(samples[-1].last_applied is None for samples in replicas):
+            return leaders[0] if leaders else None
+        return max([*leaders, *replicas], key=lambda samples: samples[-1].last_applied or 0)
 
 
 def _position(sample: StatusSample) -> int | str | None:
