@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
-from seatrial.harness.trial.cross_check import discount_harness_outages, find_assisted_recoveries, find_contradictions
+from seatrial.harness.trial.cross_check import assisted_recovery, discount_harness_outages, find_contradictions
 from seatrial.history import FaultEvent, History, Op, OpType
 
 
@@ -66,6 +66,5 @@ def test_a_side_effect_of_the_harness_excuses_an_outage_and_a_stuck_replica_and_
 
 
 def test_a_restart_that_the_driver_requests_is_reported():
-    (found,) = find_assisted_recoveries(evidence_of({"restarted_for_recovery": [1]}))
-    assert found.startswith("recovery from pause was tested only with a restart")
-    assert find_assisted_recoveries(evidence_of({"restarted_for_recovery": []})) == []
+    assert assisted_recovery(evidence_of({"restarted_for_recovery": [1]})).endswith("requests, after: pause")
+    assert assisted_recovery(evidence_of({"restarted_for_recovery": []})) is None

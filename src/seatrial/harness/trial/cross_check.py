@@ -73,10 +73,12 @@ def find_failed_undos(evidence: Evidence) -> list[str]:
     ]
 
 
-def find_assisted_recoveries(evidence: Evidence) -> list[str]:
-    """Return a message for each kind of fault after which the driver had a node restarted."""
+def assisted_recovery(evidence: Evidence) -> str | None:
+    """Return a warning that names the kinds of fault after which the driver had a node restarted, or None."""
     kinds = {event.fault for event in evidence.faults if (event.evidence or {}).get("restarted_for_recovery")}
-    return [f"recovery from {kind} was tested only with a restart, which the driver requests" for kind in sorted(kinds)]
+    if not kinds:
+        return None
+    return f"recovery was tested only with a restart, which the driver requests, after: {', '.join(sorted(kinds))}"
 
 
 def discount_harness_outages(verdicts: Sequence[Verdict], evidence: Evidence) -> list[Verdict]:

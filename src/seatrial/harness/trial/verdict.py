@@ -21,7 +21,7 @@ from seatrial.harness.faults.plan import parse_kinds
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.report.client_errors import most_common_errors
 from seatrial.harness.rundir import RunDirectory, write_whole
-from seatrial.harness.trial.cross_check import find_assisted_recoveries
+from seatrial.harness.trial.cross_check import assisted_recovery
 from seatrial.harness.trial.failover import untested_failover
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.reached import reached
@@ -61,12 +61,11 @@ def check_assumptions(trial: Trial, evidence: Evidence, unfinished: Sequence[str
             missing.append(f"no {kind} had an observable effect" + (f": {notes[0]}" if notes else ""))
     if unfinished and evidence.duration_ns < trial.duration_s * 1e9:
         missing = []  # The run ended before these faults were due, and the reason for that is already reported.
-    assisted = find_assisted_recoveries(evidence)
     excused = len(kinds) >= MANY_KINDS and len(missing) <= len(kinds) // 3
     return Verdict(
         checker=ASSUMPTIONS,
         validity=Validity.UNKNOWN if problems or (missing and not excused) else Validity.VALID,
-        reason="; ".join(filter(None, [*problems, *missing, untested_failover(evidence), *assisted])),
+        reason="; ".join(filter(None, [*problems, *missing, untested_failover(evidence), assisted_recovery(evidence)])),
         stats={"acknowledged": acknowledged, "unfinished": len(unfinished)},
     )
 
