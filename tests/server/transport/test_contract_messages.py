@@ -55,8 +55,9 @@ def test_snapshots_go_by_a_connection_of_their_own(nodes: Any) -> None:
         first.send(GROUP, [nodes.beat(3)])
         await nodes.until(lambda: len(nodes.received[2]) == 11, "all of it")
         order = [type(m).__name__ for _, m in nodes.received[2]]
-        assert order[0] == "Heartbeat", order
-        assert [m.offset for _, m in nodes.received[2][1:]] == [c.offset for c in chunks]
+        assert "Heartbeat" in order[:-1], order  # On a shared connection, it would arrive after the last chunk.
+        offsets = [m.offset for _, m in nodes.received[2] if type(m).__name__ == "InstallSnapshot"]
+        assert offsets == [c.offset for c in chunks]
         purposes = sorted(c.hello.purpose for c in second.service.connections if c.hello)
         assert purposes == [Purpose.MESSAGES, Purpose.SNAPSHOTS]
 
