@@ -159,13 +159,14 @@ def test_a_peer_that_takes_no_bytes_is_given_up_and_dialled_again(plain_nodes: A
         deaf = await deaf_peer(nodes)
         first = await nodes.start(1, {2: deaf.address}, dead_after_s=0.4)
         await nodes.connected(first, 2)
+        calls = deaf.calls  # more than one if a handshake took longer than `dead_after_s`
         quiet_until = asyncio.get_running_loop().time() + 1
         await nodes.until(lambda: asyncio.get_running_loop().time() > quiet_until, "a while with nothing to send")
-        assert deaf.calls == 1, "with nothing under way, nobody is suspected"
+        assert deaf.calls == calls, "with nothing under way, nobody is suspected"
 
         def again() -> bool:
             first.send(GROUP, [nodes.vote(1)])
-            return deaf.calls >= 3
+            return deaf.calls >= calls + 2
 
         await nodes.until(again, "two more calls")
 

@@ -62,6 +62,15 @@ class RaftNodes:
                 "orders", 0, GROUP, lambda group, message, replica=replica: replica.step(message)
             )
 
+    async def start_with_stable_leader(self, count: int) -> Replica:
+        """Elect node 1 explicitly, with an election timeout that a descheduled thread does not exceed."""
+        await self.start(count, election_timeout_ms=5_000)
+        for transport in self.nodes.transports.values():
+            for peer in transport.peers():
+                await self.nodes.connected(transport, peer)
+        self.replicas[1].campaign()
+        return await self.leader()
+
     async def leader(self, among: list[int] | None = None) -> Replica:
         def found() -> list[Replica]:
             ours = [replica for node, replica in self.replicas.items() if among is None or node in among]
@@ -122,12 +131,13 @@ def test_state_tracking_of_term_commit_applied_and_leader(nodes: Nodes) -> None:
 def test_propose_on_a_non_leader_fails_with_not_leader_that_names_the_leader(nodes: Nodes) -> None:
     async def scenario() -> None:
         cluster = RaftNodes(nodes)
-        await cluster.start(3)
-        leader = await cluster.leader()
+        leader = await cluster.start_with_stable_leader(3)
         follower = next(replica for replica in cluster.replicas.values() if replica is not leader)
         number = leader.node.leader
         assert number is not None
         await until(lambda: follower.node.leader == number, "the follower to know who leads")
+        # The leader may have committed its first entry with the other follower alone.
+        await until(lambda: follower.node.last_index == leader.node.last_index, "the follower to catch up")
         with pytest.raises(NotLeader, match=f"node {number} leads") as refused:
             follower.propose(b"anything")
         assert refused.value.leader == number
@@ -140,8 +150,7 @@ def test_propose_on_a_non_leader_fails_with_not_leader_that_names_the_leader(nod
 def test_three_nodes_over_real_sockets_elect_and_replicate(nodes: Nodes) -> None:
     async def scenario() -> None:
         cluster = RaftNodes(nodes)
-        await cluster.start(3)
-        leader = await cluster.leader()
+        leader = await cluster.start_with_stable_leader(3)
         await asyncio.gather(*[cluster.put(leader, b"key%d" % n, b"value%d" % n) for n in range(50)])
 
         def everywhere() -> bool:

@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from typing import Any
+
+import pytest
 
 from seatrial.env import RealClock, Rng
 from seatrial.server.raft.ids import GroupId, NodeId
@@ -118,17 +121,20 @@ def test_an_answer_that_a_filter_makes_up_reaches_the_sender_itself() -> None:
     asyncio.run(scenario())
 
 
-def test_delayed_messages_are_dropped_once_the_transport_is_closed() -> None:
+def test_delayed_messages_are_dropped_once_the_transport_is_closed(monkeypatch: pytest.MonkeyPatch) -> None:
     async def scenario() -> None:
         async with Pair() as pair:
+            # The test fires the timer itself, because a real one could expire before the transport is closed.
+            timers: list[Callable[[], None]] = []
+            monkeypatch.setattr(pair.second, "_call_later", lambda delay_us, callback: timers.append(callback))
             pair.second.filters.attach(delay(50_000, side="receive"))
             seen = pair.second.filters.active()[0]
             pair.first.send(GROUP, [beat(1)])
             await pair.until(lambda: seen.counters["delayed"], "delayed")
             await pair.second.close()
-            passed = asyncio.get_running_loop().create_future()
-            asyncio.get_running_loop().call_later(0.1, passed.set_result, None)
-            await passed
+            (expire,) = timers
+            expire()
+            await asyncio.sleep(0)
             assert pair.terms() == []
 
     asyncio.run(scenario())
