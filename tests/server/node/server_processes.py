@@ -19,6 +19,9 @@ from typing import Any
 import httpx
 
 DEADLINE_S = 60.0  # what takes a second by itself; a busy machine takes its time
+POLL_S = 0.02
+# Options for tests that assume stable leaders: a node may be descheduled for a second without causing an election.
+STABLE_LEADERS = ("--election-timeout-ms", "1500")
 _ATTEMPTS = itertools.count()  # so that the next test does not meet the last one's connections in TIME_WAIT
 _LIBC = ctypes.CDLL(None, use_errno=True)
 # One for all, for each loads the certificates of this machine: ten times the cost of a request.  No connection is kept,
@@ -56,7 +59,7 @@ def until(condition: Callable[[], Any], what: Callable[[], object], deadline_s: 
     end = time.monotonic() + deadline_s
     while not (value := condition()):
         assert time.monotonic() < end, f"not within {deadline_s} s; last seen: {what()}"
-        time.sleep(0.02)
+        time.sleep(POLL_S)
     return value
 
 
@@ -104,7 +107,7 @@ class Server:
     def info(self) -> dict[str, Any] | None:
         """None while it does not answer."""
         try:
-            response = HTTP.get(f"{self.http}/api/v1/raft/info", timeout=1)
+            response = HTTP.get(f"{self.http}/api/v1/raft/info", timeout=10)
         except httpx.HTTPError:
             return None
         found: dict[str, Any] = response.json()

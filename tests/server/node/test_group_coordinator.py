@@ -149,9 +149,9 @@ def test_records_that_raft_is_too_full_for_keep_their_order() -> None:
 @pytest.mark.slow
 def test_a_session_ends_by_the_loops_clock() -> None:
     async def scenario(shard: FakeShard) -> None:
-        member = await stable(shard.coordinator, session_ms=400)
         loop = asyncio.get_running_loop()
-        begun = loop.time()
+        begun = loop.time()  # before the session starts, so that a delay can only lengthen the measured time
+        member = await stable(shard.coordinator, session_ms=400)
         while shard.machine.groups["g"].record.members:
             await asyncio.sleep(0.005)
         assert loop.time() - begun >= 0.39

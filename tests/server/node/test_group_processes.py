@@ -21,7 +21,7 @@ import pytest
 from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
 from confluent_kafka.cimpl import NewTopic
-from server_processes import Server, Servers, servers
+from server_processes import STABLE_LEADERS, Server, Servers, servers
 from server_processes import until as until_within
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(180)]
@@ -40,7 +40,7 @@ def until(condition: Callable[[], Any], what: Callable[[], object]) -> Any:
 @pytest.fixture(scope="module")
 def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Servers]:
     """Three nodes for the tests that kill nobody."""
-    with servers(tmp_path_factory.mktemp("groups"), 3, *GROUP_OPTIONS, *SHORT_SESSIONS) as started:
+    with servers(tmp_path_factory.mktemp("groups"), 3, *GROUP_OPTIONS, *SHORT_SESSIONS, *STABLE_LEADERS) as started:
         yield started
 
 
@@ -280,6 +280,8 @@ def test_a_static_member_is_restarted_without_a_rebalance(shared: Servers) -> No
     topic = filled_topic(shared)
     how: Any = {"group.instance.id": "two", "session.timeout.ms": 20_000}
     with members(1, shared, "static", topic, group_instance_id="one", session_timeout_ms=20_000) as (one,):
+        # If the second member joined first, its first assignment would be the whole topic.
+        until(lambda: len(one.assigned) == PARTITIONS, lambda: one.assigned)
         with member_process(shared, "static", topic, **how) as two:
             mine = assigned_to(two)
             assert len(mine) == PARTITIONS // 2

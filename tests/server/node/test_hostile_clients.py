@@ -143,11 +143,12 @@ def test_clients_beyond_the_limit_are_rejected_and_the_reason_is_logged(tmp_path
         more = await connected(node.kafka, 5)
         assert all(await asyncio.wait_for(asyncio.gather(*map(ended, more)), DEADLINE_S))
         await asyncio.wait_for(ask(socks[0], frame(API_VERSIONS, 0, b"")), DEADLINE_S)
-        while not node.events("kafka_connections_turned_away"):
+        # The node logs rejections periodically, so a report may fall between two of the five.
+        while sum(line["count"] for line in node.events("kafka_connections_turned_away")) < 5:
             await asyncio.sleep(0.05)
-        (told,) = node.events("kafka_connections_turned_away")
-        assert told["count"] == 5
-        assert told["reason"] == "20 connections are already open, and --max-connections is 20"
+        told = node.events("kafka_connections_turned_away")
+        assert sum(line["count"] for line in told) == 5
+        assert {line["reason"] for line in told} == {"20 connections are already open, and --max-connections is 20"}
         close_all(socks + more)
 
     against_a_node(tmp_path, scenario, "--max-connections", "20")

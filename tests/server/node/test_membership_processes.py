@@ -9,7 +9,7 @@ from typing import Any
 
 import httpx
 import pytest
-from server_processes import HTTP, Server, Servers, servers, until
+from server_processes import HTTP, STABLE_LEADERS, Server, Servers, servers, until
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(180)]
 FAST = ("--durability", "os")
@@ -147,7 +147,7 @@ def test_a_node_joins_catches_up_votes_and_the_leader_can_be_removed_with_nothin
 
 
 def test_a_removed_node_that_is_started_again_stays_out_and_disturbs_nobody(tmp_path: Path) -> None:
-    with servers(tmp_path, 4, *FAST) as cluster:
+    with servers(tmp_path, 4, *FAST, *STABLE_LEADERS) as cluster:
         leader = cluster.leader("metadata")
         victim = next(server for server in cluster if server is not leader)
         others = [server for server in cluster if server is not victim]

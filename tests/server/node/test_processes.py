@@ -23,7 +23,7 @@ import pytest
 from confluent_kafka import Consumer, KafkaError, Message, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
 from confluent_kafka.cimpl import NewTopic
-from server_processes import HTTP, Server, Servers, leased_network, servers, until
+from server_processes import HTTP, POLL_S, Server, Servers, leased_network, servers, until
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(180)]
 
@@ -385,7 +385,7 @@ def test_ports_accept_connections_within_half_a_second_of_spawn(tmp_path: Path) 
         try:
             for server in cluster:
                 server.start()
-            needed_s = [cpu_until_listening(server) for server in cluster]
+            needed_s = cpu_until_listening(cluster)
         finally:
             cluster.close()
     assert sum(needed_s) / 2 < 0.5, needed_s
@@ -406,19 +406,30 @@ def test_a_node_told_to_stop_while_it_starts_exits_0(number: signal.Signals, tmp
             cluster.close()
 
 
-def cpu_until_listening(server: Server) -> float:
-    assert server.process is not None
-    process = psutil.Process(server.process.pid)
-    used_s = 0.0
+def cpu_until_listening(cluster: Servers) -> list[float]:
+    """Return the CPU time that each node used until all its ports accepted connections.
 
-    def listening() -> bool:
-        nonlocal used_s
-        times = process.cpu_times()
-        used_s = times.user + times.system
-        return all(accepts(address) for address in (server.kafka, server.raft, server.http.removeprefix("http://")))
+    A node continues to start after that, so a late poll would overstate the time. The result is therefore capped at
+    one polling interval more than the last reading at which a port was still closed.
+    """
+    closed_at_s = dict.fromkeys(cluster, 0.0)
+    needed_s: dict[Server, float] = {}
 
-    until(listening, lambda: server.log.read_text())
-    return used_s
+    def all_listening() -> bool:
+        for server in cluster:
+            if server in needed_s:
+                continue
+            assert server.process is not None
+            times = psutil.Process(server.process.pid).cpu_times()
+            used_s = times.user + times.system
+            if all(accepts(address) for address in (server.kafka, server.raft, server.http.removeprefix("http://"))):
+                needed_s[server] = min(used_s, closed_at_s[server] + POLL_S)
+            else:
+                closed_at_s[server] = used_s
+        return len(needed_s) == len(closed_at_s)
+
+    until(all_listening, lambda: [server.log.read_text() for server in cluster])
+    return list(needed_s.values())
 
 
 def accepts(address: str) -> bool:

@@ -175,8 +175,12 @@ def test_groups_beyond_the_election_limit_take_turns_even_if_none_can_win(
 
 @pytest.mark.parametrize("gives_way", [True, False])
 def test_a_new_group_is_left_to_its_preferred_leader_but_not_for_ever(
-    run_cluster: Callable[..., None], gives_way: bool
+    run_cluster: Callable[..., None], monkeypatch: pytest.MonkeyPatch, gives_way: bool
 ) -> None:
+    if not gives_way:
+        # A replica that gave way regardless would now miss the deadline, so no upper bound on the time is needed.
+        monkeypatch.setattr("seatrial.server.replication.multiraft.GIVE_WAY_TIMEOUTS", 1_000_000)
+
     async def scenario(cluster: Any) -> None:
         group, (first, second, _) = GroupId(16), cluster.members
         loop = asyncio.get_running_loop()
@@ -187,8 +191,8 @@ def test_a_new_group_is_left_to_its_preferred_leader_but_not_for_ever(
                 cluster.hosts[node].give_way(replica)
         replicas = [cluster.hosts[node].replicas[group] for node in (first, second)]
         await eventually(lambda: any(r.node.is_leader for r in replicas), lambda: [r.status() for r in replicas])
-        patience_s = GIVE_WAY_TIMEOUTS * ELECTION_TIMEOUT_S
-        assert (loop.time() - opened_s >= patience_s) == gives_way
+        if gives_way:
+            assert loop.time() - opened_s >= GIVE_WAY_TIMEOUTS * ELECTION_TIMEOUT_S
 
     run_cluster(scenario)
 
