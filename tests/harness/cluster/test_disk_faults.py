@@ -231,9 +231,10 @@ def test_a_node_is_as_it_was_after_it_was_held() -> None:
 def test_who_ignores_that_the_disk_is_full_is_caught(manner: str, verdict: str, tmp_path: Path) -> None:
     plan = tmp_path / "plan.toml"
     one = "[[plan]]\ntarget = [1]\nover_budget = true\n"
+    # The bug shows only if a write is acknowledged between the two faults, so the gap must outlast a stall.
     plan.write_text(
-        f'{one}at_us = 1_000_000\nduration_us = 1_500_000\nkind = "disk-full"\n'
-        f'{one}at_us = 2_000_000\nduration_us = 100_000\nkind = "kill"\n'
+        f'{one}at_us = 200_000\nduration_us = 3_300_000\nkind = "disk-full"\n'
+        f'{one}at_us = 3_000_000\nduration_us = 100_000\nkind = "kill"\n'
     )
     words = [sys.executable, "-m", "seatrial", "run", "--json", "--nodes", "1", "--duration", "4s", "--seed", "1"]
     words += ["--system", f"{NOTEBOOK}:{manner}", "--workload", "kv", "--client", f"{NOTEBOOK}:Notes"]
