@@ -25,6 +25,7 @@ from seatrial.harness.cluster.ports import AddressLease, lease_addresses
 
 DEADLINE_S = 40.0
 LOOK_S = 0.05
+STABLE_ELECTION_MS = 2000  # an election timeout for tests that assert a stable leader; it outlasts a stall
 PORTS = {"raft": 7101, "kafka": 9092, "http": 9644}
 SERVE = (sys.executable, "-c", "from seatrial.launcher import main; main()", "serve")
 

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 from leadership import elected, leads_still, nobody_leads, refuses_writes, safe, view
-from serving import PORTS, SERVE, Site, environment_of, flags_of, serving, toml_of, until
+from serving import PORTS, SERVE, STABLE_ELECTION_MS, Site, environment_of, flags_of, serving, toml_of, until
 
 from seatrial.scenario import ScenarioCluster
 
@@ -201,8 +201,8 @@ def test_a_peer_list_with_a_wrong_address_serves_and_is_mended_by_a_restart(tmp_
     """
     with serving(tmp_path, 3) as site:
         wrong = site.peers.replace(f"2@{site.address(2, 'raft')}", f"2@{site.address(99, 'raft')}")
-        site.start_by_flags(1, peers=wrong)
-        site.start_by_flags(3)
+        site.start_by_flags(1, peers=wrong, election_timeout_ms=STABLE_ELECTION_MS)
+        site.start_by_flags(3, election_timeout_ms=STABLE_ELECTION_MS)
         leader = site.wait_for_leader(1, 3)
         site.put(1, "x", "1")
         site.start_by_flags(2)

@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 import trustme
 from leadership import elected, leads_still, nobody_leads, refuses_writes, safe, stepped_down, still_leads, view
-from serving import serving, until
+from serving import STABLE_ELECTION_MS, serving, until
 
 from seatrial import scenario
 from seatrial.scenario import ScenarioCluster
@@ -204,7 +204,7 @@ def test_node_of_another_cluster_is_refused(tmp_path: Path) -> None:
     """A node that was told another cluster's name gets nothing from these, says so, and takes no part in any vote."""
     with serving(tmp_path, 3) as site:
         for node in (1, 2):
-            site.start_by_flags(node)
+            site.start_by_flags(node, election_timeout_ms=STABLE_ELECTION_MS)
         leader = site.wait_for_leader(1, 2)
         site.put(1, "x", "1")
         site.start_by_flags(3, cluster_id="another")
@@ -223,7 +223,7 @@ def test_bytes_that_are_no_messages_close_their_own_connection_alone(tmp_path: P
     """Junk, a frame that claims gigabytes, and a caller that says nothing leave a serving cluster in its term."""
     with serving(tmp_path, 3) as site:
         for node in site.nodes:
-            site.start_by_flags(node)
+            site.start_by_flags(node, election_timeout_ms=STABLE_ELECTION_MS)
         leader = site.wait_for_leader()
         site.put(leader, "x", "1")
         term = (site.kv_group(leader) or {})["term"]
