@@ -23,11 +23,15 @@ from confluent_kafka.cimpl import NewTopic
 
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.spec import ClusterSpec
+from seatrial.harness.cluster.status import StatusByNode, of_group
 from seatrial.harness.local.spawn import spawn_cluster
 
 T = TypeVar("T")
 DEADLINE_S = 60.0
 NODES = 3
+# Longer than a stall on a busy machine. After an unplanned election, producers without idempotence may lose or repeat
+# records, and admin requests may fail.
+ELECTION_TIMEOUT_MS = 1500
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")  # by their numbers in a batch's attributes
 
 _FETCH_REQUEST = struct.Struct(">hhih iiiib i")
@@ -80,12 +84,27 @@ class Brokers:
         return f"topic-{next(self._topics)}"
 
     def create_topic(self, partitions: int = 1) -> str:
-        """A new topic on all nodes, with a leader for each partition; its name."""
+        """Create a topic on all nodes, wait until every node knows its leaders, and return its name."""
         name = self.unused_topic()
         self._admin.create_topics([NewTopic(name, partitions, NODES)])[name].result(DEADLINE_S)
-        for partition in range(partitions):
-            self.leader_of(name, partition)
+        self._wait_for_topic(name, partitions)
         return name
+
+    def _wait_for_topic(self, topic: str, partitions: int) -> None:
+        """Wait until all nodes report the same leader for each partition.
+
+        A majority is not enough, because a client may query any node, and each responds from its own metadata.
+        """
+
+        def decide(statuses: StatusByNode) -> bool | None:
+            for partition in range(partitions):
+                replicas = of_group(statuses, f"{topic}/{partition}")
+                leaders = {status.leader for status in replicas.values()}
+                if len(replicas) < len(self.addresses) or len(leaders) > 1 or None in leaders:
+                    return None
+            return True
+
+        self._runner.run(self._cluster.wait_until(f"the leaders of {topic} on all nodes", DEADLINE_S, decide))
 
     def topics(self) -> list[str]:
         return sorted(self._admin.list_topics(timeout=DEADLINE_S).topics)
@@ -105,13 +124,14 @@ class Brokers:
         name = self.unused_topic()
         config = {"cleanup.policy": "compact", "segment.ms": "1", "min.cleanable.dirty.ratio": "0"}
         self._admin.create_topics([NewTopic(name, 1, NODES, config=config)])[name].result(DEADLINE_S)
+        self._wait_for_topic(name, 1)
         for number in range(batches):
             codec = codecs[number % len(codecs)]
             producer = Producer(
                 {
                     "bootstrap.servers": self.bootstrap,
                     "compression.type": codec,
-                    "linger.ms": 500,
+                    "linger.ms": 30_000,  # only a full batch is sent, even if this thread stalls
                     "batch.num.messages": 10,
                 }
             )
@@ -129,7 +149,7 @@ class Brokers:
         return first
 
     def leader_of(self, topic: str, partition: int = 0) -> int:
-        """The node that leads, as all running nodes agree."""
+        """Return the leader that a majority of the nodes reports."""
         group = f"{topic}/{partition}"
         leader: int = self._runner.run(self._cluster.wait_for_leader(DEADLINE_S, group=group))
         return leader

@@ -372,5 +372,6 @@ def survives_the_leader(client: Client, brokers: Brokers) -> None:
             told, found = writing.result(2 * DEADLINE_S), reading.result(2 * DEADLINE_S)
         finally:
             brokers.start(leader)
+            brokers.wait_until_all_are_known()  # with work stealing, other claims may follow on this cluster
     assert told in ([], list(range(total)))
     assert [(one.offset, one.value) for one in found] == [(number, b"%d" % number) for number in range(total)]

@@ -11,7 +11,7 @@ import pytest
 
 sys.path.append(str(Path(__file__).parent))
 
-from client_brokers import Brokers, started_brokers
+from client_brokers import ELECTION_TIMEOUT_MS, Brokers, started_brokers
 
 with warnings.catch_warnings():
     warnings.simplefilter("ignore", DeprecationWarning)  # of kafka-python, in how it reads its own files
@@ -19,7 +19,13 @@ with warnings.catch_warnings():
 
 
 @pytest.fixture(scope="module")
-def brokers() -> Iterator[Brokers]:
+def broker_options() -> dict[str, int]:
+    """Return the options of the nodes. A module that needs a fast failover overrides this fixture."""
+    return {"election_timeout_ms": ELECTION_TIMEOUT_MS}
+
+
+@pytest.fixture(scope="module")
+def brokers(broker_options: dict[str, int]) -> Iterator[Brokers]:
     """Three nodes as processes, each in a rack of its own."""
-    with started_brokers() as started:
+    with started_brokers(**broker_options) as started:
         yield started

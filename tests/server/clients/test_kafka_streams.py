@@ -31,6 +31,12 @@ pytestmark = [
 ]
 
 
+@pytest.fixture(scope="module")
+def broker_options() -> dict[str, int]:
+    """Keep the default election timeout, so that a new leader is elected while a node is down."""
+    return {}
+
+
 def test_each_word_is_counted_once_while_one_node_after_the_other_is_killed(brokers: Brokers, tmp_path: Path) -> None:
     classes = f"{compiled(PROGRAM, JARS)}{os.pathsep}{JARS}/*"
     arguments = [brokers.bootstrap, str(tmp_path), str(RECORDS), str(PAUSE_MS)]

@@ -20,6 +20,12 @@ pytestmark = [
 
 
 @pytest.fixture(scope="module")
+def broker_options() -> dict[str, int]:
+    """Keep the default election timeout, because KafkaJS retries only five times by default."""
+    return {}
+
+
+@pytest.fixture(scope="module")
 def client(brokers: Brokers, tmp_path_factory: pytest.TempPathFactory) -> Iterator[JsonClient]:
     started = kafkajs_client(brokers.bootstrap, tmp_path_factory.mktemp("kafkajs") / "stderr")
     yield started

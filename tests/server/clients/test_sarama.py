@@ -20,6 +20,12 @@ pytestmark = [
 
 
 @pytest.fixture(scope="module")
+def broker_options() -> dict[str, int]:
+    """Keep the default election timeout, because the producer has failed during a slower failover."""
+    return {}
+
+
+@pytest.fixture(scope="module")
 def client(brokers: Brokers, tmp_path_factory: pytest.TempPathFactory) -> Iterator[JsonClient]:
     started = SARAMA.started(brokers.bootstrap, tmp_path_factory.mktemp("sarama"))
     yield started

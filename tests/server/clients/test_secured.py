@@ -11,6 +11,7 @@ from typing import Any, NamedTuple
 import pytest
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
 from aiokafka.errors import TopicAuthorizationFailedError
+from client_brokers import ELECTION_TIMEOUT_MS, until
 from confluent_kafka import Consumer, KafkaError, Producer
 from confluent_kafka.admin import (
     AclBinding,
@@ -83,6 +84,7 @@ def secured(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Secured]:
         "users_file": users,
         "acls": True,
         "super_users": "root",
+        "election_timeout_ms": ELECTION_TIMEOUT_MS,
     }
     spec = ClusterSpec(options=options, links=False, start_timeout=60.0)
     with asyncio.Runner() as runner:
@@ -93,7 +95,12 @@ def secured(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Secured]:
             made = Secured(
                 ",".join(one.kafka or "" for one in addresses), addresses[0].kafka_login.authority, directory
             )
+            # Nodes accept connections before they have elected a controller and registered their addresses.
+            root = AdminClient(made.librdkafka("PLAIN", "root", "of all"))
+            until(lambda: set(root.list_topics(timeout=DEADLINE_S).brokers), lambda known: known == set(cluster.nodes))
+            runner.run(cluster.wait_for_consensus(DEADLINE_S))
             prepare(AdminClient(made.librdkafka("PLAIN", "root", "of all")))
+            runner.run(cluster.wait_for_consensus(DEADLINE_S))  # a node that lags would reject alice's login
             yield made
         finally:
             runner.run(context.__aexit__(None, None, None))
@@ -255,4 +262,4 @@ def test_kafka_s_own_tools_make_users_and_rights(secured: Secured) -> None:
     bob = AdminClient(secured.librdkafka("SCRAM-SHA-512", "bob", "bobs"))
     assert set(bob.list_topics(timeout=DEADLINE_S).topics) == {"other"}
     run_tool(*acls, "--remove", "--force", "--allow-principal", "User:bob", "--producer", "--topic", "other")
-    assert set(bob.list_topics(timeout=DEADLINE_S).topics) == set()
+    until(lambda: set(bob.list_topics(timeout=DEADLINE_S).topics), lambda topics: not topics)  # bob's node may lag
