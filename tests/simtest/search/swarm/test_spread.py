@@ -32,9 +32,16 @@ class Cluster:
         self._started: list[subprocess.Popen[bytes]] = []
         self._start("scheduler", "--host", "127.0.0.1", "--port", "0")
         deadline = time.monotonic() + UP_S
-        while not self._file.exists() and time.monotonic() < deadline:
+        while (address := self._read_address()) is None:
+            assert time.monotonic() < deadline, "the scheduler did not write its address"
             time.sleep(0.1)
-        self.address: str = json.loads(self._file.read_text())["address"]
+        self.address: str = address
+
+    def _read_address(self) -> str | None:
+        try:
+            return str(json.loads(self._file.read_text())["address"])
+        except (FileNotFoundError, json.JSONDecodeError):  # Dask creates the file before it writes the contents
+            return None
 
     def _start(self, *words: str) -> subprocess.Popen[bytes]:
         argv = [sys.executable, "-m", "dask", *words, "--no-dashboard", "--scheduler-file", str(self._file)]
