@@ -182,7 +182,8 @@ def hunt(
         return seed, parents[seed]
 
     def in_time(seed: int) -> bool:
-        return seconds_max is None or clock.now_us() - began_us < seconds_max * 1e6
+        """The first seed always runs, even if starting the search has used up the time."""
+        return seconds_max is None or seed == first or clock.now_us() - began_us < seconds_max * 1e6
 
     def carried_out(chosen: Iterable[int], run: Run) -> Iterator[tuple[int, Outcome]]:
         bred = map(with_parent, chosen)

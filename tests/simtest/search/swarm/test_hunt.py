@@ -148,3 +148,7 @@ def test_a_simulator_that_breaks_accuses_nobody() -> None:
     assert found() == "VALID"
     assert found("simulator-crash") == found("not-deterministic", "simulator-crash") == "UNKNOWN"
     assert found("simulator-crash", "lost-write") == "INVALID"
+
+
+def test_a_search_without_time_still_runs_its_first_seed() -> None:
+    assert hunt(range(20, 26), SHORT, seconds_max=0).done == 1
