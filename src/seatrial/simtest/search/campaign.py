@@ -181,8 +181,7 @@ def hunt(
             parents[seed] = () if corpus is None else corpus.parent_for(seed)
         return seed, parents[seed]
 
-    def in_time(seed: int) -> bool:
-        """The first seed always runs, even if starting the search has used up the time."""
+    def in_time(seed: int) -> bool:  # The first seed runs even if starting the search has used up the time.
         return seconds_max is None or seed == first or clock.now_us() - began_us < seconds_max * 1e6
 
     def carried_out(chosen: Iterable[int], run: Run) -> Iterator[tuple[int, Outcome]]:
