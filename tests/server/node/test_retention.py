@@ -28,6 +28,7 @@ from seatrial.server.state.partition_log import POINT_BYTES, encode_append
 Scenario = Callable[[NodeCluster], Awaitable[None]]
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(120)]
 RECORD_BYTES = 20_000
+BEGINNING_GONE = "a replica was sent the state before the first record that is kept"
 
 
 @pytest.fixture
@@ -133,6 +134,20 @@ async def moved(cluster: NodeCluster, *replicas: int) -> None:
         assert await move(cluster, *replicas)
 
 
+async def cut_beginning(cluster: NodeCluster, replicas: int) -> None:
+    """Delete all but the last 20 records, and wait for this many replicas, none of which has its first entry."""
+
+    def is_cut() -> bool:
+        led = leader(cluster)
+        if led is not None and not led.is_trimming and led.log_start_offset < led.high_watermark - 20:
+            led.trim(led.high_watermark - 20).add_done_callback(lambda ended: ended.exception())
+        free_at_once(cluster)
+        hosted = [p for node in cluster.nodes.values() if (p := node.broker.partition("t", 0)) is not None]
+        return len(hosted) == replicas and all(p.replica.storage.first_index > 1 for p in hosted)
+
+    await cluster.until(is_cut, lambda: states(cluster))
+
+
 def test_records_beyond_the_retention_size_are_deleted_everywhere_and_their_space_is_freed(
     run: Callable[..., None],
 ) -> None:
@@ -209,6 +224,7 @@ def test_offsets_are_looked_up_among_what_is_kept(run: Callable[..., None]) -> N
     run(scenario)
 
 
+@pytest.mark.timeout(300)
 def test_no_kept_record_is_lost_while_logs_are_cut_replicas_move_and_nodes_restart(run: Callable[..., None]) -> None:
     """A replica that moves in finds the beginning of the log gone, and may be sent on by one that was sent it."""
 
@@ -239,6 +255,10 @@ def test_no_kept_record_is_lost_while_logs_are_cut_replicas_move_and_nodes_resta
             if victim is not None:
                 await cluster.start(victim, join=(1, 2, 3) if victim == 4 else None)
                 await cluster.ready()
+        # The random steps may not have sent a snapshot. Nodes 3 and 4 therefore rejoin a log that has been cut.
+        await moved(cluster, 1, 2)
+        await cut_beginning(cluster, 2)
+        marks.counts.pop(BEGINNING_GONE, None)
         await moved(cluster, 4, 3, 2, 1)
         await agreed(cluster, 4)
         shown = [records(p) for node in cluster.nodes.values() if (p := node.broker.partition("t", 0)) is not None]
@@ -247,6 +267,6 @@ def test_no_kept_record_is_lost_while_logs_are_cut_replicas_move_and_nodes_resta
         assert all(part == shown[0] for part in shown)
         assert {at: n for at, n in acknowledged.items() if at >= start}.items() <= shown[0].items()
         assert sorted(shown[0]) == list(range(start, max(shown[0], default=start - 1) + 1))
-        assert "a replica was sent the state before the first record that is kept" in marks.counts
+        assert BEGINNING_GONE in marks.counts
 
     run(scenario)
