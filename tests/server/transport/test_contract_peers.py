@@ -162,7 +162,7 @@ def test_a_peer_that_takes_no_bytes_is_given_up_and_dialled_again(plain_nodes: A
         calls = deaf.calls  # more than one if a handshake took longer than `dead_after_s`
         quiet_until = asyncio.get_running_loop().time() + 1
         await nodes.until(lambda: asyncio.get_running_loop().time() > quiet_until, "a while with nothing to send")
-        assert deaf.calls == calls, "with nothing under way, nobody is suspected"
+        assert deaf.calls == calls, "an idle connection must not be closed and dialled again"
 
         def again() -> bool:
             first.send(GROUP, [nodes.vote(1)])
