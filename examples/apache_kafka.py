@@ -1,1 +1,1 @@
-../src/seatrial/harness/systems/builtin/apache_kafka.py
+../src/seatrial/systems/apache_kafka.py

@@ -1,1 +1,1 @@
-../src/seatrial/harness/systems/builtin/galera.py
+../src/seatrial/systems/galera.py

@@ -1,1 +1,1 @@
-../src/seatrial/harness/systems/builtin/hashicorp_raft.py
+../src/seatrial/systems/hashicorp_raft.py

@@ -1,1 +1,1 @@
-../src/seatrial/harness/systems/builtin/mongodb.py
+../src/seatrial/systems/mongodb.py

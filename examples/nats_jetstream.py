@@ -1,1 +1,1 @@
-../src/seatrial/harness/systems/builtin/nats_jetstream.py
+../src/seatrial/systems/nats_jetstream.py

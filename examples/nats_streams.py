@@ -1,1 +1,1 @@
-../src/seatrial/harness/systems/builtin/nats_streams.py
+../src/seatrial/systems/nats_streams.py

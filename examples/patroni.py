@@ -1,1 +1,1 @@
-../src/seatrial/harness/systems/builtin/patroni.py
+../src/seatrial/systems/patroni.py

@@ -1,1 +1,1 @@
-../src/seatrial/harness/systems/builtin/postgres.py
+../src/seatrial/systems/postgres.py

@@ -1,1 +1,1 @@
-../src/seatrial/harness/systems/builtin/pysyncobj_dict.py
+../src/seatrial/systems/pysyncobj_dict.py

@@ -1,1 +1,1 @@
-../src/seatrial/harness/systems/builtin/rabbitmq.py
+../src/seatrial/systems/rabbitmq.py

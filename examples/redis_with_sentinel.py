@@ -1,1 +1,1 @@
-../src/seatrial/harness/systems/builtin/redis_with_sentinel.py
+../src/seatrial/systems/redis_with_sentinel.py

@@ -1,1 +1,1 @@
-../src/seatrial/harness/systems/builtin/zookeeper.py
+../src/seatrial/systems/zookeeper.py

@@ -1,1 +1,1 @@
-../../src/seatrial/harness/systems/builtin/hashicorp-raft/go.mod
+../../src/seatrial/systems/hashicorp-raft/go.mod

@@ -1,1 +1,1 @@
-../../src/seatrial/harness/systems/builtin/hashicorp-raft/main.go
+../../src/seatrial/systems/hashicorp-raft/main.go

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from seatrial import systems
 from seatrial.cli import run_arguments
-from seatrial.harness.systems import builtin
 from seatrial.harness.trial.docs_command import FORMER_PAGES, docs_command
 
 DOCS = Path(__file__).parents[2] / "docs"
@@ -52,9 +52,17 @@ def test_the_page_names_of_earlier_releases_still_work(capsys: pytest.CaptureFix
 
 def test_the_built_in_systems_are_copied_as_ordinary_files(tmp_path: Path) -> None:
     assert run_arguments(["examples", str(tmp_path)]) == 0
-    package = Path(builtin.__file__).parent
+    package = Path(systems.__file__).parent
     sources = [path for path in package.rglob("[a-z]*") if path.is_file() and "__pycache__" not in path.parts]
     assert package / "redis_with_sentinel.py" in sources
     for source in sources:
         copy = tmp_path / source.relative_to(package)
         assert not copy.is_symlink() and copy.read_bytes() == source.read_bytes()
+
+
+def test_copies_from_earlier_releases_can_import_a_named_system_by_its_former_path() -> None:
+    from seatrial.harness.systems.builtin.apache_kafka import Kafka
+
+    from seatrial.systems import apache_kafka
+
+    assert Kafka is apache_kafka.Kafka

@@ -20,7 +20,7 @@ from seatrial.harness.workloads.base import Endpoint
 from seatrial.harness.workloads.user_client import Session
 from seatrial.history import OpType
 
-BUILT_IN = "seatrial.harness.systems.builtin"
+BUILT_IN = "seatrial.systems"
 
 
 def session_of(kind: type[Client], address: Address) -> Session:

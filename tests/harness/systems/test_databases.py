@@ -35,7 +35,7 @@ def module_of(system: str) -> Any:
         registry.by_name(system, None, {})  # This fetches the client library if it is missing.
     except BadExtension as error:
         pytest.skip(str(error))
-    return importlib.import_module(f"seatrial.harness.systems.builtin.{system}")
+    return importlib.import_module(f"seatrial.systems.{system}")
 
 
 def run(system: str, scenario: Callable[[ProcessCluster], Awaitable[None]], nodes: int = 1, **options: Any) -> None:

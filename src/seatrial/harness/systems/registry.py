@@ -28,7 +28,7 @@ DRIVERS: Mapping[str, Callable[[str | None, Mapping[str, Any]], Driver]] = {
 
 @dataclass(frozen=True, slots=True)
 class BuiltIn:
-    """A system in the package `builtin`. Its module imports optional libraries, so it is loaded only on demand."""
+    """A system in `seatrial.systems`. Its module imports optional libraries, so it is loaded only on demand."""
 
     driver: str  # "module:Class"
     summary: str
@@ -144,7 +144,7 @@ def _brought(reference: str) -> type[BroughtDriver]:
 
 def _built_in(name: str, *, fetch: bool = True) -> type[BroughtDriver]:
     """Import a built-in driver, and fetch its client library if that is missing. Raises BadExtension."""
-    reference, libraries = f"seatrial.harness.systems.builtin.{BUILT_IN[name].driver}", BUILT_IN[name].libraries
+    reference, libraries = f"seatrial.systems.{BUILT_IN[name].driver}", BUILT_IN[name].libraries
     try:
         return _brought(reference)
     except plugins.BadExtension as error:

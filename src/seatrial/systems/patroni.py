@@ -11,7 +11,7 @@ from typing import Any
 import httpx
 
 from seatrial.api import Companion, Node, NotReady
-from seatrial.harness.systems.builtin.postgres import ENTER, LOSSES, SETTINGS, Postgres
+from seatrial.systems.postgres import ENTER, LOSSES, SETTINGS, Postgres
 
 VERSION = "3.1.2"  # The last release that accepts a leader lease (`ttl`) under 20 s, which keeps runs short.
 # Patroni silently ignores unknown PostgreSQL settings, so the start script checks their names first.
