@@ -68,8 +68,9 @@ def reap(report: int) -> bool:
 
 
 def main(report: int) -> None:
-    os.closerange(3, report)
-    os.closerange(report + 1, os.sysconf("SC_OPEN_MAX"))
+    # Some builds of Python try every number in a range, which takes minutes if the limit on open files is 2^30.
+    for descriptor in set(list_proc("self/fd")) - {0, 1, 2, report}:
+        os.closerange(descriptor, descriptor + 1)  # This ignores the listing's own descriptor, which is closed.
     while reap(report) and signal.sigwait({signal.SIGCHLD, signal.SIGTERM}) != signal.SIGTERM:
         pass
     while reap(report):
