@@ -278,7 +278,9 @@ def test_a_pytest_without_such_tests_imports_nothing(pytester: pytest.Pytester) 
         def test_nothing(cluster):
             assert cluster == "of somebody else's"
             ours = {name for name in sys.modules if name.split(".")[0] == "seatrial"}
-            assert ours <= {"seatrial", "seatrial.former_names", "seatrial.pytest_plugin"}
+            assert ours <= {
+                "seatrial", "seatrial.former_names", "seatrial.pytest_plugin", "seatrial.pytest_plugin.hooks"
+            }
         """
     )
     pytester.runpytest_subprocess("-p", "no:asyncio", "-p", "no:cacheprovider").assert_outcomes(passed=1)
