@@ -23,7 +23,7 @@ from seatrial.harness.explore.conversation import Conversation
 from seatrial.harness.explore.experiments import open_bench, run_experiment
 from seatrial.harness.explore.plan import NodePlan
 from seatrial.harness.explore.records import State
-from seatrial.harness.explore.target import Target
+from seatrial.harness.explore.subject import Subject
 from seatrial.harness.local.nodes import clean_environment
 from seatrial.harness.trial.phases import endpoints_of
 from seatrial.history import OpType
@@ -36,7 +36,7 @@ async def start_up(bench: Bench, state: State) -> float:
     """Return the seconds that the program needs, without the harness, until it serves a read."""
     bench.lay_out(1, state)
     command = bench.cluster.driver.command(bench.cluster.places[0])
-    talk = Conversation(bench.target.new_workload(), endpoints_of(bench.cluster), [], seed=0)
+    talk = Conversation(bench.subject.new_workload(), endpoints_of(bench.cluster), [], seed=0)
     read = talk.workload.final(talk.endpoints)[0]
     began = time.perf_counter()
     with subprocess.Popen(  # noqa: ASYNC220
@@ -57,8 +57,8 @@ async def start_up(bench: Bench, state: State) -> float:
 
 
 async def compare(system: str, rounds: int) -> None:
-    async with open_bench(Target(system=system)) as bench:
-        bench.target = await bench.probe()
+    async with open_bench(Subject(system=system)) as bench:
+        bench.subject = await bench.probe()
         plan = NodePlan((await bench.record())[0], ["kill"])
         experiments = [
             one.experiment for one in plan.entries[1:] if one.experiment.state and one.experiment.state.set_up

@@ -321,7 +321,7 @@ def explore(
     from seatrial.harness.explore.command import default_jobs, explore_command, replay_command
     from seatrial.harness.explore.explorer import Limits
     from seatrial.harness.explore.records import MODES
-    from seatrial.harness.explore.target import Target
+    from seatrial.harness.explore.subject import Subject
 
     fields: dict[str, Any] = {
         "system": system,
@@ -340,7 +340,7 @@ def explore(
         return replay_command(replay, json=json, junit_file=junit)
     modes = tuple(MODES) if faults in (None, "all") else words(faults or "")
     limits = Limits(modes=modes, budget_s=parse_duration(budget), jobs=default_jobs() if jobs is None else jobs, on=on)
-    return explore_command(Target(**given), limits, out=out, json=json, junit_file=junit)
+    return explore_command(Subject(**given), limits, out=out, json=json, junit_file=junit)
 
 
 def up(

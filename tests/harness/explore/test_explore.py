@@ -12,8 +12,8 @@ import pytest
 
 from seatrial.cli import run_arguments
 from seatrial.harness.explore.explorer import replay
-from seatrial.harness.explore.records import Experiment, Fault, Point
-from seatrial.harness.explore.target import Target
+from seatrial.harness.explore.records import Experiment, Injection, Point
+from seatrial.harness.explore.subject import Subject
 from seatrial.harness.local.linux.disk_faults import unavailable
 from seatrial.inputs import cancellation
 
@@ -159,8 +159,8 @@ def test_a_replica_that_acknowledges_a_short_write_spreads_its_loss(explore, bug
 def test_a_crash_of_one_role_is_checked_in_a_live_cluster(bug, mode, phase, label, nth, symptoms):
     if reason := unavailable():
         pytest.skip(reason)
-    target = Target(system=QUORUM, options=(("bug", bug),), nodes=3, operations=9)
-    outcome = cancellation.run(replay(target, Experiment(trail=(Fault(mode, Point(phase, label, nth)),))))
+    subject = Subject(system=QUORUM, options=(("bug", bug),), nodes=3, operations=9)
+    outcome = cancellation.run(replay(subject, Experiment(trail=(Injection(mode, Point(phase, label, nth)),))))
     assert (outcome.reached, outcome.error, [one.kind for one in outcome.symptoms]) == (True, "", symptoms)
     assert outcome.abstained == (bug == "abstains")
 

@@ -2,6 +2,7 @@
 
 import asyncio
 import errno
+import os
 import signal
 import sys
 from contextlib import asynccontextmanager
@@ -10,7 +11,7 @@ import pytest
 
 from seatrial.harness.local.interruptions import Interruption
 from seatrial.harness.local.linux import disk_faults
-from seatrial.harness.local.linux.disk_faults import DiskCalls, Trigger, unavailable
+from seatrial.harness.local.linux.disk_faults import CallFault, DiskCalls, unavailable
 from seatrial.harness.local.persistence import PAGE, Mode, Tree, crash_state
 from seatrial.harness.local.process import Processes
 
@@ -100,6 +101,38 @@ def test_the_log_reproduces_the_directory(tmp_path, program):
     assert any(operation.data for operation in record(tmp_path, program))
 
 
+def test_attributes_and_an_exchange_of_names_are_recorded(tmp_path):
+    program = """
+import ctypes
+os.fchmod(f, 0o600); os.mkdir('d'); os.chmod('d', 0o750); os.setxattr(f, 'user.a', b'1')
+os.setxattr('log', 'user.b', b'2'); os.removexattr('log', 'user.a')
+assert ctypes.CDLL(None).renameat2(-100, b'log', -100, b'd', 2) == 0
+"""
+    operations = record(tmp_path, program)
+    assert [operation.label for operation in operations] == [
+        *("create log", "chmod log", "mkdir d", "chmod d", "xattr log", "xattr log", "xattr log", "rename log -> d")
+    ]
+    Tree(operations).lay_out(copy := tmp_path / "copy")
+    assert (os.listxattr(copy / "d"), (copy / "d").stat().st_mode & 0o777) == (["user.b"], 0o600)
+    (copy / "log").chmod(0o700)
+    assert Tree(operations).differences(copy) == ["log"]
+
+
+def test_calls_that_only_inspect_a_file_can_be_failed(tmp_path):
+    program = """
+import sys
+def fails(call, argument):
+    try: call(argument)
+    except OSError as failure: return failure.errno == 5
+assert os.access(sys.executable, os.F_OK) and os.stat(sys.executable)
+assert not os.access('log', os.F_OK) and os.access('log', os.F_OK)
+assert fails(os.stat, 'log') and fails(os.fstat, f) and fails(os.listdir, '.')
+"""
+    labels = ["access log", "stat log", "fstat log", "read ."]
+    operations = record(tmp_path, program, *(CallFault("EIO", label=label) for label in labels))
+    assert [operation.label for operation in operations if operation.error] == labels
+
+
 def test_triggers_fail_the_chosen_operations(tmp_path):
     program = """
 def error(call, *arguments):
@@ -109,7 +142,7 @@ assert [error(os.fsync, f) for _ in range(3)] == [None, 5, None]
 assert [error(os.open, 'log', os.O_RDONLY) for _ in range(2)] == [24, None]
 assert os.pwrite(f, b'abcd', 0) == 2 and error(os.pwrite, f, b'cd', 2) == 28 and os.pwrite(f, b'!', 2) == 1
 """
-    triggers = Trigger("EIO", kind="sync", nth=2), Trigger("EMFILE", label="open log"), Trigger("short")
+    triggers = CallFault("EIO", kind="sync", nth=2), CallFault("EMFILE", label="open log"), CallFault("short")
     operations = record(tmp_path, program, *triggers)
     assert [operation.error for operation in operations if operation.error] == [errno.EIO, errno.EMFILE, errno.ENOSPC]
     assert Tree(operations).content("log") == b"ab!"
@@ -139,7 +172,7 @@ def test_a_node_can_be_killed_at_an_exact_operation(tmp_path, action, content):
     async def run():
         async with opened(tmp_path) as bench:
             recording = await bench.disks.record(1, bench.data)
-            trigger = await recording.inject(Trigger(action, kind="write", nth=2))
+            trigger = await recording.inject(CallFault(action, kind="write", nth=2))
             node = bench.start("[os.write(f, byte) for byte in (b'a', b'b', b'c')]")
             assert await recording.wait_until_fired(trigger, 60)
             await recording.position()
@@ -166,7 +199,7 @@ def test_a_recording_continues_its_history_and_adopts_the_files_of_the_driver(tm
 
 def test_an_unknown_action_is_rejected():
     with pytest.raises(ValueError, match="unknown action 'explode'"):
-        Trigger("explode")
+        CallFault("explode")
 
 
 def cut_power_after(root, program):

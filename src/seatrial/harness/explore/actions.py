@@ -8,7 +8,7 @@ from dataclasses import replace
 from seatrial.harness.cluster.driver import NoAnswer
 from seatrial.harness.explore.conversation import Conversation, Refused
 from seatrial.harness.explore.registers import Abilities, Registers
-from seatrial.harness.explore.target import Target
+from seatrial.harness.explore.subject import Subject
 from seatrial.harness.local.cluster import ProcessCluster
 from seatrial.harness.local.nodes import http_client
 from seatrial.harness.systems.user_driver import UserDriver
@@ -78,17 +78,17 @@ async def _attempt(talk: Conversation, call: Awaitable[object]) -> bool:
     return True
 
 
-async def probe(target: Target, cluster: ProcessCluster, timeout: float) -> Abilities:
+async def probe(subject: Subject, cluster: ProcessCluster, timeout: float) -> Abilities:
     """Detect which protocol a running key-value store uses, and whether it supports long values and deletion.
 
     Raises Refused if a written value cannot be read back.
     """
-    kind, endpoints, found = target.register_client(), endpoints_of(cluster), Abilities()
+    kind, endpoints, found = subject.register_client(), endpoints_of(cluster), Abilities()
     if kind is None:
         found = Abilities(dialect=await find_dialect(with_http(endpoints, "kv"), timeout=timeout))
 
     async def supports(wanted: Abilities, *, required: bool = False) -> bool:
-        talk = Conversation(Registers(kind, wanted, target.seed), endpoints, [], target.seed)
+        talk = Conversation(Registers(kind, wanted, subject.seed), endpoints, [], subject.seed)
         try:
             await talk.read_everything(timeout)
             supported = await _round_trip(talk, wanted, timeout if required else 0)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import shutil
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import Final
 
 import msgspec
@@ -13,9 +14,9 @@ from seatrial.harness.cluster.errors import ClusterError, NodeExited
 from seatrial.harness.explore import random_names
 from seatrial.harness.explore.logs import complaint_in
 from seatrial.harness.explore.records import NOT_SITES, Experiment, Incarnation, Outcome, State, Symptom
-from seatrial.harness.explore.target import Target
+from seatrial.harness.explore.subject import Subject
 from seatrial.harness.local.cluster import ProcessCluster
-from seatrial.harness.local.linux.disk_faults import Recording
+from seatrial.harness.local.linux.disk_faults import CallFault, Recording
 from seatrial.harness.local.persistence import Operation, Tree
 
 # The time to wait after a maintenance operation, which may continue in the background after it has responded.
@@ -36,15 +37,15 @@ class Bench(ABC):
     Between calls, its nodes are down and their directories are left unchanged.
     """
 
-    def __init__(self, target: Target, cluster: ProcessCluster) -> None:
-        self.target = target
+    def __init__(self, subject: Subject, cluster: ProcessCluster) -> None:
+        self.subject = subject
         self.cluster = cluster
         self.full_timeout = cluster.driver.start_timeout or cluster.spec.start_timeout
         self.configuration = {node: self._configure(node) for node in cluster.nodes}
 
     @abstractmethod
-    async def probe(self) -> Target:
-        """Run the system once to detect its features, and return a copy of `self.target` that records them.
+    async def probe(self) -> Subject:
+        """Run the system once to detect its features, and return a copy of `self.subject` that records them.
 
         Raises WorkloadFailed.
         """
@@ -94,6 +95,10 @@ class Bench(ABC):
                 log.write_bytes(b"")
         return text.decode(errors="replace").replace(str(self.cluster.data_directory(node)), "$DATA")
 
+    async def arm(self, recording: Recording, fault: CallFault) -> int:
+        """Schedule a fault for a future file operation, and return the id for `Recording.fired`."""
+        return await recording.inject(replace(fault, masks=random_names.masks_of(self.subject.random_names)))
+
     def unexpected_exit(self) -> NodeExited | None:
         """Return the first unexpected exit of a node in the current run, or None.
 
@@ -114,7 +119,7 @@ class Bench(ABC):
         record.problems = await recording.problems()
         # Reuse the operation objects of `history`, so that all recoveries share them in memory.
         own = (await recording.finish())[len(history) :]
-        record.operations = [*history, *random_names.masked(own, self.target.random_names)]
+        record.operations = [*history, *random_names.masked(own, self.subject.random_names)]
         record.log = self._take_log(node)
 
     def accept(self, recordings: Sequence[Incarnation]) -> Sequence[Incarnation]:
@@ -124,7 +129,7 @@ class Bench(ABC):
         WorkloadFailed if a recording is unusable.
         """
         patterns = random_names.learn([operation for recorded in recordings for operation in recorded.operations])
-        self.target = msgspec.structs.replace(self.target, random_names=patterns)
+        self.subject = msgspec.structs.replace(self.subject, random_names=patterns)
         for node, recorded in zip(self.cluster.nodes, recordings, strict=True):
             self._verify(node, recorded)
             recorded.operations = random_names.masked(recorded.operations, patterns)

@@ -52,15 +52,15 @@ from seatrial.harness.explore.records import (
     STEADY,
     SYNC_THEN_POWER,
     Experiment,
-    Fault,
     Incarnation,
+    Injection,
     Outcome,
     State,
     Step,
     Symptom,
 )
-from seatrial.harness.explore.target import Target
-from seatrial.harness.local.linux.disk_faults import Recording, Trigger
+from seatrial.harness.explore.subject import Subject
+from seatrial.harness.local.linux.disk_faults import CallFault, Recording
 from seatrial.harness.trial.phases import endpoints_of
 from seatrial.harness.workloads.base import SetupFailed
 from seatrial.inputs import cancellation
@@ -78,11 +78,11 @@ class _PhaseOver(Exception):
 class ClusterBench(Bench):
     """A reusable multi-node cluster for fault experiments. Every experiment starts from empty data directories."""
 
-    async def probe(self) -> Target:
+    async def probe(self) -> Subject:
         async with _Trial(self, None) as trial:
             await trial.watch(trial.probe())
         trial.require_success()
-        return trial.target
+        return trial.subject
 
     async def record(self) -> Sequence[Incarnation]:
         async with _Trial(self, None) as trial:
@@ -117,8 +117,8 @@ class ClusterBench(Bench):
 class _Trial:
     """One run of a cluster from its first boot, with at most one fault."""
 
-    def __init__(self, bench: ClusterBench, fault: Fault | None) -> None:
-        self.target = bench.target
+    def __init__(self, bench: ClusterBench, fault: Injection | None) -> None:
+        self.subject = bench.subject
         self.symptoms: list[Symptom] = []
         self.abstained = False
         self.records: dict[int, Incarnation] = {}
@@ -138,7 +138,7 @@ class _Trial:
         self._suspect = self._order[0]
 
     def _converse(self) -> Conversation:
-        return Conversation(self.target.new_workload(), endpoints_of(self._cluster), self._steps, self.target.seed)
+        return Conversation(self.subject.new_workload(), endpoints_of(self._cluster), self._steps, self.subject.seed)
 
     async def __aenter__(self) -> _Trial:
         fault = self._fault
@@ -148,7 +148,7 @@ class _Trial:
             self._bench.lay_out(node, None)
             recording = self._recordings[node] = await self._cluster.record_files(node, reads=reads)
             if fault is not None:
-                self._armed[node], *_ = [await recording.inject(trigger) for trigger in _triggers(fault)]
+                self._armed[node], *_ = [await self._bench.arm(recording, trigger) for trigger in _triggers(fault)]
         return self
 
     async def __aexit__(self, *_: object) -> None:
@@ -225,12 +225,12 @@ class _Trial:
     async def probe(self) -> None:
         """Detect the store's features, and whether the cluster still accepts writes after its leader is killed.
 
-        The results are stored in `self.target`.
+        The results are stored in `self.subject`.
         """
         await self._boot()
-        if self.target.workload_name() == "kv":
-            abilities = await actions.probe(self.target, self._cluster, self._timeout)
-            self.target = msgspec.structs.replace(self.target, abilities=abilities)
+        if self.subject.workload_name() == "kv":
+            abilities = await actions.probe(self.subject, self._cluster, self._timeout)
+            self.subject = msgspec.structs.replace(self.subject, abilities=abilities)
             await self._talk.close()
             self._talk = self._converse()
         await self._serve()
@@ -240,11 +240,11 @@ class _Trial:
         try:
             await self._talk.write(1, timeout)
         except Refused:
-            self.target = msgspec.structs.replace(self.target, failover=False)
+            self.subject = msgspec.structs.replace(self.subject, failover=False)
 
     async def workload(self) -> None:
         """Run the workload through all phases, from the first boot to a leader change and the old leader's return."""
-        share = max(NEW_WRITES, self.target.operations // 8)
+        share = max(NEW_WRITES, self.subject.operations // 8)
         await self._enter(FIRST_BOOT, {self._order[0]: "first node"})
         await self._boot()
         await self._serve()
@@ -255,7 +255,7 @@ class _Trial:
         behind = self._order[-self._minority :]
         await self._kill(behind)
         await self._enter(LAG, self._roles())
-        await self._write(self.target.operations - 4 * share)
+        await self._write(self.subject.operations - 4 * share)
         for operation in actions.maintenance_of(self._cluster):
             for node in self._cluster.running():
                 await actions.maintain(self._cluster, self._talk, operation, node, self._timeout, excused=self._fired)
@@ -276,7 +276,7 @@ class _Trial:
         await self._find_leader()
 
         await self._kill(former := self._order[:1])
-        if self.target.failover:
+        if self.subject.failover:
             await self._enter(LEADER_CHANGE, {self._order[1]: FOLLOWER})
             await self._serve()
             await self._write(share)
@@ -343,7 +343,7 @@ class _Trial:
 
         If the system has several Raft groups, the leader of the workload's group is used.
         """
-        cluster, name = self._cluster, self.target.workload_name()
+        cluster, name = self._cluster, self.subject.workload_name()
         if cluster.driver.tells_leader:
             groups = {status.group for statuses in (await cluster.statuses()).values() for status in statuses}
             leader = await cluster.wait_for_leader(self._timeout, group=name if name in groups else None)
@@ -360,7 +360,7 @@ class _Trial:
         assert self._fault is not None
         mode = "power" if self._fault.mode == SYNC_THEN_POWER else "kill" if self._fault.is_error else self._fault.mode
         # The witnesses stop too, so that they cannot repair the victim before the check.
-        await self._kill([victim, *self._witnesses(victim)] if self.target.failover and self._set_up else [victim])
+        await self._kill([victim, *self._witnesses(victim)] if self.subject.failover and self._set_up else [victim])
         self._armed.clear()
         exits = self._cluster.unexpected_exits
         # Ignore the victim's own exit, because a node may legitimately stop after an I/O error.
@@ -389,7 +389,7 @@ class _Trial:
         Data that the victim lost must not disappear from the other nodes, and the cluster must repair the victim.
         """
         self._timeout, witnesses = timeout, self._witnesses(victim)
-        if self.target.failover and self._set_up:
+        if self.subject.failover and self._set_up:
             try:
                 await self._start([node for node in self._order if node not in witnesses])
                 await self._serve()
@@ -445,7 +445,7 @@ class _Trial:
             await self._talk.until(compare, self._timeout)
 
 
-def _triggers(fault: Fault) -> list[Trigger]:
+def _triggers(fault: Injection) -> list[CallFault]:
     """Return the syscall triggers that inject a fault.
 
     A failed sync that is followed by a power loss needs two. The first fails the sync, and the second stops the node
@@ -453,5 +453,5 @@ def _triggers(fault: Fault) -> list[Trigger]:
     """
     phase, label, nth = fault.at
     if fault.mode == SYNC_THEN_POWER:
-        return [Trigger(action, label=label, phase=phase, nth=nth + n) for n, action in enumerate(("EIO", "stop"))]
-    return [Trigger(fault.mode if fault.is_error else "stop-after", label=label, phase=phase, nth=nth)]
+        return [CallFault(action, label=label, phase=phase, nth=nth + n) for n, action in enumerate(("EIO", "stop"))]
+    return [CallFault(fault.mode if fault.is_error else "stop-after", label=label, phase=phase, nth=nth)]

@@ -24,7 +24,7 @@ from seatrial.harness.explore.explorer import Limits, explore, replay
 from seatrial.harness.explore.plan import Entry
 from seatrial.harness.explore.records import MODES, PARTIAL, Experiment
 from seatrial.harness.explore.results import RECIPE, Recipe, format_finding, write_results
-from seatrial.harness.explore.target import Target
+from seatrial.harness.explore.subject import Subject
 from seatrial.harness.local.linux import disk_faults
 from seatrial.harness.report.console import PLAIN_LINE_EVERY_S
 from seatrial.harness.report.junit import junit
@@ -48,22 +48,22 @@ def default_jobs() -> int:
     return min(os.cpu_count() or 1, JOBS_DEFAULT_MAX)
 
 
-def explore_command(target: Target, limits: Limits, *, out: Path | None, json: bool, junit_file: Path | None) -> int:
+def explore_command(subject: Subject, limits: Limits, *, out: Path | None, json: bool, junit_file: Path | None) -> int:
     """Explore a system and return the exit status. Raises BadTrial for invalid options."""
-    _validate(target, limits)
-    name = re.sub(r"[^\w.-]+", "-", Path(target.system).name)
+    _validate(subject, limits)
+    name = re.sub(r"[^\w.-]+", "-", Path(subject.system).name)
     root = out or Path("runs") / f"{datetime.now():%Y%m%d-%H%M%S}-explore-{name}"
     if root.exists() and (not root.is_dir() or any(root.iterdir())):
         raise BadTrial(f"{root} is not an empty directory; give another --out")
 
     def run() -> dict[str, Any]:
-        _require_support(target)
+        _require_support(subject)
         root.mkdir(parents=True, exist_ok=True)
         if not json:
-            options = ", ".join(f"{key}={value}" for key, value in target.effective_options().items())
-            print(f"exploring {target.driver().name}" + (f" with {options}" if options else ""), file=sys.stderr)
+            options = ", ".join(f"{key}={value}" for key, value in subject.effective_options().items())
+            print(f"exploring {subject.driver().name}" + (f" with {options}" if options else ""), file=sys.stderr)
         with client_log_of(RunDirectory(root)), _progress_bar(quiet=json) as progress:
-            result = cancellation.run(explore(target, limits, progress))
+            result = cancellation.run(explore(subject, limits, progress))
         return write_results(result, root)
 
     return _conclude(run, json=json, junit_file=junit_file)
@@ -82,9 +82,9 @@ def replay_command(directory: Path, *, json: bool, junit_file: Path | None) -> i
         )
 
     def run() -> dict[str, Any]:
-        _require_support(recipe.target)
+        _require_support(recipe.subject)
         with client_log_of(RunDirectory(directory)):
-            outcome = cancellation.run(replay(recipe.target, Experiment(trail=recipe.trail)))
+            outcome = cancellation.run(replay(recipe.subject, Experiment(trail=recipe.trail)))
         if outcome.error or not outcome.reached:
             raise WorkloadFailed(outcome.error or "the node no longer performs the operation of this finding")
         anomalies = [{"name": one.kind, "message": text} for one in outcome.symptoms for text in one.details]
@@ -98,20 +98,20 @@ def replay_command(directory: Path, *, json: bool, junit_file: Path | None) -> i
     return _conclude(run, json=json, junit_file=junit_file)
 
 
-def _validate(target: Target, limits: Limits) -> None:
-    if target.nodes != 1 and target.nodes not in CLUSTER_SIZES:
+def _validate(subject: Subject, limits: Limits) -> None:
+    if subject.nodes != 1 and subject.nodes not in CLUSTER_SIZES:
         sizes = f"{CLUSTER_SIZES[0]} to {CLUSTER_SIZES[-1]}"
-        raise BadTrial(f"--nodes {target.nodes}: give 1, or {sizes} so that a majority remains while a node is down")
-    if target.nodes > 1 and set(limits.modes) == {"posix"}:
+        raise BadTrial(f"--nodes {subject.nodes}: give 1, or {sizes} so that a majority remains while a node is down")
+    if subject.nodes > 1 and set(limits.modes) == {"posix"}:
         raise BadTrial("--faults posix applies to one node only; omit --nodes or choose another fault mode")
     for flag, value, allowed in (
-        ("operations", target.operations, OPERATIONS_RANGE),
+        ("operations", subject.operations, OPERATIONS_RANGE),
         ("jobs", limits.jobs, JOBS_RANGE),
     ):
         if value not in allowed:
             raise BadTrial(f"--{flag} {value}: give a number from {allowed[0]} to {allowed[-1]}")
-    if target.seed < 0:
-        raise BadTrial(f"--seed {target.seed}: give 0 or more")
+    if subject.seed < 0:
+        raise BadTrial(f"--seed {subject.seed}: give 0 or more")
     if limits.budget_s <= 0:
         raise BadTrial("--budget must be longer than 0 s")
     for mode in limits.modes or ("",):
@@ -119,9 +119,9 @@ def _validate(target: Target, limits: Limits) -> None:
             raise BadTrial(unknown_name_message("fault mode", mode, MODES))
 
 
-def _require_support(target: Target) -> None:
+def _require_support(subject: Subject) -> None:
     try:
-        target.new_workload()
+        subject.new_workload()
     except ValueError as error:
         raise BadTrial(str(error)) from error
     if (reason := disk_faults.unavailable()) is not None:

@@ -17,20 +17,22 @@ from seatrial.harness.explore.cluster_bench import ClusterBench
 from seatrial.harness.explore.conversation import Undecided
 from seatrial.harness.explore.node_bench import NodeBench
 from seatrial.harness.explore.records import Experiment, Outcome
-from seatrial.harness.explore.target import Target
+from seatrial.harness.explore.subject import Subject
 from seatrial.harness.local.spawn import spawn_cluster
 from seatrial.inputs import cancellation, plugins
 
 
 @asynccontextmanager
-async def open_bench(target: Target) -> AsyncIterator[Bench]:
+async def open_bench(subject: Subject) -> AsyncIterator[Bench]:
     """Create a reusable cluster for experiments, with its own addresses and temporary directory.
 
     Its nodes are not started.
     """
-    spec = ClusterSpec(system=target.system, nodes=target.nodes, version=target.version, seed=target.seed, links=False)
-    async with spawn_cluster(spec, boot=False, driver=target.new_driver()) as cluster:
-        yield (NodeBench if target.nodes == 1 else ClusterBench)(target, cluster)
+    spec = ClusterSpec(
+        system=subject.system, nodes=subject.nodes, version=subject.version, seed=subject.seed, links=False
+    )
+    async with spawn_cluster(spec, boot=False, driver=subject.new_driver()) as cluster:
+        yield (NodeBench if subject.nodes == 1 else ClusterBench)(subject, cluster)
 
 
 async def run_experiment(bench: Bench, experiment: Experiment, timeout: float) -> Outcome:
@@ -43,11 +45,11 @@ async def run_experiment(bench: Bench, experiment: Experiment, timeout: float) -
     return replace(outcome, seconds=time.monotonic() - began)
 
 
-def run_batch(target: Target, timeout: float, experiments: Sequence[Experiment]) -> list[Outcome]:
+def run_batch(subject: Subject, timeout: float, experiments: Sequence[Experiment]) -> list[Outcome]:
     """Run the experiments one after another on a new cluster. A Dask worker calls this function."""
 
     async def run() -> list[Outcome]:
-        async with open_bench(target) as bench:
+        async with open_bench(subject) as bench:
             return [await run_experiment(bench, experiment, timeout) for experiment in experiments]
 
     return cancellation.run(run())

@@ -21,13 +21,13 @@ from seatrial.harness.explore.plan import ClusterPlan, Entry, NodePlan, Plan
 from seatrial.harness.explore.records import (
     CATCH_UP,
     MODES,
+    OUTAGES,
     RESTART,
-    UNAVAILABLE,
     Experiment,
     Incarnation,
     Outcome,
 )
-from seatrial.harness.explore.target import Target
+from seatrial.harness.explore.subject import Subject
 from seatrial.harness.local.persistence import NAMES
 from seatrial.harness.trial.dask_runner import on_workers
 
@@ -63,7 +63,7 @@ class Confirmation:
 class Exploration:
     """The result of an exploration."""
 
-    target: Target
+    subject: Subject
     recorded: Sequence[Incarnation]  # The run without faults, for each node.
     plan: Plan
     version: str | None
@@ -78,20 +78,20 @@ class Exploration:
         return self.confirmations.get((finding.first.entry, finding.first.symptom.kind))
 
 
-async def explore(target: Target, limits: Limits, progress: Callable[[str, Sequence[Entry]], None]) -> Exploration:
-    """Explore a target. Raises WorkloadFailed or ClusterError if the workload cannot be recorded."""
+async def explore(subject: Subject, limits: Limits, progress: Callable[[str, Sequence[Entry]], None]) -> Exploration:
+    """Explore a subject. Raises WorkloadFailed or ClusterError if the workload cannot be recorded."""
     began = time.monotonic()
     async with AsyncExitStack() as stack:
         progress("recording", ())
-        home = await stack.enter_async_context(open_bench(target))
-        home.target = await home.probe()
+        home = await stack.enter_async_context(open_bench(subject))
+        home.subject = await home.probe()
         recorded = await home.record()
-        plan = NodePlan(recorded[0], limits.modes) if target.nodes == 1 else ClusterPlan(recorded, limits.modes)
+        plan = NodePlan(recorded[0], limits.modes) if subject.nodes == 1 else ClusterPlan(recorded, limits.modes)
         version, commands = home.cluster.driver.version, {node: home.command_line(node) for node in home.cluster.nodes}
-        result = Exploration(target=home.target, recorded=recorded, plan=plan, version=version, commands=commands)
-        result.notes += _notes(home.target, recorded)
+        result = Exploration(subject=home.subject, recorded=recorded, plan=plan, version=version, commands=commands)
+        result.notes += _notes(home.subject, recorded)
         others = limits.jobs - 1 or (limits.on is not None)
-        benches = [home, *[await stack.enter_async_context(open_bench(home.target)) for _ in range(others)]]
+        benches = [home, *[await stack.enter_async_context(open_bench(home.subject)) for _ in range(others)]]
         explorer = _Explorer(result, benches, began + limits.budget_s, progress)
         portable = await explorer.run_baseline()
         if limits.on is not None and portable:
@@ -108,22 +108,22 @@ async def explore(target: Target, limits: Limits, progress: Callable[[str, Seque
     return result
 
 
-async def replay(target: Target, experiment: Experiment) -> Outcome:
+async def replay(subject: Subject, experiment: Experiment) -> Outcome:
     """Run the workload again and inject the faults of a finding."""
-    async with open_bench(target) as bench:
+    async with open_bench(subject) as bench:
         return await run_experiment(bench, experiment.from_scratch(), min(bench.full_timeout, 10.0))
 
 
-def _notes(target: Target, recorded: Sequence[Incarnation]) -> list[str]:
+def _notes(subject: Subject, recorded: Sequence[Incarnation]) -> list[str]:
     """Return notes for the user about gaps in coverage, such as a recorded workload without a leader change."""
     notes = [problem for run in recorded for problem in run.problems]
-    if not target.failover:
+    if not subject.failover:
         notes.append(
             "The cluster did not serve without its leader, so there was no leader change and no test of votes."
         )
     changes = [one for run in recorded for one in run.operations if one.kind in NAMES]
     catching_up = {one.label for one in changes if one.phase == f"{CATCH_UP}, {LAGGING}"}
-    if target.nodes > 1 and catching_up <= {one.label for one in changes if one.phase.startswith(RESTART)}:
+    if subject.nodes > 1 and catching_up <= {one.label for one in changes if one.phase.startswith(RESTART)}:
         notes.append(
             "The lagging follower caught up without creating a new kind of file, so it probably installed no snapshot. "
             "More --operations or a lower snapshot threshold may force one."
@@ -155,7 +155,7 @@ class _Explorer:
         baseline = self._plan.baseline
         outcome = await run_experiment(self._benches[0], baseline.experiment, self._timeout)
         self._result.routine = routine_patterns("\n".join(run.log for run in self._result.recorded))
-        if not _kinds(outcome).intersection(UNAVAILABLE):
+        if not _kinds(outcome).intersection(OUTAGES):
             self._result.routine |= routine_patterns("\n".join(log for _, log in outcome.logs))
         if outcome.recovery_s:
             self._timeout = min(self._timeout, max(TIMEOUT_MIN_S, TIMEOUT_FACTOR * outcome.recovery_s))
@@ -203,7 +203,7 @@ class _Explorer:
 
         Results can queue more experiments, so repeat until none is left.
         """
-        function = partial(run_batch, self._result.target.with_absolute_paths(), self._long_timeout)
+        function = partial(run_batch, self._result.subject.with_absolute_paths(), self._long_timeout)
         waiting: dict[int, Entry] = {}
 
         def batches() -> Iterator[list[Experiment]]:
@@ -236,7 +236,7 @@ class _Explorer:
         experiment = entry.experiment
         live = all(MODES[fault.mode].certainty == "certain" for fault in experiment.trail)
         how = "on a live process and its real directory" if live else "in a new recording, with the persistence model"
-        clustered = self._result.target.nodes > 1
+        clustered = self._result.subject.nodes > 1
         if clustered:
             how = "in a second live trial" + ("" if live else ", with the persistence model")
         outcome = await run_experiment(bench, experiment.from_scratch(), self._long_timeout)
@@ -251,7 +251,7 @@ class _Explorer:
             return
         assert entry.outcome is not None
         # An anomaly in the history proves a bug, even if a live run cannot reproduce the timing.
-        if clustered and kind not in UNAVAILABLE:
+        if clustered and kind not in OUTAGES:
             how, systems = "in one of three live trials", MODES[experiment.mode].file_systems
             self._result.confirmations[entry, kind] = Confirmation(how=how, outcome=entry.outcome, file_systems=systems)
             return

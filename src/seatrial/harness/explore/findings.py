@@ -15,11 +15,11 @@ from seatrial.harness.explore.records import (
     NO_START,
     NO_WRITES,
     NOT_HEALED,
+    OUTAGES,
     PARTIAL,
     RANK,
     STEADY,
-    UNAVAILABLE,
-    Fault,
+    Injection,
     State,
     Symptom,
 )
@@ -48,7 +48,7 @@ class Failure:
     complaint: str = ""  # The pattern of the error that the node logged at its last start.
 
     @property
-    def fault(self) -> Fault:
+    def fault(self) -> Injection:
         return self.entry.experiment.trail[-1]
 
     @property
@@ -104,7 +104,7 @@ class Finding:
             return False
         if failure.is_remark or first.is_remark:
             return failure.is_remark
-        if symptom.kind in UNAVAILABLE and first.complaint and failure.complaint == first.complaint:
+        if symptom.kind in OUTAGES and first.complaint and failure.complaint == first.complaint:
             return True
         if first.fault.mode == "kill":
             return self._explains_by_kill(failure)
@@ -174,5 +174,5 @@ def _strength(failure: Failure) -> tuple[int, ...]:
     )
 
 
-def _file(fault: Fault) -> str:
+def _file(fault: Injection) -> str:
     return fault.at.label.split(" ", 1)[-1]

@@ -28,21 +28,21 @@ from seatrial.harness.explore.records import (
     NO_START,
     NO_WRITES,
     NOT_SITES,
+    OUTAGES,
     PARTIAL,
     RECOVERED,
     RECOVERY,
     SHUTDOWN,
     STEADY,
     SYNC_THEN_POWER,
-    UNAVAILABLE,
     Experiment,
-    Fault,
     Incarnation,
+    Injection,
     Outcome,
     State,
 )
-from seatrial.harness.explore.target import Target
-from seatrial.harness.local.linux.disk_faults import Recording, Trigger
+from seatrial.harness.explore.subject import Subject
+from seatrial.harness.local.linux.disk_faults import CallFault, Recording
 from seatrial.harness.trial.phases import endpoints_of
 from seatrial.harness.workloads.base import SetupFailed
 from seatrial.history import OpType
@@ -65,20 +65,22 @@ class NodeBench(Bench):
     experiments therefore start the node only once, to check its recovery.
     """
 
-    async def probe(self) -> Target:
-        target = self.target
-        if target.workload_name() != "kv":
-            return target
+    async def probe(self) -> Subject:
+        subject = self.subject
+        if subject.workload_name() != "kv":
+            return subject
 
         async def script(run: _Run) -> None:
-            nonlocal target
+            nonlocal subject
             await run.start()
-            target = msgspec.structs.replace(target, abilities=await actions.probe(target, self.cluster, run.timeout))
+            subject = msgspec.structs.replace(
+                subject, abilities=await actions.probe(subject, self.cluster, run.timeout)
+            )
 
         self.lay_out(NODE, None)
         probed = await self._incarnate(None, None, self.full_timeout, script, reads=False)
         require_success(probed.symptoms, probed.log, "node")
-        return target
+        return subject
 
     async def record(self) -> Sequence[Incarnation]:
         return self.accept([await self._run_workload(None, self.full_timeout, reads=True)])
@@ -110,12 +112,12 @@ class NodeBench(Bench):
             again = recovery.crash(len(recovery.operations), "kill")
             last = await self._incarnate(again, None, timeout, _Run.recovery, reads=False)
             logs.append(("a second start, after new writes and a kill", last.log))
-        symptoms = [one for one in last.symptoms if one.kind in UNAVAILABLE or one.facts - experiment.inherited]
+        symptoms = [one for one in last.symptoms if one.kind in OUTAGES or one.facts - experiment.inherited]
         if remarks and not symptoms:
             symptoms = [remarks[0]._replace(kind=PARTIAL)]
         return Outcome(symptoms=symptoms, state=state, recovery=recovery, logs=logs, recovery_s=recovery_s)
 
-    async def _run_workload(self, trigger: Trigger | None, timeout: float, *, reads: bool) -> Incarnation:
+    async def _run_workload(self, trigger: CallFault | None, timeout: float, *, reads: bool) -> Incarnation:
         """Start the node on an empty directory, run the workload, and return the recording.
 
         `trigger` is a fault to inject at one of the node's file operations. Raises WorkloadFailed if the workload fails
@@ -130,7 +132,7 @@ class NodeBench(Bench):
     async def _incarnate(
         self,
         state: State | None,
-        trigger: Trigger | None,
+        trigger: CallFault | None,
         timeout: float,
         script: Callable[[_Run], Coroutine[Any, Any, None]],
         *,
@@ -148,7 +150,7 @@ class NodeBench(Bench):
         incarnation.set_up_at = 0 if state is not None and state.set_up else None
         phase, hold_s = (FIRST_BOOT, HOLD_S) if state is None else (RECOVERY, 0.0)
         recording = await self.cluster.record_files(NODE, history=history, phase=phase, hold_s=hold_s, reads=reads)
-        armed = None if trigger is None else await recording.inject(trigger)
+        armed = None if trigger is None else await self.arm(recording, trigger)
         run = _Run(self, recording, incarnation, armed, timeout)
         try:
             await run.supervise(script(run), stops=trigger is not None and trigger.action == "stop")
@@ -169,13 +171,13 @@ class _Run:
         self.timeout = timeout
         self._bench = bench
         self._cluster = bench.cluster
-        self._target = bench.target
+        self._subject = bench.subject
         self._record = record
         self._armed = armed
         self._stage = NO_START  # The kind of symptom to report if the current step fails.
         self._progress, self._progress_at, self._failures = (-1, 0), 0.0, 0
-        endpoints, workload = endpoints_of(self._cluster), self._target.new_workload()
-        self.conversation = Conversation(workload, endpoints, record.steps, self._target.seed, recording.position)
+        endpoints, workload = endpoints_of(self._cluster), self._subject.new_workload()
+        self.conversation = Conversation(workload, endpoints, record.steps, self._subject.seed, recording.position)
 
     async def fired(self) -> bool:
         return self._armed is not None and await self.recording.fired(self._armed)
@@ -228,9 +230,9 @@ class _Run:
         await self.start()
         await self.conversation.read_everything(self.timeout)
         self._stage = NO_WRITES
-        share = self._target.operations // 3
+        share = self._subject.operations // 3
         maintenance = [(f"maintenance: {name}", name, WRITES_AFTER) for name in actions.maintenance_of(self._cluster)]
-        plan = [(STEADY, "", share), *maintenance] * 2 + [(STEADY, "", self._target.operations - 2 * share)]
+        plan = [(STEADY, "", share), *maintenance] * 2 + [(STEADY, "", self._subject.operations - 2 * share)]
         for phase, operation, count in plan:
             await self.recording.set_phase(phase)
             if operation:
@@ -280,17 +282,17 @@ class _Run:
                 await asyncio.sleep(SETTLE_S)
 
 
-def _trigger(fault: Fault) -> Trigger | None:
+def _trigger(fault: Injection) -> CallFault | None:
     if fault.is_error:
         action, point = "EIO" if fault.mode == SYNC_THEN_POWER else fault.mode, fault.at
     elif fault.mode == "kill" and fault.following is not None:
         action, point = "stop", fault.following
     else:
         return None
-    return Trigger(action=action, label=point.label, phase=point.phase, nth=point.nth)
+    return CallFault(action=action, label=point.label, phase=point.phase, nth=point.nth)
 
 
-def _state_after(run: Incarnation, fault: Fault, *, auto_da_alloc: bool) -> State | None:
+def _state_after(run: Incarnation, fault: Injection, *, auto_da_alloc: bool) -> State | None:
     """Return the node's files and client history after `fault`, computed from the recording `run`.
 
     Return None if the run never reached the point at which the fault applies.

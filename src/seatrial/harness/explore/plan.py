@@ -16,15 +16,15 @@ from seatrial.harness.explore.records import (
     LAG,
     MODES,
     NOT_SITES,
+    OUTAGES,
     PHASES,
     RANK,
     RECOVERED,
     RECOVERY,
     SHUTDOWN,
-    UNAVAILABLE,
     Experiment,
-    Fault,
     Incarnation,
+    Injection,
     Outcome,
     Point,
     Site,
@@ -123,7 +123,7 @@ class NodePlan(Plan):
         """Store the outcome of an experiment, and queue experiments that inject a second fault during its recovery."""
         super().complete(entry, outcome)
         experiment, recovery = entry.experiment, outcome.recovery
-        served = recovery is not None and not any(one.kind in UNAVAILABLE for one in recovery.symptoms)
+        served = recovery is not None and not any(one.kind in OUTAGES for one in recovery.symptoms)
         if recovery is not None and served and len(experiment.trail) < DEPTH and experiment.mode != "posix":
             known = frozenset(fact for symptom in recovery.symptoms for fact in symptom.facts)
             parent = Experiment(trail=experiment.trail, state=outcome.state)
@@ -175,7 +175,7 @@ class NodePlan(Plan):
         for indexes in new if modes and _is_large(run) else ():
             last, site = indexes[-1], site_of[indexes[-1]]
             cells = [(site, mode) for mode in modes if _may_apply(mode, run.operations[last])]
-            entry = Entry(Experiment(trail=(*trail, Fault(modes[0], points[last]))), last, cells)
+            entry = Entry(Experiment(trail=(*trail, Injection(modes[0], points[last]))), last, cells)
             entry.expand = partial(add_crashes, [indexes])
             self._push(entry, 2 * (len(trail) + (not _changes_names(site))) + 4 * (site.phase == FIRST_BOOT))
         for index, fault in self._errors(run):
@@ -207,7 +207,7 @@ class NodePlan(Plan):
             self._push(twin, priority)
         twin.cells.append((site, mode))
 
-    def _errors(self, run: Incarnation) -> Iterator[tuple[int, Fault]]:
+    def _errors(self, run: Incarnation) -> Iterator[tuple[int, Injection]]:
         occurrences: dict[tuple[str, str], list[tuple[int, Point]]] = {}
         for index, point in run.points().items():
             if point.phase != RECOVERED and point[:2] not in self._failed and not run.operations[index].mapped:
@@ -218,7 +218,7 @@ class NodePlan(Plan):
             for index, point in chosen.items():
                 for mode in self.modes:
                     if run.operations[index].kind in MODES[mode].fails:
-                        yield index, Fault(mode, point)
+                        yield index, Injection(mode, point)
 
 
 class ClusterPlan(Plan):
@@ -244,13 +244,13 @@ class ClusterPlan(Plan):
             for mode in self._modes_at(run, index, point, large=large):
                 site, is_error = Site(point.phase, "", point.label), bool(MODES[mode].fails)
                 self.sites[site] = None
-                fault = Fault(mode, point)
+                fault = Injection(mode, point)
                 entry = Entry(Experiment(trail=(fault,), pending=(fault,)), position, [(site, mode)])
                 priority = repeats[role, point.label, is_error] + 2 * (is_error + 2 * (phase == FIRST_BOOT))
                 self._push(entry, priority + (kind not in NAMES) + (phase not in (LAG, CATCH_UP)))
                 repeats[role, point.label, is_error] += 1
         steady = next(point for _, _, point in found if not point.phase.startswith(FIRST_BOOT))
-        self.baseline = Entry(Experiment(trail=(Fault("kill", steady),)), 0)
+        self.baseline = Entry(Experiment(trail=(Injection("kill", steady),)), 0)
         self.entries.append(self.baseline)
 
     def _modes_at(self, run: Incarnation, index: int, point: Point, *, large: bool) -> Iterator[str]:
@@ -305,9 +305,9 @@ def _crash_points(run: Incarnation) -> dict[int, Point]:
     }
 
 
-def _crash(run: Incarnation, mode: str, index: int, points: Mapping[int, Point]) -> Fault:
+def _crash(run: Incarnation, mode: str, index: int, points: Mapping[int, Point]) -> Injection:
     calls = (point for later, point in points.items() if later > index and not run.operations[later].mapped)
-    return Fault(mode, points[index], next(calls, None))
+    return Injection(mode, points[index], next(calls, None))
 
 
 def _context(run: Incarnation, index: int) -> tuple[str, bool]:

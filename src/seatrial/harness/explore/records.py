@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from seatrial.harness.local.persistence import Mode, Operation, surviving
+from seatrial.harness.local.persistence import ATTRIBUTES, INSPECTIONS, NAMES, Mode, Operation, surviving
 from seatrial.harness.workloads.base import Completion, Request
 from seatrial.history import OpType
 
@@ -22,12 +22,13 @@ FIRST_BOOT, STEADY, SHUTDOWN, RECOVERY, RECOVERED = (
 LAG, RESTART, CATCH_UP, LEADER_CHANGE, REJOIN = "lag", "restart", "catch-up", "leader change", "rejoin"
 PHASES: Final = (FIRST_BOOT, STEADY, LAG, RESTART, CATCH_UP, LEADER_CHANGE, REJOIN)  # The phases of a cluster.
 NO_START, NO_SERVICE, NO_WRITES, NOT_HEALED = "does-not-start", "does-not-serve", "rejects-writes", "is-not-healed"
-UNAVAILABLE: Final = (NO_START, NO_SERVICE, NO_WRITES, NOT_HEALED)
+OUTAGES: Final = (NO_START, NO_SERVICE, NO_WRITES, NOT_HEALED)
 DIVERGED = "replicas-differ"
 PARTIAL = "serves-incomplete-data"
 SYNC_THEN_POWER = "EIO+power"
-CHANGES: Final = frozenset({"create", "mkdir", "symlink", "link", "unlink", "rename", "write", "truncate"})
-NOT_SITES: Final = frozenset({"open", "read", "close"})
+CHANGES: Final = NAMES | ATTRIBUTES | {"write", "truncate"}
+LOOKUPS: Final = ("stat", "fstat", "access")
+NOT_SITES: Final = INSPECTIONS | {"close"}
 
 
 class FaultMode(NamedTuple):
@@ -47,7 +48,7 @@ MODES: Final[Mapping[str, FaultMode]] = {
     "kill": FaultMode("a kill", "certain", "any"),
     "ENOSPC": FaultMode("ENOSPC", "certain", "any", ("write", "create", "mkdir", "rename", "link")),
     "EMFILE": FaultMode("EMFILE", "certain", "any", ("open", "create")),
-    "EIO": FaultMode("EIO", "certain", "any", ("read", "write", "sync", "truncate", "unlink")),
+    "EIO": FaultMode("EIO", "certain", "any", ("read", *LOOKUPS, "write", "sync", "truncate", "unlink")),
     "short": FaultMode("a short write", "certain", "any", ("write",)),
     "power": FaultMode("a power failure that drops unsynced data", "likely", "ext4, XFS"),
     "rollback": FaultMode("a power failure that also rolls back unsynced names", "likely", "ext4, XFS"),
@@ -82,7 +83,7 @@ class Point(NamedTuple):
     nth: int
 
 
-class Fault(msgspec.Struct, frozen=True):
+class Injection(msgspec.Struct, frozen=True):
     """A fault at one file operation: a crash right after the operation `at`, or an I/O error of that operation.
 
     `following` is the next file operation. To reproduce a kill on a running node, the node is frozen when it attempts
@@ -209,9 +210,9 @@ class Experiment:
     the first boot, including those that produced `state`.
     """
 
-    trail: tuple[Fault, ...]
+    trail: tuple[Injection, ...]
     state: State | None = None
-    pending: tuple[Fault, ...] = ()
+    pending: tuple[Injection, ...] = ()
     # The `Symptom.facts` that an earlier fault in `trail` already explains.
     inherited: frozenset[tuple[object, ...]] = frozenset()
     auto_da_alloc: bool = False

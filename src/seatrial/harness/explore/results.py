@@ -16,8 +16,8 @@ from seatrial.harness.explore.explorer import Exploration
 from seatrial.harness.explore.findings import Finding, dropped
 from seatrial.harness.explore.logs import complaint_in
 from seatrial.harness.explore.plan import Entry
-from seatrial.harness.explore.records import MODES, NOT_SITES, Fault, Outcome, Site
-from seatrial.harness.explore.target import Target
+from seatrial.harness.explore.records import MODES, NOT_SITES, Injection, Outcome, Site
+from seatrial.harness.explore.subject import Subject
 from seatrial.harness.local.persistence import Tree
 from seatrial.harness.report.html import render_exploration
 from seatrial.harness.rundir import write_whole
@@ -27,11 +27,11 @@ OPERATIONS_SHOWN: Final = 8
 RECIPE: Final = "replay.json"
 
 
-class Recipe(msgspec.Struct, frozen=True, kw_only=True):
+class Recipe(msgspec.Struct, frozen=True, kw_only=True, rename={"subject": "target"}):
     """The content of replay.json, which is everything that `--replay` needs."""
 
-    target: Target
-    trail: tuple[Fault, ...]
+    subject: Subject
+    trail: tuple[Injection, ...]
     symptom: str
     description: str
 
@@ -57,13 +57,13 @@ def write_results(result: Exploration, root: Path) -> dict[str, Any]:
     verdict = {
         "validity": validity,
         "reason": reason,
-        "system": result.target.system,
+        "system": result.subject.system,
         "version": result.version,
-        "options": result.target.effective_options(),
-        "workload": result.target.workload_name(),
-        "nodes": result.target.nodes,
-        "seed": result.target.seed,
-        "replay": result.target.command(),
+        "options": result.subject.effective_options(),
+        "workload": result.subject.workload_name(),
+        "nodes": result.subject.nodes,
+        "seed": result.subject.seed,
+        "replay": result.subject.command(),
         "run_directory": str(root),
         "report": str(root / "report.html"),
         "seconds": round(result.seconds, 1),
@@ -103,7 +103,7 @@ def _write_finding(result: Exploration, finding: Finding, directory: Path) -> di
     Tree(outcome.state.operations).lay_out(directory / "data")
     write_whole(directory / "node.log", "".join(f"--- {title}\n{log}" for title, log in outcome.logs))
     recipe = Recipe(
-        target=result.target.with_absolute_paths(), trail=trail, symptom=symptom.kind, description=finding.describe()
+        subject=result.subject.with_absolute_paths(), trail=trail, symptom=symptom.kind, description=finding.describe()
     )
     write_whole(directory / RECIPE, msgspec.json.format(msgspec.json.encode(recipe)).decode())
     others = dict.fromkeys(one.fault.describe() for one in finding.failures[1:])

@@ -17,6 +17,7 @@ import re
 import stat
 from collections.abc import Iterable, Iterator, Sequence
 from enum import StrEnum
+from functools import lru_cache
 from pathlib import Path
 from typing import Final, NamedTuple, TypeAlias
 
@@ -26,6 +27,8 @@ ROOT: Final = 0
 CREATES: Final = frozenset({"create", "mkdir", "symlink"})
 NAMES: Final = CREATES | {"link", "unlink", "rename"}
 SYNCS: Final = frozenset({"sync", "sync_all"})
+ATTRIBUTES: Final = frozenset({"chmod", "xattr"})
+INSPECTIONS: Final = frozenset({"open", "read", "stat", "fstat", "access"})  # Listing a directory is a read.
 _NUMBER: Final = re.compile(r"[0-9a-f]*[0-9][0-9a-f]*")
 
 # A directory entry is the identity of the directory and a name.
@@ -48,7 +51,7 @@ class Mode(StrEnum):
 class Operation(NamedTuple):
     """One file operation below a node's directory."""
 
-    kind: str  # One of NAMES or SYNCS, or write, truncate, close, open or read.
+    kind: str  # One of NAMES, SYNCS, ATTRIBUTES or INSPECTIONS, or write, truncate or close.
     path: str = ""  # The path relative to the node's directory.
     file: int = -1  # The identity of the file, which survives renames.
     old: Entry | None = None  # The entry that is removed.
@@ -64,14 +67,14 @@ class Operation(NamedTuple):
     error: int = 0  # The errno of an injected failure. Such an operation has no effect.
     external: bool = False  # Whether the harness or the driver did it. Such an operation is always durable.
     mapped: bool = False  # Whether it is a store through a shared mapping, which makes no system call.
+    exchanged: int = -1  # For a rename that swaps two names, the identity of the file that moves to `old`.
+    attributes: tuple[tuple[str, bytes], ...] = ()  # All extended attributes of the file after an xattr operation.
+    masks: tuple[str, ...] = ()  # The patterns of the random parts of names, which `label` omits.
 
     @property
     def label(self) -> str:
-        """The operation's kind and path, with each number in the path replaced by "#".
-
-        The same operation on two numbered files, such as log segments, therefore has the same label.
-        """
-        return f"{'mmap-' * self.mapped}{self.kind} {_NUMBER.sub('#', self._names())}"
+        """The operation's kind and path, without the parts of the path that vary (see `label_of`)."""
+        return label_of(self, self.masks)
 
     def describe(self) -> str:
         """Return one human-readable line."""
@@ -84,6 +87,30 @@ class Operation(NamedTuple):
 
     def _names(self) -> str:
         return f"{self.path} -> {self.target}" if self.target else self.path
+
+
+def label_of(operation: Operation, masks: tuple[str, ...]) -> str:
+    """Return a name that the same operation also has on another file of its kind, and in another run."""
+    paths = (mask_path(path, masks) for path in (operation.path, operation.target) if path)
+    return f"{'mmap-' * operation.mapped}{operation.kind} {' -> '.join(paths)}"
+
+
+@lru_cache(maxsize=1 << 14)
+def mask_path(path: str, masks: tuple[str, ...]) -> str:
+    """Return a path with "#" in place of numbers and identifiers, and "*" in place of random letters.
+
+    `masks` are regular expressions. One without groups matches an identifier anywhere in the path. One with three
+    groups matches a whole file name, whose second group is random. Only the first of those that matches applies.
+    """
+    expressions = [re.compile(mask) for mask in masks]
+    for expression in expressions:
+        path = path if expression.groups else expression.sub("#", path)
+
+    def mask_name(name: str) -> str:
+        match = next(filter(None, (one.fullmatch(name) for one in expressions if one.groups == 3)), None)
+        return name if match is None else f"{match[1]}*{match[3]}"
+
+    return _NUMBER.sub("#", "/".join(map(mask_name, path.split("/"))))
 
 
 def pages_of(offset: int, length: int) -> range:
@@ -243,6 +270,16 @@ def read_file(descriptor: int) -> File:
     return file
 
 
+def read_attributes(path: str | Path) -> dict[str, bytes]:
+    """Return the extended attributes that a user can set on a file, sorted by name."""
+    try:
+        return {name: os.getxattr(path, name) for name in sorted(os.listxattr(path)) if name.startswith("user.")}
+    except OSError as error:
+        if error.errno not in (errno.ENOTSUP, errno.EACCES, errno.ENODATA):
+            raise
+        return {}
+
+
 class Tree:
     """A directory tree in memory. Files, directories and symbolic links are keyed by identity."""
 
@@ -250,7 +287,8 @@ class Tree:
         self.files: dict[int, File] = {}
         self.directories: dict[int, dict[str, int]] = {ROOT: {}}
         self.symlinks: dict[int, bytes] = {}
-        self._permissions: dict[int, int] = {}
+        self.permissions: dict[int, int] = {ROOT: 0o700}
+        self.attributes: dict[int, tuple[tuple[str, bytes], ...]] = {}
         for operation in operations:
             self.apply(operation)
 
@@ -264,11 +302,15 @@ class Tree:
             self.directories[operation.file] = {}
         elif operation.kind == "symlink":
             self.symlinks[operation.file] = operation.data
+        elif operation.kind == "xattr":
+            self.attributes[operation.file] = operation.attributes
         elif operation.file in self.files:
             self.files[operation.file].apply(operation)
-        if operation.kind in CREATES:
-            self._permissions[operation.file] = operation.permissions
-        if operation.old:
+        if operation.kind in CREATES or operation.kind == "chmod":
+            self.permissions[operation.file] = operation.permissions
+        if operation.old and operation.exchanged >= 0:
+            self.directories[operation.old[0]][operation.old[1]] = operation.exchanged
+        elif operation.old:
             self.directories[operation.old[0]].pop(operation.old[1], None)
         if operation.new:
             self.directories[operation.new[0]][operation.new[1]] = operation.file
@@ -290,12 +332,13 @@ class Tree:
         return b"".join(file.pages.get(number, EMPTY_PAGE) for number in pages_of(0, file.size))[: file.size]
 
     def fingerprint(self) -> str:
-        """Return a digest that is equal for trees with the same names and content."""
+        """Return a digest that is equal for trees with the same names, content and attributes."""
         digest = hashlib.sha256()
         for path, identity in self.paths().items():
             file = self.files.get(identity, File(-1))
             pages = file.nonzero_pages()
             digest.update(repr((path, file.size, list(pages), self.symlinks.get(identity))).encode())
+            digest.update(repr((self.permissions[identity], self.attributes.get(identity, ()))).encode())
             digest.update(b"".join(pages.values()))
         return digest.hexdigest()
 
@@ -304,20 +347,32 @@ class Tree:
         directory.mkdir(0o700, parents=True, exist_ok=True)
         written: dict[int, Path] = {}
         for name, identity in self.paths().items():
-            path, permissions = directory / name, self._permissions[identity]
+            path = directory / name
             if identity in self.directories:
-                path.mkdir(permissions | 0o700)
+                path.mkdir(0o700)
             elif identity in self.symlinks:
                 path.symlink_to(os.fsdecode(self.symlinks[identity]))
             elif identity in written:
                 path.hardlink_to(written[identity])
             else:
                 written[identity] = path
-                with os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, permissions), "wb") as out:
+                with os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as out:
                     for number, page in self.files[identity].nonzero_pages().items():
                         out.seek(number * PAGE)
                         out.write(page)
                     out.truncate(self.files[identity].size)
+            if identity not in self.symlinks:
+                self._set_attributes(path, identity)
+        self._set_attributes(directory, ROOT)
+
+    def _set_attributes(self, path: Path, identity: int) -> None:
+        for name, value in dict(self.attributes.get(identity, ())).items() - read_attributes(path).items():
+            try:
+                os.setxattr(path, name, value)
+            except OSError as error:  # A copy for the user may be on a file system without extended attributes.
+                if error.errno != errno.ENOTSUP:
+                    raise
+        path.chmod(self.permissions[identity] | (0o700 if identity in self.directories else 0))
 
     def differences(self, directory: Path) -> list[str]:
         """Return the paths at which a real directory differs. Sockets and pipes are ignored."""
@@ -334,6 +389,9 @@ class Tree:
     def _matches(self, identity: int, path: Path) -> bool:
         if path.is_symlink():
             return self.symlinks.get(identity) == os.readlink(os.fsencode(path))  # noqa: PTH115
+        attributes = (stat.S_IMODE(path.stat().st_mode), tuple(read_attributes(path).items()))
+        if attributes != (self.permissions[identity], self.attributes.get(identity, ())):
+            return False
         if path.is_dir():
             return identity in self.directories
         with path.open("rb") as opened:

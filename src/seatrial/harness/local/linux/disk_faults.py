@@ -366,7 +366,7 @@ class DiskCalls:
             phase: The name of the workload phase to store with each operation, until `Recording.set_phase` is called.
             hold_s: The seconds by which each change to a file is delayed. If the node acknowledges a request without
                 waiting for the change, the acknowledgement is then observed first.
-            reads: Whether opens and reads are recorded too.
+            reads: Whether the calls that only inspect a file, such as open, read and stat, are recorded too.
         """
         recording = Recording(self, node, self._logs / f"operations-{node}")
         recording.transfer.write_bytes(marshal.dumps([tuple(operation) for operation in history]))
@@ -410,7 +410,7 @@ class DiskCalls:
 
 
 @dataclass(frozen=True, slots=True)
-class Trigger:
+class CallFault:
     """A fault to inject into certain file operations of a node that is being recorded.
 
     Attributes:
@@ -418,6 +418,7 @@ class Trigger:
             and then fails with ENOSPC. "stop" blocks this and every later file operation until the node is killed.
             "stop-after" blocks only the later ones.
         label, kind, phase: The values that the `Operation` must have. An empty string matches any value.
+        masks: The patterns of the random parts of names, which labels omit (see `persistence.label_of`).
         files: A glob pattern that the path must match.
         nth: The number of the first matching operation to affect, counted from 1.
         times: How many consecutive matching operations to affect, or 0 for no limit.
@@ -425,6 +426,7 @@ class Trigger:
 
     action: str
     label: str = ""
+    masks: tuple[str, ...] = ()
     kind: str = ""
     files: str = "*"
     phase: str = ""
@@ -452,7 +454,7 @@ class Recording:
         """Label the following operations with this phase, and return the position at which it begins."""
         return int((await self._disks.ask(self.node, "position", phase=phase))["position"])
 
-    async def inject(self, trigger: Trigger) -> int:
+    async def inject(self, trigger: CallFault) -> int:
         """Schedule a fault for a future file operation.
 
         Return an id. Pass it to `fired` to test whether the fault has happened.

@@ -19,7 +19,7 @@ from collections.abc import Callable, Container
 from typing import Final, TypeAlias
 
 from seatrial.harness.local.linux import seccomp_exec
-from seatrial.harness.local.persistence import is_modelled
+from seatrial.harness.local.persistence import INSPECTIONS, is_modelled
 
 CALL_NAMES: Final = {number: name for name, number in seccomp_exec.SCOPES["reads"][0].items()}
 CURRENT_DIRECTORY: Final = -100
@@ -32,6 +32,7 @@ MS_SYNC: Final = 4
 MAP_SYNC: Final = 0x80000
 KEEP_SIZE, PUNCH_HOLE, ZERO_RANGE = 0x1, 0x2, 0x10
 AT_SYMLINK_FOLLOW: Final = 0x400
+ATTRIBUTE_BYTES_MAX: Final = 1 << 16
 
 # An inode is a device number and an inode number.
 Inode: TypeAlias = tuple[int, int]
@@ -87,6 +88,8 @@ class Request:
     direct = False  # Whether a write bypasses the page cache.
     moves_offset = False  # Whether a write uses and advances the offset of its descriptor.
     descriptor = -1
+    permissions = 0  # The mode that a chmod sets.
+    attribute = ""  # The name of the extended attribute that is set to `data`, or removed if `data` is None.
 
     def __init__(self, kind: str, path: str, handle: str = "", status: os.stat_result | None = None) -> None:
         self.kind = kind
@@ -125,6 +128,10 @@ class Call:
                 return self._open()
             if self.name in seccomp_exec.NAMES:
                 return self._change_name()
+            if self.name in seccomp_exec.ATTRIBUTES:
+                return self._change_attribute()
+            if self.name in seccomp_exec.LOOKUPS:
+                return self._look_up()
             if self.name == "mmap":
                 # MAP_SYNC succeeds only on persistent memory. InnoDB tries it for its log, and then uses writes.
                 is_writable = self.arguments[2] & 2 and not self.arguments[3] & MAP_SYNC
@@ -187,20 +194,31 @@ class Call:
         status = os.stat(handle or path)
         if not is_modelled(status) or not (self._is_inside(path) or inode_of(status) in self._known):
             return None
-        if stat.S_ISDIR(status.st_mode) and kind not in ("sync", "open", "read"):
+        if stat.S_ISDIR(status.st_mode) and kind not in ("sync", "chmod", "xattr", *INSPECTIONS):
             return None
         return Request(kind, path, handle, status)
 
+    def _string(self, address: int) -> str:
+        return os.fsdecode(self._memory((address, PATH_MAX), exact=False).partition(b"\0")[0])
+
+    def _absolute(self, directory: int, name: str) -> str:
+        if name.startswith(("/proc/self/", "/dev/fd/")):
+            return f"/proc/{self.thread}/" + name.removeprefix("/proc/self/").removeprefix("/dev/")
+        if name.startswith("/"):
+            return name
+        is_current = ctypes.c_int(directory).value == CURRENT_DIRECTORY
+        return os.path.join(os.readlink(f"/proc/{self.thread}/cwd" if is_current else self._handle(directory)), name)
+
+    def _on_known_name(self, kind: str, directory: int, name: str) -> Request | None:
+        """Return a request for an existing file. Most names are ruled out without resolving their path."""
+        name = self._absolute(directory, name)
+        if self._known and inode_of(os.stat(name)) not in self._known:
+            return None
+        return self._on_file(kind, os.path.realpath(name))
+
     def _path(self, directory: int, address: int, *, follow: bool = False) -> str:
         """Resolve a path argument as the calling thread would."""
-        name = os.fsdecode(self._memory((address, PATH_MAX), exact=False).partition(b"\0")[0])
-        if name.startswith(("/proc/self/", "/dev/fd/")):
-            name = f"/proc/{self.thread}/" + name.removeprefix("/proc/self/").removeprefix("/dev/")
-        elif not name.startswith("/"):
-            is_current = ctypes.c_int(directory).value == CURRENT_DIRECTORY
-            name = os.path.join(
-                os.readlink(f"/proc/{self.thread}/cwd" if is_current else self._handle(directory)), name
-            )
+        name = self._absolute(directory, self._string(address))
         parent, last = os.path.split(name.rstrip("/") or "/")
         if follow or last in (".", ".."):
             return os.path.realpath(name)
@@ -304,12 +322,40 @@ class Call:
             flags = os.O_CREAT | os.O_TRUNC
         elif self.name == "openat2":
             flags = self._integer_at(flags)
+        if not flags & (os.O_CREAT | os.O_TRUNC):
+            return self._on_known_name("open", directory, self._string(address))
         path = self._path(directory, address, follow=True)
         if inode_at(path) is None:
             return Request("create", path) if flags & os.O_CREAT and self._is_inside(path) else None
         if flags & os.O_CREAT and flags & os.O_EXCL:
             return None
         return self._on_file("truncate" if flags & os.O_TRUNC else "open", path)
+
+    def _look_up(self) -> Request | None:
+        directory, address, *_ = (
+            [CURRENT_DIRECTORY, *self.arguments] if self.name in ("stat", "lstat", "access") else self.arguments
+        )
+        name = self._string(address) if address and self.name != "fstat" else ""
+        if not name:
+            return self._on_descriptor("fstat", directory)
+        return self._on_known_name("access" if "access" in self.name else "stat", directory, name)
+
+    def _change_attribute(self) -> Request | None:
+        kind, is_relative = "chmod" if "chmod" in self.name else "xattr", self.name.startswith("fchmodat")
+        directory, file, first, second, third, *_ = (
+            self.arguments if is_relative else [CURRENT_DIRECTORY, *self.arguments]
+        )
+        if self.name.startswith("f") and not is_relative:
+            request = self._on_descriptor(kind, file)
+        else:
+            request = self._on_known_name(kind, directory, self._string(file))
+        if request is not None and kind == "chmod":
+            request.permissions = first & 0o7777
+        elif request is not None:
+            request.attribute = self._string(first)
+            if "set" in self.name:
+                request.data = self._memory((second, min(third, ATTRIBUTE_BYTES_MAX)))
+        return request
 
     def _change_name(self) -> Request | None:
         kind = self.name.removesuffix("2").removesuffix("at")

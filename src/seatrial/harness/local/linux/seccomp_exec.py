@@ -26,10 +26,18 @@ NAMES = {
     "mkdir": 83, "mkdirat": 258, "unlink": 87, "unlinkat": 263, "rmdir": 84, "rename": 82, "renameat": 264,
     "renameat2": 316, "link": 86, "linkat": 265, "symlink": 88, "symlinkat": 266,
 }
-READS = {"read": 0, "pread64": 17, "readv": 19, "preadv": 295, "preadv2": 327, "getdents64": 217}
+READS = {"read": 0, "pread64": 17, "readv": 19, "preadv": 295, "preadv2": 327, "getdents": 78, "getdents64": 217}
+ATTRIBUTES = {
+    "chmod": 90, "fchmod": 91, "fchmodat": 268, "fchmodat2": 452, "setxattr": 188, "lsetxattr": 189, "fsetxattr": 190,
+    "removexattr": 197, "lremovexattr": 198, "fremovexattr": 199,
+}
+LOOKUPS = {
+    "stat": 4, "fstat": 5, "lstat": 6, "newfstatat": 262, "statx": 332, "access": 21, "faccessat": 269,
+    "faccessat2": 439,
+}
 # fmt: on
 FOR_FAULTS = WRITES | SYNCS | OPENS | NAMES | ASYNCHRONOUS
-FOR_RECORDING = FOR_FAULTS | {"mmap": 9, "close": 3, "io_uring_setup": 425, "io_setup": 206}
+FOR_RECORDING = FOR_FAULTS | ATTRIBUTES | {"mmap": 9, "close": 3, "io_uring_setup": 425, "io_setup": 206}
 MAP_SHARED = 1
 # The syscalls that each scope intercepts. Some are intercepted only if the argument at a given index matches a bit
 # mask.
@@ -39,7 +47,7 @@ SCOPES = {
         FOR_RECORDING,
         {"open": (1, os.O_TRUNC | os.O_CREAT), "openat": (2, os.O_TRUNC | os.O_CREAT), "mmap": (3, MAP_SHARED)},
     ),
-    "reads": (FOR_RECORDING | READS, {"mmap": (3, MAP_SHARED)}),
+    "reads": (FOR_RECORDING | READS | LOOKUPS, {"mmap": (3, MAP_SHARED)}),
 }
 
 AUDIT_ARCH_X86_64 = 0xC000003E

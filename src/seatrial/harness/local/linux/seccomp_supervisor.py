@@ -37,7 +37,7 @@ from seatrial.harness.local.linux import seccomp_exec
 from seatrial.harness.local.linux.io_uring import only_polls
 from seatrial.harness.local.linux.seccomp_calls import Call, Request, copy_descriptor, read_proc
 from seatrial.harness.local.linux.seccomp_tracking import Recorder, Tracker, UnsyncedWrites, open_regardless, relative
-from seatrial.harness.local.persistence import Operation
+from seatrial.harness.local.persistence import INSPECTIONS, Operation, label_of
 
 RECEIVE, SEND, SET_FLAGS = 0xC0502100, 0xC0182101, 0x40082104  # SECCOMP_IOCTL_NOTIF_*
 SYNC_WAKE_UP = 1
@@ -71,6 +71,7 @@ class Rule:
     on: str = ""
     kind: str = ""
     label: str = ""
+    masks: tuple[str, ...] = ()  # The argument of `persistence.label_of`.
     phase: str = ""
     files: str = "*"
     nth: int = 1
@@ -99,7 +100,7 @@ class Rule:
             and self.kind in ("", operation.kind)
             and self.phase in ("", operation.phase)
             and any(fnmatchcase(name, self.files) for name in names)
-            and (not self.label or fnmatchcase(operation.label, self.label.replace("[", "[[]")))
+            and (not self.label or self.label == label_of(operation, tuple(self.masks)))
         ):
             return False
         self.seen += 1
@@ -382,7 +383,7 @@ class Supervisor:
             self._delay(notification, math.inf, node.held_by)
             return True
         recorder = tracker if isinstance(tracker, Recorder) else None
-        if recorder and recorder.hold_s and not notification.held and request.kind not in ("open", "read", "close"):
+        if recorder and recorder.hold_s and not notification.held and request.kind not in ("close", *INSPECTIONS):
             notification.held = True
             self._delay(notification, recorder.hold_s, 0)
             return True

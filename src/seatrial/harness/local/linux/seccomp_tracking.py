@@ -24,8 +24,10 @@ from typing import Any, Final
 
 from seatrial.harness.local.linux.seccomp_calls import Inode, Request, inode_at, inode_of, read_proc
 from seatrial.harness.local.persistence import (
+    ATTRIBUTES,
     CREATES,
     EMPTY_PAGE,
+    INSPECTIONS,
     NAMES,
     PAGE,
     ROOT,
@@ -37,6 +39,7 @@ from seatrial.harness.local.persistence import (
     Tree,
     is_modelled,
     pages_of,
+    read_attributes,
     read_file,
     surviving,
 )
@@ -138,6 +141,11 @@ class Tracker(ABC):
         if request.kind in NAMES:
             return inode_at(request.path) != inode_of(request.status)
         descriptor = self._descriptors[self._identity(request)]
+        if request.kind == "chmod":
+            return stat.S_IMODE(os.fstat(descriptor).st_mode) == request.permissions
+        if request.kind == "xattr":
+            attributes = read_attributes(f"/proc/self/fd/{descriptor}")
+            return attributes.get(request.attribute) == request.data
         if request.kind == "truncate":
             return os.fstat(descriptor).st_size == request.offset
         return request.data is not None and os.pread(descriptor, request.length, request.offset) == request.data
@@ -402,7 +410,7 @@ class Recorder(Tracker):
 
     def begin(self, request: Request, thread: int) -> None:
         kind, path = request.kind, request.path
-        if kind not in ("open", "read", "close"):
+        if kind not in ("close", *INSPECTIONS):
             self.compare_mappings()
         if kind in NAMES:
             self._pending, self._thread = request, thread
@@ -413,16 +421,19 @@ class Recorder(Tracker):
         if inode_of(request.status) not in self.identities:  # For example, a file that was opened with O_TMPFILE.
             self._adopt(request.handle, request.status, None, external=True)
         file = self._identity(request)
-        if kind in ("write", "truncate", "rewrite"):
+        if kind in ("write", "truncate", "rewrite", *ATTRIBUTES):
             self._pending, self._thread = request, thread
         elif kind == "map":
             self._mapped[file] = path
-        elif kind in ("sync", "open", "read") or (kind == "close" and file in self._emptied):
+        elif kind in ("sync", *INSPECTIONS) or (kind == "close" and file in self._emptied):
             self.append(self.operation(kind, path, file))
             if kind == "close":
                 self._emptied.remove(file)
 
     def _complete(self, request: Request) -> None:
+        if request.kind in ATTRIBUTES:
+            self._compare_attributes(request.path, self._identity(request), external=False, always=request.kind)
+            return
         if request.kind not in NAMES:
             for operation in self._content_changes(request):
                 self.append(operation)
@@ -442,7 +453,10 @@ class Recorder(Tracker):
             replaces = new[1] in self._tree.directories[new[0]]
             fields = {"old": old, "replaces": replaces} if kind == "rename" else {}
             self.append(self.operation(kind, path, file, new=new, target=relative(target, self.directory), **fields))
-        else:  # The call exchanged two names, or moved a file across the boundary of the directory.
+        elif old and new and file is not None and (other := self.identities.get(inode_at(path) or (0, 0))):
+            name = relative(target, self.directory)
+            self.append(self.operation(kind, path, file, old=old, new=new, target=name, exchanged=other))
+        else:  # The call moved a file across the boundary of the directory.
             self._compare_directory(self.directory, ROOT, external=False)
 
     def _entry(self, path: str) -> Entry | None:
@@ -460,7 +474,20 @@ class Recorder(Tracker):
         # The content was not written under this name, so log it as external, which makes it durable.
         if kind == "create" and status.st_size:
             self._compare_file(path, identity, external=True)
+        self._compare_attributes(path, identity, external=True)
         return identity
+
+    def _compare_attributes(self, path: str, identity: int, *, external: bool, always: str = "") -> None:
+        """Log the changes of a file's permissions and extended attributes. The kind `always` is logged in any case."""
+        if identity in self._tree.symlinks:
+            return
+        descriptor = self._descriptors[identity]
+        permissions = stat.S_IMODE(os.fstat(descriptor).st_mode)
+        if always == "chmod" or permissions != self._tree.permissions[identity]:
+            self.append(self.operation("chmod", path, identity, permissions=permissions, external=external))
+        attributes = tuple(read_attributes(f"/proc/self/fd/{descriptor}").items())
+        if always == "xattr" or attributes != self._tree.attributes.get(identity, ()):
+            self.append(self.operation("xattr", path, identity, attributes=attributes, external=external))
 
     def _compare_directory(self, directory: str, identity: int, *, external: bool) -> None:
         real = {name: os.lstat(os.path.join(directory, name)) for name in sorted(os.listdir(directory))}
@@ -479,6 +506,7 @@ class Recorder(Tracker):
                     self.append(self.operation("link", path, child, new=(identity, name), external=external))
                 if child in self._tree.files:
                     self._compare_file(path, child, external=external)
+                self._compare_attributes(path, child, external=external)
             if child in self._tree.directories:
                 self._compare_directory(path, child, external=external)
 

@@ -32,7 +32,7 @@ SMALL_WORKLOADS: Mapping[str, Callable[[], Workload]] = {
 }
 
 
-class Target(msgspec.Struct, frozen=True, kw_only=True):
+class Subject(msgspec.Struct, frozen=True, kw_only=True):
     """The system to explore, with its options and workload.
 
     The fields `abilities`, `failover` and `random_names` are filled in by observing the system's first runs.
@@ -91,7 +91,7 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
             raise ValueError(f"--workload {name}: an exploration runs one workload")
         return first
 
-    def with_absolute_paths(self) -> Target:
+    def with_absolute_paths(self) -> Subject:
         """Return a copy that names the same files in any working directory."""
 
         def absolute(name: str) -> str:
@@ -102,7 +102,7 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
         return msgspec.structs.replace(self, **{field: absolute(name) for field, name in named.items() if name})
 
     def command(self) -> str:
-        """Return the shell command that explores this target."""
+        """Return the shell command that explores this subject."""
         words = ["seatrial", "explore", "--system", self.system]
         for flag, value in (("system-version", self.version), ("workload", self.workload), ("client", self.client)):
             words += [] if value is None else [f"--{flag}", value]

@@ -1,0 +1,47 @@
+"""Operations on files with random names get the same label in every run, and other files keep their names."""
+
+import random
+import string
+import uuid
+
+import pytest
+
+from seatrial.harness.explore.random_names import learn, masked
+from seatrial.harness.local.persistence import Operation
+
+CROCKFORD = "0123456789ABCDEFGHJKMNPQRSTVWXYZ"
+SCHEMES = {
+    "db/#.sst": lambda rng: "db/01K" + "".join(rng.choices(CROCKFORD, k=23)) + ".sst",
+    "#.table": lambda rng: f"{rng.getrandbits(60)}{''.join(rng.choices('GHJKMNPQRSTVWXYZ', k=16))}.table",
+    "part-#.parquet": lambda rng: f"part-{uuid.UUID(int=rng.getrandbits(128))}.parquet",
+    "objects/#/#": lambda rng: f"objects/{rng.randbytes(1).hex()}/{rng.randbytes(19).hex()}",
+    "tmp_obj_*": lambda rng: "tmp_obj_" + "".join(rng.choices(string.ascii_letters + string.digits, k=6)),
+    "new.*": lambda rng: "new." + "".join(rng.choices(string.ascii_lowercase, k=12)),
+    "tmp*.json": lambda rng: "tmp" + "".join(rng.choices(string.ascii_lowercase + "_", k=8)) + ".json",
+    "wal/segment#.log": lambda rng: f"wal/segment{rng.randrange(999):020}.log",
+}
+
+
+def recording(paths):
+    parents = [Operation("mkdir", path.rpartition("/")[0]) for path in paths if "/" in path]
+    return parents + [Operation(kind, path) for path in paths for kind in ("create", "unlink")]
+
+
+@pytest.mark.parametrize("expected", SCHEMES)
+def test_the_names_of_a_later_run_get_the_label_that_was_learned_from_a_few(expected):
+    rng = random.Random(1)
+    for _ in range(10):
+        patterns = learn(recording([SCHEMES[expected](rng) for _ in range(6)]))
+        later = masked([Operation("write", SCHEMES[expected](rng)) for _ in range(50)], patterns)
+        assert {one.label for one in later} == {f"write {expected}"}
+
+
+def test_names_that_a_person_chose_stay_apart():
+    names = ["db/CURRENT", "db/MANIFEST", "db/LOCK", "data/db", "data/fd", "keyRegistry", "snapshot.new", "meta.inf"]
+    operations = [Operation("create", name) for name in names]
+    assert [one.label for one in masked(operations, learn(operations))] == [f"create {name}" for name in names]
+
+
+def test_a_description_keeps_the_real_name():
+    (operation,) = masked([Operation("sync", "tmpk3_x9abc")], ())
+    assert (operation.label, operation.describe()) == ("sync tmp*", "sync tmpk3_x9abc")
