@@ -20,14 +20,11 @@ from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.status import StatusByNode, agreed_leader, of_group
 from seatrial.harness.trial.phases import endpoints_of
+from seatrial.harness.workloads import registry
 from seatrial.harness.workloads.base import Endpoint, Workload
 from seatrial.harness.workloads.detect_protocol import Dialect
 from seatrial.harness.workloads.kafka.librdkafka_settings import bootstrap
-from seatrial.harness.workloads.kafka.log import LogWorkload
 from seatrial.harness.workloads.kafka.security import Servers, for_librdkafka
-from seatrial.harness.workloads.kv_register import KvWorkload
-from seatrial.harness.workloads.registry import found
-from seatrial.harness.workloads.user_workload import UserWorkload as UserWorkloadRun
 from seatrial.harness.workloads.user_workload import Workload as UserWorkload
 from seatrial.history import MessageSeen
 from seatrial.inputs.cancellation import cancel_and_wait
@@ -81,6 +78,7 @@ class ScenarioCluster(RecordedCluster):
         self.commits = self.applications.watch
         self._logs: dict[str, Log] = {}
         self._traffics = 0  # counter that gives each traffic its own random stream
+        self._fixed_keys: list[str] = []  # the workloads that cannot run again
 
     # -- clients
 
@@ -110,27 +108,29 @@ class ScenarioCluster(RecordedCluster):
         log: bool | Workload = False,
         rate: float = 50.0,
     ) -> AbstractAsyncContextManager[Traffic]:
-        """Run workloads in the background during a block: `async with cluster.traffic(log=True) as traffic`.
+        """Run workloads in the background during a block: `async with cluster.traffic("txn") as traffic`.
+
+        They use the clients that come with the system, as in `seatrial run`.
 
         Args:
-            own: User-defined workloads, each given as an object or as `file.py:Name`.
+            own: Workloads, each given as a name from `seatrial list workloads`, as `file.py:Name` or as an object.
             kv: True to run the standard key-value workload, or a workload object to run in its place. The default is
-                True unless user-defined workloads are given.
+                True unless other workloads are given.
             log: True to run the standard log workload, or a workload object to run in its place.
             rate: Operations per second for each workload.
+
+        Raises:
+            ValueError: A workload is unknown or lacks a client, or it has fixed keys and already ran on this cluster.
+                Of the built-in workloads, `kv`, `set` and `log` can run several times.
         """
         self._traffics += 1
         rng = self.rng.child(f"traffic {self._traffics}")
-        name = f"traffic-{self._traffics}"
-        workloads: list[Workload] = [self._users_workload(brought, rate) for brought in own]
-        if kv is None:
-            kv = not own
-        if kv:
-            workloads.append(kv if not isinstance(kv, bool) else self._kv_workload(f"{name}.", rate))
-        if log:
-            workloads.append(log if not isinstance(log, bool) else self._log_workload(name, rate))
-        prefixes = (f"{name}.", f"{name}/", *(f"{workload.name}." for workload in workloads[: len(own)]))
-        traffic = Traffic(workloads, prefixes, self.endpoints(), self.records, rng)
+        scope = f"traffic-{self._traffics}"
+        workloads = [self._workload(name, f"{scope}-{name}", rate) for name in own]
+        for name, wanted in ("kv", not own if kv is None else kv), ("log", log):
+            if wanted:
+                workloads.append(self._workload(name, scope, rate) if isinstance(wanted, bool) else wanted)
+        traffic = Traffic(workloads, self.endpoints(), self.records, rng)
         return self._watched(traffic) if own else traffic.running()
 
     @contextlib.asynccontextmanager
@@ -139,26 +139,22 @@ class ScenarioCluster(RecordedCluster):
         async with self.watch(), traffic.running():
             yield traffic
 
-    def _users_workload(self, brought: str | UserWorkload, rate: float) -> Workload:
-        made = found(brought, UserWorkload, "workload")() if isinstance(brought, str) else brought
-        open_http = self._surroundings.open_load_http
-        return UserWorkloadRun(made, open_http=open_http, threads=self.env != "sim", rate=rate)
-
-    def _kv_workload(self, prefix: str, rate: float) -> Workload:
-        dialect = {"own": Dialect.SEATRIAL, "etcd": Dialect.ETCD}.get(self.system)
-        open_http = self._surroundings.open_load_http
-        return KvWorkload(clients=4, rate=rate, per_key=150, prefix=prefix, dialect=dialect, open_http=open_http)
-
-    def _log_workload(self, topic: str, rate: float) -> Workload:
-        return LogWorkload(
-            topic=topic,
-            partitions=2,
-            replication=len(self.nodes),
-            appenders=3,
-            pollers=2,
-            rate=rate,
-            threads=False,
-        )
+    def _workload(self, name: str | UserWorkload, scope: str, rate: float) -> Workload:
+        """Create a workload. If it can choose its keys, they begin with `scope`."""
+        arguments: dict[str, Any] = {}
+        if name in ("kv", "set"):
+            dialect = {"own": Dialect.SEATRIAL, "etcd": Dialect.ETCD}.get(self.system)
+            arguments = {"prefix": f"{scope}.", "dialect": dialect}
+        elif name == "log":
+            arguments = {"topic": scope}
+        elif name in self._fixed_keys:
+            raise ValueError(f"the workload {name} already ran on this cluster, and its keys would collide")
+        open_http, clients = self._surroundings.open_load_http, self.driver.clients
+        settings = registry.Settings(use="test", simulated=self.env == "sim", clients=clients, open_http=open_http)
+        workload = registry.create(name, settings, rate=rate, **arguments)
+        if not arguments and isinstance(name, str) and name in registry.names():
+            self._fixed_keys.append(name)
+        return workload
 
     def endpoints(self) -> list[Endpoint]:
         """Return the client addresses of each node."""

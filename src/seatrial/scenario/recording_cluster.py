@@ -8,21 +8,19 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Collection, Mapping, Sequence
+import functools
+import inspect
+from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from dataclasses import fields
-from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar, cast
 
 from seatrial.env import Clock, Rng
 from seatrial.harness.cluster.cluster import STATUS_TIMEOUT_S, Cluster, LinkControl
 from seatrial.harness.cluster.connectivity import Link
-from seatrial.harness.cluster.driver import NodeAddresses
-from seatrial.harness.cluster.errors import ClusterError, NodeExited
-from seatrial.harness.cluster.links import Message
-from seatrial.harness.cluster.machine_faults import Machines
+from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.message_filters import FilterFault
-from seatrial.harness.cluster.node_group import TERMINATE_TIMEOUT_S, ExitReport, NodeState
+from seatrial.harness.cluster.node_group import TERMINATE_TIMEOUT_S, ExitReport
 from seatrial.harness.cluster.status import NodeStatus
 from seatrial.harness.faults.base import Fault, Injection, choose_nodes, injected
 from seatrial.harness.faults.plan import build_fault
@@ -34,8 +32,26 @@ from seatrial.scenario.faults import FaultLog, RecordedLinks
 from seatrial.scenario.messages import Direction, by_rule, on_links
 from seatrial.scenario.run_records import Records
 
+F = TypeVar("F", bound=Callable[..., Any])
 DOWN = ("kill", "terminate", "power-failure")
 STATUS_FIELDS = tuple(field.name for field in fields(NodeStatus))
+
+
+def _forwarded(method: F) -> F:
+    """Return a method with the signature and docstring of `method` that calls the wrapped cluster."""
+
+    def call(self: RecordedCluster, *arguments: Any, **named: Any) -> Any:
+        return getattr(self._inner, method.__name__)(*arguments, **named)
+
+    async def wait(self: RecordedCluster, *arguments: Any, **named: Any) -> Any:
+        return await call(self, *arguments, **named)
+
+    return cast(F, functools.update_wrapper(wait if inspect.iscoroutinefunction(method) else call, method, updated=()))
+
+
+def _shared(name: str) -> Any:
+    """Return a property that reads an attribute of the wrapped cluster."""
+    return property(lambda self: getattr(self._inner, name))
 
 
 class RecordedCluster(Cluster):
@@ -48,12 +64,11 @@ class RecordedCluster(Cluster):
     """
 
     def __init__(self, inner: Cluster, surroundings: EnvironmentOps, *, seed: int) -> None:
-        super().__init__()
+        # `Cluster.__init__` is not called, because all of its state belongs to the wrapped cluster.
         self._inner = inner
         self._members = inner.nodes
         self._surroundings = surroundings
         self.driver = inner.driver
-        self.answers_at_once = inner.answers_at_once
         self.draw_from(seed)
         self.records = Records(surroundings.clock)
         self._faults = FaultLog(self.records, self.connected_majority)
@@ -87,41 +102,32 @@ class RecordedCluster(Cluster):
         """The ids of the cluster's current members. A removed node is omitted, even if its process is still running."""
         return self._members
 
-    @property
-    def unexpected_exits(self) -> list[NodeExited]:  # type: ignore[override]
-        return self._inner.unexpected_exits
+    # -- members of the wrapped cluster
+    # The other inherited methods, such as `start_all` and `partition`, call the recording methods below.
 
-    def node_state(self, node: int) -> NodeState:
-        return self._inner.node_state(node)
-
-    def process_state(self, node: int) -> str:
-        return self._inner.process_state(node)
-
-    def addresses(self, node: int) -> NodeAddresses:
-        return self._inner.addresses(node)
-
-    def log_files(self, node: int, pattern: str = "") -> Sequence[Path]:
-        return self._inner.log_files(node, pattern)
-
-    async def maintain(self, operation: str, node: int) -> None:
-        await self._inner.maintain(operation, node)
-
-    async def operate(self, operation: str, *nodes: int) -> None:
-        await self._inner.operate(operation, *nodes)
-
-    def _seen(self, node: int) -> str:
-        return self._inner._seen(node)
-
-    def crashes(self) -> list[NodeExited]:
-        return self._inner.crashes()
-
-    @property
-    def machines(self) -> Machines:  # type: ignore[override]
-        return self._inner.machines
-
-    def open_http(self) -> Any:
-        """Return a new HTTP client. The caller must close it with `aclose`."""
-        return self._inner.open_http()
+    machines = _shared("machines")
+    companions = _shared("companions")
+    unexpected_exits = _shared("unexpected_exits")
+    may_exit = _shared("may_exit")
+    answers_at_once = _shared("answers_at_once")
+    has_links = _shared("has_links")
+    has_packets = _shared("has_packets")
+    node_state = _forwarded(Cluster.node_state)
+    process_state = _forwarded(Cluster.process_state)
+    addresses = _forwarded(Cluster.addresses)
+    log_files = _forwarded(Cluster.log_files)
+    maintain = _forwarded(Cluster.maintain)
+    operate = _forwarded(Cluster.operate)
+    crashes = _forwarded(Cluster.crashes)
+    excuse_exit = _forwarded(Cluster.excuse_exit)
+    excuse_exits = _forwarded(Cluster.excuse_exits)
+    allow_late_exit = _forwarded(Cluster.allow_late_exit)
+    still_serving = _forwarded(Cluster.still_serving)
+    overdue_nodes = _forwarded(Cluster.overdue_nodes)
+    open_http = _forwarded(Cluster.open_http)
+    sent_messages = _forwarded(Cluster.sent_messages)
+    _seen = _forwarded(Cluster._seen)
+    _ask = _forwarded(Cluster._ask)
 
     # -- any fault
 
@@ -209,16 +215,16 @@ class RecordedCluster(Cluster):
 
         Writes that were not synced are lost. For processes that were started without needs=["power"], this covers only
         the writes in the second after the call. If the host cannot simulate a power failure, the nodes are killed,
-        which loses nothing.
+        which loses nothing, and the fault is recorded as a `kill`.
 
         Args:
             nodes: The nodes' ids. The default is all nodes.
         """
         hit = [node for node in (self.nodes if nodes is None else sorted(nodes)) if node in self._up()]
-        if self.unsupported_reason("power") is None:
-            await self.machines.power_off(hit)
-        else:
-            await asyncio.gather(*(self._inner.kill(node) for node in hit))
+        if self.unsupported_reason("power") is not None:
+            await asyncio.gather(*map(self.kill, hit))
+            return
+        await self.machines.power_off(hit)
         for node in hit:
             self._faults.begin("power-failure", node)
 
@@ -294,17 +300,6 @@ class RecordedCluster(Cluster):
         if self._recorded_links is None:
             self._recorded_links = RecordedLinks(self._inner.links, self._faults)
         return self._recorded_links
-
-    @property
-    def has_links(self) -> bool:
-        return self._inner.has_links
-
-    @property
-    def has_packets(self) -> bool:  # type: ignore[override]
-        return self._inner.has_packets
-
-    async def sent_messages(self) -> list[Message]:
-        return await self._inner.sent_messages()
 
     def filtered(
         self, nodes: Sequence[int], requests: Sequence[Mapping[str, Any]]
@@ -383,9 +378,6 @@ class RecordedCluster(Cluster):
         return self.rng.child(f"filter {self._filters}")
 
     # -- node status
-
-    async def _ask(self, node: int, *, digest: bool) -> tuple[NodeStatus, ...]:
-        return await self._inner._ask(node, digest=digest)
 
     async def status(
         self, node: int, *, digest: bool = False, timeout: float = STATUS_TIMEOUT_S

@@ -21,6 +21,7 @@ from seatrial.checkers.availability import Availability
 from seatrial.checkers.base import Evidence, Validity, Verdict, run_checkers
 from seatrial.env import Rng
 from seatrial.harness.workloads.base import Endpoint, Unsupported, Workload
+from seatrial.harness.workloads.key_scope import prefix_of
 from seatrial.harness.workloads.runner import run_final, run_workload
 from seatrial.history import History, Json, Op, OpType
 from seatrial.inputs.wording import plural
@@ -46,21 +47,13 @@ class Performance:
 
 
 class Traffic:
-    """The background workloads that `cluster.traffic` starts.
-
-    Every key that they use begins with one of `prefixes`, which identifies their operations in the cluster's history.
-    """
+    """The background workloads that `cluster.traffic` starts."""
 
     def __init__(
-        self,
-        workloads: Sequence[Workload],
-        prefixes: Sequence[str],
-        endpoints: Sequence[Endpoint],
-        records: Records,
-        rng: Rng,
+        self, workloads: Sequence[Workload], endpoints: Sequence[Endpoint], records: Records, rng: Rng
     ) -> None:
         self._workloads = workloads
-        self._prefixes = tuple(prefixes)
+        self._prefixes = tuple(map(prefix_of, workloads))
         self._endpoints = endpoints
         self._records = records
         self._rng = rng

@@ -17,8 +17,8 @@ from seatrial.harness.faults.plan import parse_kinds
 from seatrial.harness.trial.run import plan_of
 from seatrial.harness.trial.run_command import build_trial
 from seatrial.harness.workloads.base import Endpoint, Request
+from seatrial.harness.workloads.kv_register import KvWorkload
 from seatrial.harness.workloads.user_client import Session
-from seatrial.harness.workloads.user_workload import RegistersOnClient
 from seatrial.history import OpType
 from seatrial.inputs import plugins
 
@@ -116,7 +116,7 @@ def test_a_system_is_tried_with_its_own_workload_and_client() -> None:
     for named, expected in ({}, "set"), ({"workloads": ("kv",)}, "kv"):
         trial = build_trial(None, {"system": system, "seed": 1, **named})
         (workload,), _ = plan_of(trial)
-        assert isinstance(workload, RegistersOnClient) and workload.name == expected
+        assert isinstance(workload, KvWorkload) and workload.kind and workload.name == expected
 
 
 @pytest.mark.slow

@@ -33,7 +33,7 @@ from seatrial.harness.workloads.lean_http import LeanHttp
 from seatrial.harness.workloads.queues import Queue
 from seatrial.harness.workloads.recorder import Recorder
 from seatrial.harness.workloads.runner import run_workload
-from seatrial.harness.workloads.user_workload import RegistersOnClient, UserWorkload
+from seatrial.harness.workloads.user_workload import UserWorkload
 from seatrial.history import History, OpType
 from seatrial.scenario.errors import OperationError
 from seatrial.scenario.key_value import KeyValue
@@ -105,7 +105,7 @@ def test_registers_in_zookeeper() -> None:
         async with lying_zookeeper(liar) as address:
             endpoints = [Endpoint(node=node, at=Node(id=node, ports={"client": Address(*address)})) for node in (1, 2)]
             client = by_name("zookeeper", None, {}).clients["kv"]
-            workload = RegistersOnClient(client, clients=40, rate=0.0)
+            workload = KvWorkload(client=client, clients=40, rate=0.0)
             await workload.setup(endpoints, timeout=20.0)
             record = await worked(workload, endpoints, liar)
         assert_honest(record.history, liar)

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from seatrial.harness.workloads.registry import UnknownWorkload, by_name, by_names, names
+from seatrial.api import Client
+from seatrial.harness.workloads.registry import UnknownWorkload, by_names, checkers_of, names
 from seatrial.inputs.plugins import BadExtension
 
 NEED_A_CLIENT = ("bank", "queue", "stream")
@@ -17,9 +18,9 @@ def test_every_listed_workload_can_be_made_and_bears_its_name() -> None:
                 BadExtension,
                 match=f"{name} needs a client for your system that implements .*; pass --client FILE.py:NAME",
             ):
-                by_name(name)
+                by_names(name)
         else:
-            assert by_name(name).name == name
+            assert by_names(name)[0].name == name
         assert line
         assert "\n" not in line
 
@@ -47,3 +48,19 @@ def test_reading_from_followers_is_for_the_log() -> None:
     assert [checker.name for checker in usual[0].checkers()] == ["partition-log (log)"]
     with pytest.raises(UnknownWorkload, match="add --workload log, or omit --read-from"):
         by_names("kv", read_from="followers")
+
+
+@pytest.mark.parametrize("name", sorted(names().keys() - {"txn"}))
+def test_checkers_need_no_client(name):
+    assert all(checker.name.endswith(f"({name})") for checker in checkers_of(name, client="missing.py:Client"))
+    assert checkers_of(name)
+
+
+def test_only_the_isolation_level_comes_from_the_client():
+    def level(**settings):
+        return checkers_of("txn", **settings)[0].checker.consistency
+
+    assert level(clients={"txn": Client.configured(consistency="read-committed")}) == "read-committed"
+    assert level(consistency="serializable", client="missing.py:Client") == "serializable"
+    with pytest.raises(ValueError, match="without the driver's client"):
+        level()

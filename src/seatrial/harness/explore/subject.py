@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import functools
 import shlex
-from collections.abc import Callable, Mapping
 from typing import Any
 
 import msgspec
@@ -16,20 +15,11 @@ from seatrial.harness.systems import registry as systems
 from seatrial.harness.systems import user_driver
 from seatrial.harness.workloads import registry as workloads
 from seatrial.harness.workloads.base import Workload
-from seatrial.harness.workloads.kafka.compacted import CompactedWorkload
-from seatrial.harness.workloads.kafka.log import LogWorkload
-from seatrial.harness.workloads.kafka.transactions import TransactionsWorkload
 from seatrial.harness.workloads.user_client import Client
 from seatrial.harness.workloads.user_workload import require_methods
 from seatrial.inputs import plugins
 
 OPERATIONS = 60
-# These have few clients and partitions, so that a short run puts enough data into each file.
-SMALL_WORKLOADS: Mapping[str, Callable[[], Workload]] = {
-    "log": functools.partial(LogWorkload, partitions=2, appenders=2, pollers=0, threads=False),
-    "compacted": functools.partial(CompactedWorkload, partitions=1, writers=6),
-    "transactions": functools.partial(TransactionsWorkload, transformers=1, outputs=2, appenders=1),
-}
 
 
 class Subject(msgspec.Struct, frozen=True, kw_only=True):
@@ -72,7 +62,7 @@ class Subject(msgspec.Struct, frozen=True, kw_only=True):
 
     def register_client(self) -> type[Client] | None:
         """Return the user's client for registers, or None if the built-in HTTP clients apply."""
-        kind = workloads.found(self.client, Client, "client") if self.client else self.driver().clients.get("kv")
+        kind = workloads.Settings(client=self.client, clients=self.driver().clients).client_of("kv")
         if kind is not None:
             require_methods("kv", kind, ("read", "write"))
         return kind
@@ -84,9 +74,7 @@ class Subject(msgspec.Struct, frozen=True, kw_only=True):
             raise ValueError(f"--nodes {self.nodes}: an embedded store runs as one node; omit --nodes")
         if name == "kv":
             return Registers(self.register_client(), self.abilities, self.seed)
-        if name in SMALL_WORKLOADS and self.client is None:
-            return SMALL_WORKLOADS[name]()
-        first, *others = workloads.by_names(name, client=self.client, clients=self.driver().clients)
+        first, *others = workloads.by_names(name, use="explore", client=self.client, clients=self.driver().clients)
         if others:
             raise ValueError(f"--workload {name}: an exploration runs one workload")
         return first

@@ -33,7 +33,7 @@ from seatrial.harness.trial.phases import Audience, Collected, CouldNotRun, Sink
 from seatrial.harness.trial.run import begin, conclude, plan_of
 from seatrial.harness.workloads.base import Workload
 from seatrial.harness.workloads.lean_http import LeanHttp
-from seatrial.harness.workloads.registry import simulated
+from seatrial.harness.workloads.registry import by_names
 from seatrial.history import Json
 from seatrial.sim.net.network import run as run_world
 from seatrial.sim.sandbox import SimEscape
@@ -78,9 +78,8 @@ def named(trial: Trial) -> tuple[tuple[Workload, ...], FaultPlan]:
             f"system {trial.system!r} cannot be simulated, because it is an external program; use --env "
             "local, or --system own"
         )
-    workloads, plan = plan_of(
-        trial, lambda names: simulated(names, LeanHttp, read_from=trial.read_from, client=trial.client)
-    )
+    settings = {"simulated": True, "open_http": LeanHttp, "read_from": trial.read_from, "client": trial.client}
+    workloads, plan = plan_of(trial, lambda names: by_names(names, **settings))
     try:
         read_options(trial.options)
     except ValueError as error:

@@ -25,8 +25,7 @@ from seatrial.harness.trial.crash_watch import load_crashes
 from seatrial.harness.trial.cross_check import discount_harness_outages, find_contradictions, find_failed_undos
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.verdict import ASSUMPTIONS, document
-from seatrial.harness.workloads.registry import by_names
-from seatrial.harness.workloads.user_workload import UserWorkload, check_at_level
+from seatrial.harness.workloads import registry as workloads
 from seatrial.history import FaultEvent, History, Json, Op, Standstill, StatusSample
 from seatrial.inputs import plugins
 
@@ -150,16 +149,10 @@ def _history_checkers(trial: Trial, driver: Driver | None) -> tuple[list[Checker
 
 
 def _workload_checkers(name: str, trial: Trial, driver: Driver | None) -> Sequence[Checker]:
-    # Only the checkers of transactional, queue, stream and user-defined workloads depend on the client.
-    read_from = trial.read_from if name == "log" else "leader"
-    needs_client = name in ("txn", "queue", "stream") or plugins.is_reference(name)
-    if needs_client and driver is None and trial.client is None and not trial.system.endswith(".toml"):
-        raise ValueError(f"the workload {name} cannot be checked without the driver's client")
-    client = trial.client if needs_client else None
-    (workload,) = by_names(name, read_from=read_from, client=client, clients=driver.clients if driver else None)
-    if isinstance(workload, UserWorkload) and workload.is_transactional:
-        check_at_level([workload], trial.consistency)
-    return workload.checkers()
+    clients = driver.clients if driver else {} if trial.system.endswith(".toml") else None
+    return workloads.checkers_of(
+        name, read_from=trial.read_from, consistency=trial.consistency, client=trial.client, clients=clients
+    )
 
 
 def _is_of_the_cluster(checker: CheckerSummary) -> bool:

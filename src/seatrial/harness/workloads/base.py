@@ -92,14 +92,11 @@ class Generator(Protocol):
 class Workload(Protocol):
     """A set of clients with their operations, final reads and checkers."""
 
+    clients: int  # the number of concurrent clients
     rate: float  # operations per second over all clients, or 0 for no limit
 
     @property
     def name(self) -> str: ...
-
-    @property
-    def clients(self) -> int:
-        """The number of concurrent clients."""
 
     async def setup(self, endpoints: Sequence[Endpoint], *, timeout: float) -> None:
         """Create topics or fill keys, retrying until the timeout.

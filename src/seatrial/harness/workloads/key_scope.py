@@ -13,6 +13,7 @@ from seatrial.checkers.durability import Durability, with_lost_writes
 from seatrial.checkers.linear.checker import Linearizability
 from seatrial.checkers.registry import with_coverage
 from seatrial.checkers.txn.checker import Transactional
+from seatrial.harness.workloads.base import Workload
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,3 +45,8 @@ class ScopedChecker:
             elif isinstance(checker, Linearizability) and verdict.validity is Validity.INVALID:
                 verdict = with_lost_writes(verdict, Durability(checker.initial).check(evidence))
         return replace(verdict, checker=self.name)
+
+
+def prefix_of(workload: Workload) -> str:
+    """Return the prefix of all keys that the workload uses."""
+    return next((one.prefix for one in workload.checkers() if isinstance(one, ScopedChecker)), f"{workload.name}.")

@@ -1,4 +1,4 @@
-"""The `kv` and `set` workloads, for the built-in HTTP API or etcd.
+"""The `kv` and `set` workloads, for a client class, the built-in HTTP API or etcd.
 
 `kv` runs reads, writes and compare-and-sets on a few registers at a time, and regularly moves on to new ones. `set`
 writes each register once, so that no later write hides a lost one. Values are unique integers.
@@ -11,12 +11,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
 from typing import Any
 
 from seatrial.checkers.base import Checker
 from seatrial.checkers.linear.checker import Linearizability
 from seatrial.env import Rng
-from seatrial.harness.workloads.base import Client, Endpoint, Generator, Request
+from seatrial.harness.workloads.base import Client, Completion, Endpoint, Generator, Request
 from seatrial.harness.workloads.detect_protocol import Dialect, compares_versions, find_dialect, with_http
 from seatrial.harness.workloads.etcd.client import EtcdClient
 from seatrial.harness.workloads.generators import READ, RegisterGenerator
@@ -24,6 +25,10 @@ from seatrial.harness.workloads.http_outcomes import open_client
 from seatrial.harness.workloads.key_scope import ScopedChecker
 from seatrial.harness.workloads.kv_client import KvClient
 from seatrial.harness.workloads.node_choice import NodeChoice
+from seatrial.harness.workloads.user_client import Client as UserClient
+from seatrial.harness.workloads.user_client import Session
+from seatrial.harness.workloads.user_workload import everywhere, integer, prepared, require_methods
+from seatrial.history import OpType
 
 PREFIX = "kv."
 _PLAIN_URL = re.compile(r"http://[\w.-]+:\d+(/|$)")
@@ -31,9 +36,11 @@ SET: Mapping[str, Any] = {"name": "set", "prefix": "set.", "active": 1, "per_key
 
 
 class KvWorkload:
-    """A workload that reads and writes registers through the built-in HTTP API or etcd's.
+    """A workload that reads and writes registers through a client class, the built-in HTTP API or etcd's.
 
     Args:
+        client: A class with the methods `read` and `write`, and optionally `cas`. If None, the nodes' HTTP API is used.
+        threads: Whether the client class may have blocking methods.
         open_http: A function that opens the HTTP client for the built-in API. The client must behave like httpx's, with
             the same responses and exceptions.
         prefix: The prefix of the workload's keys.
@@ -44,6 +51,8 @@ class KvWorkload:
     def __init__(
         self,
         *,
+        client: type[UserClient] | None = None,
+        threads: bool = True,
         clients: int = 12,
         rate: float = 300.0,
         active: int = 5,
@@ -54,6 +63,10 @@ class KvWorkload:
         reads: float = READ,
         dialect: Dialect | None = None,
     ) -> None:
+        if client is not None:
+            require_methods("kv", client, ("read", "write"))
+        self.kind = client
+        self._threads = threads
         self.name = name
         self.clients = clients
         self.rate = rate
@@ -68,6 +81,10 @@ class KvWorkload:
         self._generator: RegisterGenerator | None = None
 
     async def setup(self, endpoints: Sequence[Endpoint], *, timeout: float) -> None:
+        if self.kind is not None:
+            session = self._session(self.kind, endpoints, Rng(0))
+            await prepared(session, lambda: session.prepare("read", f"{self._prefix}first"), self.name, timeout=timeout)
+            return
         speaking = with_http(endpoints, self.name)
         if self._dialect is None:
             self._dialect = await find_dialect(speaking, timeout=timeout)
@@ -79,9 +96,14 @@ class KvWorkload:
         self._generator = RegisterGenerator(
             rng, prefix=self._prefix, active=self._active, per_key=self._per_key, reads=self._reads, sets_aside=True
         )
-        return self._generator
+        return self._generator if self.kind is None or hasattr(self.kind, "cas") else _WithoutCas(self._generator)
+
+    def _session(self, kind: type[UserClient], endpoints: Sequence[Endpoint], rng: Rng) -> Session:
+        return _RegisterSession(kind, endpoints, rng, open_http=self._open_http, threads=self._threads)
 
     def client(self, endpoints: Sequence[Endpoint], number: int, rng: Rng) -> Client:
+        if self.kind is not None:
+            return self._session(self.kind, endpoints, rng)
         assert self._dialect is not None, "`setup` must detect the protocol first"
         speaking = with_http(endpoints, self.name)
         nodes = NodeChoice(speaking, rng.child("nodes"))
@@ -94,8 +116,38 @@ class KvWorkload:
 
     def final(self, endpoints: Sequence[Endpoint]) -> Sequence[Request]:
         keys = self._generator.keys if self._generator is not None else ()
-        nodes = [endpoint.node for endpoint in with_http(endpoints, self.name)]
-        return [Request(f="read", key=key, node=node) for key in keys for node in nodes]
+        places = endpoints if self.kind is not None else with_http(endpoints, self.name)
+        any_node = self.kind is not None and self.kind.any_node
+        return [read for key in keys for read in everywhere(Request("read", key), places, any_node=any_node)]
 
     def checkers(self) -> Sequence[Checker]:
         return (ScopedChecker(Linearizability(), self.name, self._prefix),)
+
+
+class _RegisterSession(Session):
+    """Performs register operations through a client class.
+
+    The result of a read is converted to an integer. A write that returns False has an unknown outcome, and any other
+    return value means success.
+    """
+
+    def answered(self, request: Request, answer: Any, *, node: int | None, reads: bool) -> Completion:
+        if reads:
+            return Completion(type=OpType.OK, value=integer(answer, f"{self._kind.__name__}.read"), node=node)
+        if answer is False:
+            return Completion(type=OpType.INFO, error=f"{self._kind.__name__}.{request.f} returned False", node=node)
+        return Completion(type=OpType.OK, value=request.value, node=node)
+
+
+class _WithoutCas:
+    """Wraps a source of requests, and turns each compare-and-set into a plain write of the new value."""
+
+    def __init__(self, inner: RegisterGenerator) -> None:
+        self._inner = inner
+
+    def next(self, client: int) -> Request:
+        request = self._inner.next(client)
+        return replace(request, f="write", value=request.value[1]) if request.f == "cas" else request
+
+    def completed(self, request: Request, completion: Completion) -> None:
+        self._inner.completed(request, completion)

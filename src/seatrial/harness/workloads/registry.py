@@ -1,11 +1,12 @@
-"""The registry of workloads, for `--workload log,kv` and `seatrial list workloads`."""
+"""The table of workloads. `run`, `check`, `explore` and `cluster.traffic` all create their workloads from it."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Final, TypeVar
+from typing import Any, Final, Literal, TypeVar
 
+from seatrial.checkers.base import Checker
 from seatrial.harness.workloads.bank import Bank
 from seatrial.harness.workloads.base import Workload
 from seatrial.harness.workloads.etcd.range_txn import TxnWorkload
@@ -17,63 +18,101 @@ from seatrial.harness.workloads.kafka.transactions import TransactionsWorkload
 from seatrial.harness.workloads.kv_register import SET, KvWorkload
 from seatrial.harness.workloads.list_append import Txn
 from seatrial.harness.workloads.queues import Queue, Stream
-from seatrial.harness.workloads.user_client import Client as UserClient
-from seatrial.harness.workloads.user_workload import RegistersOnClient, UserWorkload
-from seatrial.harness.workloads.user_workload import Workload as BroughtWorkload
+from seatrial.harness.workloads.user_client import Client
+from seatrial.harness.workloads.user_workload import UserWorkload, is_transactional, scoped_checkers
+from seatrial.harness.workloads.user_workload import Workload as Script
 from seatrial.inputs import plugins
 from seatrial.inputs.suggestions import unknown_name_message
 
 T = TypeVar("T")
+Arguments = Mapping[str, Any]
+Clients = Mapping[str, type[Client]]
 _SIMULATED_RATE: Final = 40.0  # operations per second that a simulation can sustain
+_OWN, _SIZED = ("--client", "--clients"), ("--clients", "--value-size")  # _OWN: those of user-defined workloads
+_ALL = ("--client", *_SIZED)
 
-_MAKERS: Mapping[str, tuple[Callable[[], Workload], str]] = {
-    "log": (LogWorkload, "append unique values to a Kafka topic, poll them, and finally read them from every node"),
-    "log-leader-acks": (
-        lambda: LogWorkload(topic="leader-acks", appenders=16, rate=0.0, name="log-leader-acks", leader_acks=True),
+
+@dataclass(frozen=True, slots=True)
+class _Row:
+    """One workload.
+
+    Attributes:
+        make: The workload's class. A subclass of `api.Workload` takes no arguments and always uses a client.
+        options: The options that apply to it, besides `--rate`.
+        arguments: The arguments of `make`. The next three fields replace some of them.
+        sim: For one thread and virtual time. None means that the workload cannot be simulated.
+        test: For the background traffic of a test.
+        explore: Few clients and partitions, so that a short run puts enough data into each file.
+    """
+
+    make: Callable[..., Any]
+    summary: str
+    options: Sequence[str] = ()
+    arguments: Arguments = field(default_factory=dict)
+    sim: Arguments | None = None
+    test: Arguments = field(default_factory=dict)
+    explore: Arguments = field(default_factory=dict)
+
+
+_TABLE: Mapping[str, _Row] = {
+    "log": _Row(
+        LogWorkload,
+        "append unique values to a Kafka topic, poll them, and finally read them from every node",
+        (*_SIZED, "--read-from"),
+        sim={"appenders": 4, "pollers": 2, "threads": False},
+        test={"partitions": 2, "appenders": 3, "pollers": 2, "threads": False},
+        explore={"partitions": 2, "appenders": 2, "pollers": 0, "threads": False},
+    ),
+    "log-leader-acks": _Row(
+        LogWorkload,
         "like log, at the maximum rate and with acks=1 producers",
+        _SIZED,
+        {"topic": "leader-acks", "appenders": 16, "rate": 0.0, "name": "log-leader-acks", "leader_acks": True},
     ),
-    "kv": (KvWorkload, "read, write and compare-and-set registers over HTTP (Seatrial's API or etcd's gateway)"),
-    "set": (lambda: KvWorkload(**SET), "like kv, but write each key only once, so that no lost write is hidden"),
-    "groups": (GroupsWorkload, "consumer groups: members share a topic, commit and rejoin; no record may be missed"),
-    "consumers": (
-        lambda: GroupsWorkload(members=3, consumers=2, name="consumers"),
+    "kv": _Row(
+        KvWorkload,
+        "read, write and compare-and-set registers over HTTP (Seatrial's API or etcd's gateway)",
+        _ALL,
+        sim={"clients": 6, "per_key": 150},
+        test={"clients": 4, "per_key": 150},
+    ),
+    "set": _Row(
+        KvWorkload,
+        "like kv, but write each key only once, so that no lost write is hidden",
+        _ALL,
+        SET,
+        sim={"clients": 6},
+        test={"clients": 4},
+    ),
+    "groups": _Row(
+        GroupsWorkload,
+        "consumer groups: members share a topic, commit and rejoin; no record may be missed",
+        sim={"appenders": 2},
+    ),
+    "consumers": _Row(
+        GroupsWorkload,
         "like groups, but two of three members use the consumer protocol (KIP-848)",
+        arguments={"consumers": 2, "name": "consumers"},
+        sim={"appenders": 2},
     ),
-    "transactions": (TransactionsWorkload, "Kafka transactions that must process each input record exactly once"),
-    "compacted": (
+    "transactions": _Row(
+        TransactionsWorkload,
+        "Kafka transactions that must process each input record exactly once",
+        sim={"transformers": 2, "appenders": 2},
+        explore={"transformers": 1, "outputs": 2, "appenders": 1},
+    ),
+    "compacted": _Row(
         CompactedWorkload,
         "write to a compacted Kafka topic, which must keep the last record of each key",
+        sim={"writers": 2},
+        explore={"partitions": 1, "writers": 6},
     ),
-    "kv-txn": (TxnWorkload, "etcd transactions that compare a range of 1,000 keys and put one of them"),
-    "watch": (WatchWorkload, "watch etcd keys while changing them; each change must arrive once and in order"),
-}
-
-# These are written against the public API and use the user's client if there is one.
-_BROUGHT: Mapping[str, tuple[Callable[[], BroughtWorkload], str]] = {
-    "txn": (Txn, "list-append transactions, checked for Adya's anomalies (on etcd, or through a client)"),
-    "bank": (Bank, "transfer money between accounts of a database, and check that the total never changes"),
-    "queue": (Queue, "enqueue, dequeue and finally drain a queue through a client; no element may be lost"),
-    "stream": (Stream, "append records through a client, and finally read them from every node"),
-}
-
-_REGISTERS: Mapping[str, Mapping[str, Any]] = {"kv": {}, "set": SET}
-_PADDED: Final = ("kv", "set", "kv-txn", "log", "log-leader-acks", "queue", "stream")
-
-# Settings for one thread and virtual time.
-_SIMULATED_REGISTERS: Mapping[str, Mapping[str, Any]] = {
-    "kv": {"clients": 6, "rate": _SIMULATED_RATE, "per_key": 150},
-    "set": {**SET, "clients": 6, "rate": _SIMULATED_RATE},
-}
-_SIMULATED: Mapping[str, Callable[[Callable[[], Any], ReadFrom], Workload]] = {
-    "log": lambda _, read_from: LogWorkload(
-        threads=False, appenders=4, pollers=2, rate=_SIMULATED_RATE, read_from=read_from
-    ),
-    "groups": lambda *_: GroupsWorkload(appenders=2, members=3, rate=_SIMULATED_RATE),
-    "consumers": lambda *_: GroupsWorkload(appenders=2, members=3, consumers=2, rate=_SIMULATED_RATE, name="consumers"),
-    "transactions": lambda *_: TransactionsWorkload(transformers=2, appenders=2, rate=_SIMULATED_RATE),
-    "compacted": lambda *_: CompactedWorkload(writers=2, rate=_SIMULATED_RATE),
-    "kv": lambda open_http, _: KvWorkload(**_SIMULATED_REGISTERS["kv"], open_http=open_http),
-    "set": lambda open_http, _: KvWorkload(**_SIMULATED_REGISTERS["set"], open_http=open_http),
+    "kv-txn": _Row(TxnWorkload, "etcd transactions that compare a range of 1,000 keys and put one of them", _SIZED),
+    "watch": _Row(WatchWorkload, "watch etcd keys while changing them; each change must arrive once and in order"),
+    "txn": _Row(Txn, "list-append transactions, checked for Adya's anomalies (on etcd, or through a client)", _OWN),
+    "bank": _Row(Bank, "transfer money between accounts of a database, and check that the total never changes", _OWN),
+    "queue": _Row(Queue, "enqueue, dequeue and finally drain a queue through a client; no element may be lost", _ALL),
+    "stream": _Row(Stream, "append records through a client, and finally read them from every node", _ALL),
 }
 
 
@@ -82,15 +121,24 @@ class Settings:
     """The options that apply to the chosen workloads.
 
     Attributes:
-        client: A user-defined client class, named as `file.py:Name`, for `kv` and user-defined workloads.
+        use: The entry point, which determines the number of clients and keys.
+        client: The value of `--client`, which takes precedence over `clients`.
         clients: The client classes that come with the system under test, by workload name.
-        open_http: A function that opens an HTTP client in the simulator. If None, clients use real sockets and threads.
+        open_http: A function that opens an HTTP client, in place of httpx's.
     """
 
+    use: Literal["run", "test", "explore"] = "run"
+    simulated: bool = False
     read_from: ReadFrom = "leader"
     client: str | None = None
-    clients: Mapping[str, type[UserClient]] = field(default_factory=dict)
+    clients: Clients = field(default_factory=dict)
     open_http: Callable[[], Any] | None = None
+
+    def client_of(self, name: str) -> type[Client] | None:
+        """Return the client class of a workload, or None if the workload brings its own. Raises ValueError."""
+        if self.client is not None:
+            return found(self.client, Client, "client")
+        return self.clients.get(name) or (self.clients.get("kv") if name == "set" else None)
 
 
 class UnknownWorkload(ValueError):
@@ -99,43 +147,85 @@ class UnknownWorkload(ValueError):
 
 def names() -> dict[str, str]:
     """Return each workload's name with a one-line description."""
-    return {name: line for name, (_, line) in (*_MAKERS.items(), *_BROUGHT.items())}
+    return {name: row.summary for name, row in _TABLE.items()}
 
 
-def by_name(name: str) -> Workload:
-    """Return a new workload. Raises UnknownWorkload."""
-    return _made(name, Settings())
+def create(name: str | Script, settings: Settings, **arguments: Any) -> Workload:
+    """Return a new workload for a name, a `file.py:Name` reference or an `api.Workload`. Raises ValueError.
+
+    `arguments` replace those in the table.
+    """
+    if settings.open_http is not None and _takes(name, "--client"):
+        arguments["open_http"] = settings.open_http
+    script = _script(name) if isinstance(name, str) else name
+    if script is not None:
+        if settings.simulated:
+            arguments.setdefault("rate", min(script.rate or _SIMULATED_RATE, _SIMULATED_RATE))
+        client = settings.client_of(name) if isinstance(name, str) else None
+        return UserWorkload(script, client=client, threads=not settings.simulated, **arguments)
+    row = _TABLE[str(name)]
+    chosen = dict(row.arguments)
+    if settings.simulated:
+        if row.sim is None:
+            supported = ", ".join(other for other, each in _TABLE.items() if each.sim is not None)
+            raise UnknownWorkload(f"workload {name!r} cannot be simulated; the simulator supports: {supported}")
+        chosen |= {**row.sim, "rate": _SIMULATED_RATE}
+    chosen |= {"run": {}, "test": row.test, "explore": row.explore}[settings.use]
+    if "--read-from" in row.options:
+        chosen["read_from"] = settings.read_from
+    if "--client" in row.options:
+        chosen |= {"client": settings.client_of(str(name)), "threads": not settings.simulated}
+    workload: Workload = row.make(**chosen | arguments)
+    return workload
 
 
-def by_names(
-    spec: str,
+def by_names(spec: str, **options: Any) -> tuple[Workload, ...]:
+    """Create the workloads in a comma-separated list such as "log,kv,mine.py:Sets". Raises ValueError.
+
+    `options` are the fields of `Settings`.
+    """
+    settings = Settings(**options)
+    wanted = [name.strip() for name in spec.split(",") if name.strip()]
+    if not wanted:
+        raise UnknownWorkload(f"no workload was named; choose from {', '.join(names())}")
+    for name in wanted:
+        if wanted.count(name) > 1:
+            raise UnknownWorkload(f"workload {name!r} is named twice; its keys would collide")
+    if settings.read_from != "leader" and "log" not in wanted:
+        raise UnknownWorkload(
+            f"reading from {settings.read_from} applies only to the log workload; add --workload log, or omit "
+            "--read-from"
+        )
+    workloads = tuple(create(name, settings) for name in wanted)
+    if settings.client is not None and not any(_takes(name, "--client") for name in wanted):
+        raise UnknownWorkload(
+            f"--client applies only to the workloads {_takers('--client')} and to user-defined workloads; add one "
+            "of them, or omit --client"
+        )
+    return workloads
+
+
+def checkers_of(
+    name: str,
     *,
     read_from: ReadFrom = "leader",
+    consistency: str | None = None,
     client: str | None = None,
-    clients: Mapping[str, type[UserClient]] | None = None,
-) -> tuple[Workload, ...]:
-    """Create the workloads named in a comma-separated list such as "log,kv,mine.py:Sets".
+    clients: Clients | None = None,
+) -> Sequence[Checker]:
+    """Return the checkers of a workload, without creating the workload's clients. Raises ValueError.
 
-    Args:
-        spec: The list of names.
-        read_from: The replicas from which the `log` workload reads.
-        client: A user-defined client class, named as `file.py:Name`.
-        clients: The client classes that come with the system under test, by workload name.
-
-    Raises:
-        UnknownWorkload: A name is unknown or repeated, or the list is empty.
+    A client class is loaded only to learn the isolation level of transactions, if `consistency` does not give it.
+    `clients` is None if the system's driver is not available.
     """
-    return _chosen(spec, Settings(read_from=read_from, client=client, clients=clients or {}))
-
-
-def simulated(
-    spec: str, open_http: Callable[[], Any], *, read_from: ReadFrom = "leader", client: str | None = None
-) -> tuple[Workload, ...]:
-    """Create the workloads named in the comma-separated list `spec`, for a run in the simulator.
-
-    They open their HTTP clients with `open_http`. Raises UnknownWorkload.
-    """
-    return _chosen(spec, Settings(read_from=read_from, client=client, open_http=open_http))
+    script = _script(name)
+    if script is None:
+        return create(name, Settings(read_from=read_from)).checkers()
+    if consistency is None and is_transactional(script):
+        if client is None and clients is None:
+            raise ValueError(f"the workload {name} cannot be checked without the driver's client")
+        consistency = (Settings(client=client, clients=clients or {}).client_of(name) or script.client).consistency
+    return scoped_checkers(script, consistency)
 
 
 def set_load(
@@ -153,66 +243,17 @@ def set_load(
     Raises ValueError if `clients` or `value_size` is given for a workload that does not support it.
     """
     for workload in workloads:
-        if value_size is not None and workload.name not in _PADDED:
-            raise ValueError(f"--value-size applies to the workloads {', '.join(_PADDED)}, but not to {workload.name}")
+        name = workload.name
+        if value_size is not None and not _takes(name, "--value-size"):
+            raise ValueError(f"--value-size applies to the workloads {_takers('--value-size')}, but not to {name}")
+        if clients is not None:
+            if not (isinstance(workload, UserWorkload) or _takes(name, "--clients")):
+                raise ValueError(f"--clients does not apply to {name}, whose clients have fixed roles")
+            workload.clients = clients
         if rate is not None:
             workload.rate = rate
             if isinstance(workload, KvWorkload):
                 workload.open_fast_http = open_fast_http
-        if clients is None:
-            continue
-        if isinstance(workload, LogWorkload):
-            workload.set_clients(clients)
-        elif isinstance(workload, KvWorkload | TxnWorkload | UserWorkload):
-            workload.clients = clients
-        else:
-            raise ValueError(f"--clients does not apply to {workload.name}, whose clients have fixed roles")
-
-
-def _chosen(spec: str, settings: Settings) -> tuple[Workload, ...]:
-    wanted = _wanted(spec)
-    if settings.read_from != "leader" and "log" not in wanted:
-        raise UnknownWorkload(
-            f"reading from {settings.read_from} applies only to the log workload; add --workload log, or omit "
-            "--read-from"
-        )
-    workloads = tuple(_made(name, settings) for name in wanted)
-    if settings.client is not None and not any(isinstance(made, _ON_CLIENTS) for made in workloads):
-        takers = ", ".join((*_REGISTERS, *_BROUGHT))
-        raise UnknownWorkload(
-            f"--client applies only to the workloads {takers} and to user-defined workloads; add one of them, "
-            "or omit --client"
-        )
-    return workloads
-
-
-_ON_CLIENTS = (RegistersOnClient, UserWorkload)
-
-
-def _made(name: str, settings: Settings) -> Workload:
-    open_http = settings.open_http
-    client = settings.clients.get(name) or (settings.clients.get("kv") if name in _REGISTERS else None)
-    if settings.client is not None:
-        client = found(settings.client, UserClient, "client")
-    if plugins.is_reference(name) or name in _BROUGHT:
-        brought = _BROUGHT[name][0]() if name in _BROUGHT else found(name, BroughtWorkload, "workload")()
-        if open_http is None:
-            return UserWorkload(brought, client=client)
-        rate = min(brought.rate or _SIMULATED_RATE, _SIMULATED_RATE)
-        return UserWorkload(brought, client=client, open_http=open_http, threads=False, rate=rate)
-    if name not in _MAKERS:
-        raise UnknownWorkload(unknown_name_message("workload", name, names(), more=", or FILE.py:NAME for your own"))
-    if name in _REGISTERS and client is not None:
-        if open_http is None:
-            return RegistersOnClient(client, **_REGISTERS[name])
-        return RegistersOnClient(client, threads=False, open_http=open_http, **_SIMULATED_REGISTERS[name])
-    if open_http is not None:
-        if name not in _SIMULATED:
-            raise UnknownWorkload(
-                f"workload {name!r} cannot be simulated; the simulator supports: {', '.join(_SIMULATED)}"
-            )
-        return _SIMULATED[name](open_http, settings.read_from)
-    return LogWorkload(read_from=settings.read_from) if name == "log" else _MAKERS[name][0]()
 
 
 def found(reference: str, base: type[T], what: str) -> type[T]:
@@ -222,17 +263,26 @@ def found(reference: str, base: type[T], what: str) -> type[T]:
     """
     if not plugins.is_reference(reference):
         raise UnknownWorkload(f"there is no {what} {reference!r}: write FILE.py:NAME")
-    brought = plugins.find(reference)
-    if not (isinstance(brought, type) and issubclass(brought, base)):
+    loaded = plugins.find(reference)
+    if not (isinstance(loaded, type) and issubclass(loaded, base)):
         raise UnknownWorkload(f"{reference} is not a {what}: extend seatrial.api.{base.__name__}")
-    return brought
+    return loaded
 
 
-def _wanted(spec: str) -> list[str]:
-    wanted = [name.strip() for name in spec.split(",") if name.strip()]
-    if not wanted:
-        raise UnknownWorkload(f"no workload was named; choose from {', '.join(names())}")
-    for name in wanted:
-        if wanted.count(name) > 1:
-            raise UnknownWorkload(f"workload {name!r} is named twice; its keys would collide")
-    return wanted
+def _script(name: str) -> Script | None:
+    """Return the `api.Workload` of this name, or None if the workload is of another kind. Raises ValueError."""
+    if plugins.is_reference(name):
+        return found(name, Script, "workload")()
+    if name not in _TABLE:
+        raise UnknownWorkload(unknown_name_message("workload", name, names(), more=", or FILE.py:NAME for your own"))
+    make = _TABLE[name].make
+    return make() if isinstance(make, type) and issubclass(make, Script) else None
+
+
+def _takes(name: str | Script, option: str) -> bool:
+    """Return whether an option applies to a workload. One that is not in the table is user-defined."""
+    return option in (_TABLE[name].options if isinstance(name, str) and name in _TABLE else _OWN)
+
+
+def _takers(option: str) -> str:
+    return ", ".join(name for name in _TABLE if _takes(name, option))

@@ -1,4 +1,4 @@
-"""Runs user-defined workloads, and runs the `kv` workload through a user-defined client.
+"""Runs user-defined workloads, and the built-in ones that are written against the same public class.
 
 The history stores each key of a user-defined workload as `WORKLOAD.KEY`, so that the workload's checkers see only its
 own operations. The workload itself uses its keys without this prefix.
@@ -21,7 +21,6 @@ from seatrial.harness.workloads import base
 from seatrial.harness.workloads.base import Completion, Endpoint, Request, SetupFailed, Unsupported
 from seatrial.harness.workloads.http_outcomes import open_client
 from seatrial.harness.workloads.key_scope import ScopedChecker
-from seatrial.harness.workloads.kv_register import KvWorkload
 from seatrial.harness.workloads.user_client import Client, Session, arguments_of, method_of
 from seatrial.history import OpType
 from seatrial.inputs import plugins
@@ -82,26 +81,23 @@ class UserWorkload:
 
     def __init__(
         self,
-        brought: Workload,
+        script: Workload,
         *,
         client: type[Client] | None = None,
         open_http: Callable[[], Any] = open_client,
         threads: bool = True,
         rate: float | None = None,
     ) -> None:
-        self._brought = brought
-        self._kind = client or brought.client
+        self._script = script
+        self._kind = client or script.client
         self._open_http = open_http
         self._threads = threads
-        self.name = plugins.kebab(type(brought).__name__)
-        require_methods(self.name, self._kind, brought.methods)
+        self.name = plugins.kebab(type(script).__name__)
+        require_methods(self.name, self._kind, script.methods)
+        self.is_transactional = is_transactional(script)
         self.consistency = self._kind.consistency
-        self.clients = brought.clients
-        self.rate = brought.rate if rate is None else rate
-
-    @property
-    def is_transactional(self) -> bool:
-        return any(isinstance(_checker_of(checker), Transactional) for checker in self._brought.checkers)
+        self.clients = script.clients
+        self.rate = script.rate if rate is None else rate
 
     @property
     def _prefix(self) -> str:
@@ -109,10 +105,10 @@ class UserWorkload:
 
     async def setup(self, endpoints: Sequence[Endpoint], *, timeout: float) -> None:
         session = self._session(endpoints, Rng(0))
-        first = self._brought.first
+        first = self._script.first
 
         async def prepare() -> None:
-            await session.prepare(self._brought.setup)
+            await session.prepare(self._script.setup)
             if first is not None:
                 asked = scoped(first, self._prefix)
                 await session.prepare(method_of(asked), *arguments_of(asked))
@@ -120,7 +116,7 @@ class UserWorkload:
         await prepared(session, prepare, self.name, timeout=timeout)
 
     def generator(self, rng: Rng) -> base.Generator:
-        return _Scripts(self._brought, self._prefix, rng)
+        return _Scripts(self._script, self._prefix, rng)
 
     def client(self, endpoints: Sequence[Endpoint], number: int, rng: Rng) -> Session:
         return self._session(endpoints, rng)
@@ -132,25 +128,29 @@ class UserWorkload:
             rng,
             open_http=self._open_http,
             threads=self._threads,
-            understood=self._brought.answer,
+            understood=self._script.answer,
         )
 
     def final(self, endpoints: Sequence[Endpoint]) -> Sequence[Request]:
-        wanted = [scoped(request, self._prefix) for request in self._brought.final()]
-        return [request for each in wanted for request in _everywhere(each, endpoints, any_node=self._kind.any_node)]
+        wanted = [scoped(request, self._prefix) for request in self._script.final()]
+        return [request for each in wanted for request in everywhere(each, endpoints, any_node=self._kind.any_node)]
 
     def checkers(self) -> Sequence[Checker]:
-        has_final = type(self._brought).final is not Workload.final
-        return [ScopedChecker(self._judge(one), self.name, self._prefix, has_final) for one in self._brought.checkers]
+        return scoped_checkers(self._script, self.consistency)
 
-    def _judge(self, brought: Any) -> Checker:
-        checker, level = _checker_of(brought), self.consistency
-        if not isinstance(checker, Transactional):
-            return checker
-        try:
-            return replace(checker, consistency=canonical(level))
-        except ValueError as error:
-            raise plugins.BadExtension(f"{self._kind.__name__}: {error}") from error
+
+def is_transactional(script: Workload) -> bool:
+    return any(isinstance(_checker_of(checker), Transactional) for checker in script.checkers)
+
+
+def scoped_checkers(script: Workload, level: str | None) -> Sequence[Checker]:
+    """Return a workload's checkers. Those of transactions check the isolation level `level`. Raises ValueError."""
+    name, has_final = plugins.kebab(type(script).__name__), type(script).final is not Workload.final
+    checkers = [
+        replace(checker, consistency=canonical(level)) if level and isinstance(checker, Transactional) else checker
+        for checker in map(_checker_of, script.checkers)
+    ]
+    return [ScopedChecker(checker, name, f"{name}.", has_final) for checker in checkers]
 
 
 def _checker_of(entry: Any) -> Checker:
@@ -176,40 +176,40 @@ def check_at_level(workloads: Sequence[base.Workload], level: str | None) -> Non
 class _Scripts:
     """Supplies each client's requests from its own instance of the user's `Workload.requests` generator."""
 
-    def __init__(self, brought: Workload, prefix: str, rng: Rng) -> None:
-        self._brought = brought
+    def __init__(self, script: Workload, prefix: str, rng: Rng) -> None:
+        self._script = script
         self._prefix = prefix
         self._rng = rng
-        self._scripts: dict[int, Generator[Request | None, Completion, None]] = {}
+        self._generators: dict[int, Generator[Request | None, Completion, None]] = {}
         self._asked: dict[int, int] = {}  # id of a request in flight -> client
         self._ended: dict[int, Completion] = {}  # client -> its last completion, until that is sent to its generator
 
     def next(self, client: int) -> Request | None:
         try:
-            if client not in self._scripts:
-                self._scripts[client] = self._brought.requests(self._rng.child(f"client {client}"))
-                request = next(self._scripts[client])
+            if client not in self._generators:
+                self._generators[client] = self._script.requests(self._rng.child(f"client {client}"))
+                request = next(self._generators[client])
             else:
-                request = self._scripts[client].send(self._ended.pop(client))
+                request = self._generators[client].send(self._ended.pop(client))
         except StopIteration:
-            self._scripts[client] = _nothing()
+            self._generators[client] = _nothing()
             self._ended[client] = _OVER
-            next(self._scripts[client])
+            next(self._generators[client])
             return None
         except Exception as error:
-            raise plugins.BadExtension(f"{self._brought_name}.requests failed: {plugins.where(error)}") from error
+            raise plugins.BadExtension(f"{self._name}.requests failed: {plugins.where(error)}") from error
         if request is None:  # nothing to do now
             self._ended[client] = _OVER
             return None
         if not isinstance(request, Request):
-            raise plugins.BadExtension(f"{self._brought_name}.requests must yield a Request, not {request!r}")
+            raise plugins.BadExtension(f"{self._name}.requests must yield a Request, not {request!r}")
         made = scoped(request, self._prefix)
         self._asked[id(made)] = client
         return made
 
     @property
-    def _brought_name(self) -> str:
-        return type(self._brought).__name__
+    def _name(self) -> str:
+        return type(self._script).__name__
 
     def completed(self, request: Request, completion: Completion) -> None:
         self._ended[self._asked.pop(id(request))] = completion
@@ -221,50 +221,6 @@ _OVER = Completion(type=OpType.OK)
 def _nothing() -> Generator[Any, Completion, None]:
     while True:
         yield None
-
-
-class RegistersOnClient(KvWorkload):
-    """The `kv` workload on a user's client, which must have `read` and `write` and may have `cas`."""
-
-    def __init__(self, kind: type[Client], *, threads: bool = True, **settings: Any) -> None:
-        super().__init__(**settings)
-        require_methods("kv", kind, ("read", "write"))
-        self._kind = kind
-        self._threads = threads
-
-    async def setup(self, endpoints: Sequence[Endpoint], *, timeout: float) -> None:
-        session = self._session(endpoints, Rng(0))
-        await prepared(session, lambda: session.prepare("read", f"{self._prefix}first"), self.name, timeout=timeout)
-
-    def generator(self, rng: Rng) -> base.Generator:
-        made = super().generator(rng)
-        return made if hasattr(self._kind, "cas") else _WithoutCas(made)
-
-    def client(self, endpoints: Sequence[Endpoint], number: int, rng: Rng) -> base.Client:
-        return self._session(endpoints, rng)
-
-    def _session(self, endpoints: Sequence[Endpoint], rng: Rng) -> Session:
-        return _RegisterSession(self._kind, endpoints, rng, open_http=self._open_http, threads=self._threads)
-
-    def final(self, endpoints: Sequence[Endpoint]) -> Sequence[Request]:
-        keys = self._generator.keys if self._generator is not None else ()
-        reads = [Request("read", key) for key in keys]
-        return [request for read in reads for request in _everywhere(read, endpoints, any_node=self._kind.any_node)]
-
-
-class _RegisterSession(Session):
-    """Performs register operations through a user-defined client.
-
-    The result of a read is converted to an integer. A write that returns False has an unknown outcome, and any other
-    return value means success.
-    """
-
-    def answered(self, request: Request, answer: Any, *, node: int | None, reads: bool) -> Completion:
-        if reads:
-            return Completion(type=OpType.OK, value=integer(answer, f"{self._kind.__name__}.read"), node=node)
-        if answer is False:
-            return Completion(type=OpType.INFO, error=f"{self._kind.__name__}.{request.f} returned False", node=node)
-        return Completion(type=OpType.OK, value=request.value, node=node)
 
 
 def integer(answer: Any, method: str) -> int | None:
@@ -290,20 +246,6 @@ def require_methods(workload: str, kind: type[Client], names: Sequence[str]) -> 
         raise plugins.BadExtension(
             f"the workload {workload} needs {kind.__name__} to implement {' and '.join(missing)}"
         )
-
-
-class _WithoutCas:
-    """Wraps a source of requests, and turns each compare-and-set into a plain write of the new value."""
-
-    def __init__(self, inner: base.Generator) -> None:
-        self._inner = inner
-
-    def next(self, client: int) -> Request | None:
-        request = self._inner.next(client)
-        return request if request is None or request.f != "cas" else replace(request, f="write", value=request.value[1])
-
-    def completed(self, request: Request, completion: Completion) -> None:
-        self._inner.completed(request, completion)
 
 
 async def prepared(session: Session, first: Callable[[], Awaitable[None]], workload: str, *, timeout: float) -> None:
@@ -335,7 +277,7 @@ def scoped(request: Request, prefix: str) -> Request:
     return replace(request, key=f"{prefix}{request.key or ''}")
 
 
-def _everywhere(request: Request, endpoints: Sequence[Endpoint], *, any_node: bool) -> list[Request]:
+def everywhere(request: Request, endpoints: Sequence[Endpoint], *, any_node: bool) -> list[Request]:
     """Return one copy of the request for each node, addressed to that node.
 
     Return only the original if it already names a node, or if the client chooses nodes itself (`any_node`).

@@ -114,7 +114,6 @@ class LogWorkload:
     ) -> None:
         self.name = name
         self._leader_acks = leader_acks
-        self.clients = appenders + pollers + (SESSIONS if read_from == "followers" else 0)
         self.rate = rate
         self._topic = topic
         self._partitions = partitions
@@ -125,11 +124,14 @@ class LogWorkload:
         self._read_from = read_from
         self._nodes: list[int] = []  # set during setup
 
-    def set_clients(self, clients: int) -> None:
+    @property
+    def clients(self) -> int:
+        return self._appenders + self._pollers + (SESSIONS if self._read_from == "followers" else 0)
+
+    @clients.setter
+    def clients(self, clients: int) -> None:
         """Use this many appenders and pollers, in the ratio of two to one."""
-        pollers = clients // 3
-        self.clients += clients - self._appenders - self._pollers
-        self._appenders, self._pollers = clients - pollers, pollers
+        self._appenders, self._pollers = clients - clients // 3, clients // 3
 
     async def setup(self, endpoints: Sequence[Endpoint], *, timeout: float) -> None:
         speaking = speakers(endpoints, self.name)
