@@ -41,8 +41,8 @@ def words_of(text):
 
 
 @pytest.fixture
-def release(tmp_path):
-    ARCHIVE.extractall(tmp_path)
+def release(request, tmp_path):
+    zipfile.ZipFile(Path(__file__).with_name(f"{getattr(request, 'param', 'aaf3af6')}.zip")).extractall(tmp_path)
     return tmp_path
 
 
@@ -132,6 +132,7 @@ def assert_stored_contents(expected, servers, http):
 
 
 @pytest.mark.full
+@pytest.mark.parametrize("release", ["aaf3af6", "10572d9d"], indirect=True)
 def test_the_stored_cluster_serves_its_records_offsets_and_keys(release):
     options = ["--option", "acls=true", "--option", "offsets_retention_minutes=52560000"]
     command = [*SEATRIAL, "up", "--directory", "data", "--users", "users.toml", *options]

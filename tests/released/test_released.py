@@ -42,6 +42,10 @@ FIRST_RELEASE = pytest.mark.parametrize(
 )
 
 
+# Later releases have an api.txt that lists the parameters too.
+@pytest.mark.parametrize(
+    "release", [Path(__file__).with_name(f"{commit}.zip") for commit in ("2e84b85", "aaf3af6")], indirect=True
+)
 def test_each_option_key_name_and_field_of_the_reference_is_there(release: Path) -> None:
     was = (release / "docs/reference.md").read_text()
     today = "\n".join(page.read_text() for page in (ROOT / "docs/reference").glob("*.md"))
@@ -58,6 +62,7 @@ def test_each_option_key_name_and_field_of_the_reference_is_there(release: Path)
 def test_each_import_that_the_pages_show_works(release: Path) -> None:
     pages = [path.read_text() for path in (release / "README.md", *(release / "docs").rglob("*.md"))]
     blocks = re.findall(r"```python\n(.*?)```", "\n".join(pages), flags=re.DOTALL)
+    blocks = [block for block in blocks if "import " in block]  # the others may be signatures
     sources = [*blocks, *(path.read_text() for path in (release / "examples").glob("*.py"))]
     imports = [node for source in sources for node in ast.walk(ast.parse(source)) if isinstance(node, ast.ImportFrom)]
     shown = {

@@ -1,0 +1,103 @@
+"""The commands, names, signatures and stored runs of release 10572d9d (0.2.0) still work.
+
+Its archive lists the interface in api.txt, one `KIND item` a line. episodes/ is a simulated run with a plan of
+episodes, and explored/ is an exploration of journal.py with one finding. test_aaf3af6.py checks its data/.
+"""
+
+import enum
+import inspect
+import json
+import pkgutil
+import re
+import subprocess
+import sys
+import zipfile
+from pathlib import Path
+
+import pytest
+
+from seatrial.cli import run_arguments
+from seatrial.harness.local.linux.disk_faults import unavailable
+
+ARCHIVE = zipfile.ZipFile(Path(__file__).with_name("10572d9d.zip"))
+API = [line.split(maxsplit=1) for line in ARCHIVE.read("api.txt").decode().splitlines()]
+
+
+def listed(*kinds):
+    items = [item for kind, item in API if kind in kinds]
+    assert items
+    return items
+
+
+def printed_words(capsys, *arguments):
+    assert run_arguments(list(arguments)) == 0
+    return set(re.findall(r"[\w-]+", capsys.readouterr().out))
+
+
+def seatrial(directory, *arguments):
+    command = [sys.executable, "-m", "seatrial", *arguments]
+    done = subprocess.run(command, cwd=directory, capture_output=True, text=True, timeout=110)
+    return done.returncode, done.stdout + done.stderr
+
+
+@pytest.fixture
+def release(tmp_path):
+    ARCHIVE.extractall(tmp_path)
+    return tmp_path
+
+
+def test_every_option_is_still_offered(capsys):
+    for command in listed("command"):
+        options = {item.split()[1] for item in listed("option") if item.split()[0] == command}
+        assert options <= printed_words(capsys, command, "--help"), command
+
+
+@pytest.mark.slow
+def test_every_name_is_still_listed(capsys):
+    for kind in ("system", "fault", "workload", "checker", "environment"):
+        assert set(listed(kind)) <= printed_words(capsys, "list", f"{kind}s", "--json"), kind
+
+
+def break_in(item):
+    """Return how a line of api.txt is no longer true, or None."""
+    name, _, parameters = item.partition(" ")
+    try:
+        value = pkgutil.resolve_name(name)
+    except AttributeError:
+        owner, _, member = name.rpartition(".")
+        classes = pkgutil.resolve_name(owner).__mro__ if ":" in owner else ()
+        return None if any(member in inspect.get_annotations(each) for each in classes) else f"{name} is missing"
+    if not (before := re.findall(r"\w+", parameters)) or isinstance(value, enum.EnumType):
+        return None
+    now = [parameter for parameter in inspect.signature(value).parameters if parameter != "self"]
+    return None if [parameter for parameter in now if parameter in before] == before else f"{item} now takes {now}"
+
+
+@pytest.mark.slow
+def test_every_public_name_keeps_its_members_and_parameters():
+    assert break_in("seatrial.api:Node.no_such_member") and break_in("seatrial.api:Address (port,host)")
+    assert [problem for item in listed("exported", "member") if (problem := break_in(item))] == []
+
+
+def injected(run):
+    events = map(json.loads, (run / "faults.jsonl").read_text().splitlines())
+    return [event["fault"] for event in events if event["type"] == "inject"]
+
+
+@pytest.mark.slow
+@pytest.mark.full
+def test_the_stored_episodes_are_reported_checked_and_replayed_with_the_same_faults(release):
+    for arguments in ("report episodes", "check episodes", "run episodes/trial.toml --out again"):
+        status, output = seatrial(release, *arguments.split())
+        assert status == 0, output
+    assert injected(release / "again") == injected(release / "episodes")
+
+
+@pytest.mark.slow
+@pytest.mark.full
+@pytest.mark.skipif(unavailable() is not None, reason=str(unavailable()))
+def test_the_stored_finding_is_reproduced(release):
+    replay = release / "explored/findings/1/replay.json"
+    replay.write_text(replay.read_text().replace("/home/user/store", str(release)))
+    status, output = seatrial(release, "explore", "--replay", "explored/findings/1")
+    assert status == 1, output
