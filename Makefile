@@ -3,13 +3,14 @@ PYTHON ?= python3
 VENV := .venv
 BIN := $(VENV)/bin
 STAMP := $(VENV)/.installed
+SKIPPED := $(VENV)/skipped-tests
 # Some images set it; here it would have each of the thousands of processes that tests start compile what it imports.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help install demo check lint test test-all plain scenarios scenarios-sim flakes fuzz bench bench-kafka compiled docs lock clean nightly
+.PHONY: help install demo check lint test test-rest test-all plain client-versions scenarios scenarios-sim flakes fuzz bench bench-kafka compiled docs lock clean nightly
 
 help:            ## this list
-	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*##/\t/' | expand -t 12
+	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*##/\t/' | expand -t 18
 
 $(STAMP): pyproject.toml requirements.lock
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || \
@@ -29,17 +30,23 @@ lint: $(STAMP)   ## ruff and mypy --strict
 	$(BIN)/mypy
 
 check: lint      ## lint, types and the tests that start no process
-	$(BIN)/pytest -q -n 2 --dist worksteal -m 'not slow and not external'
+	$(BIN)/pytest -q -n 2 --dist worksteal -m 'not slow and not external and not nightly'
 
 # There are more workers than cores, because tests of real processes spend half of their time waiting.
 test: lint       ## the main test suite, real processes included (under 5 minutes on two cores)
-	$(BIN)/pytest -q -n 4 --dist worksteal -m 'not full and not external'
+	$(BIN)/pytest -q -n 4 --dist worksteal -m 'not full and not external and not nightly' --record-skipped=$(SKIPPED)
 
-test-all: lint   ## every test; those that need a missing optional program are skipped
-	$(BIN)/pytest -q -n 4 --dist worksteal
+test-rest: $(STAMP) ## what `make test` omitted or skipped, except unchanged groups; ARGS are passed to pytest
+	$(BIN)/pytest -q -n 5 --dist worksteal -m 'not nightly' --remainder=$(SKIPPED) --changed --durations 25 $(ARGS)
+
+test-all: lint   ## every test but the nightly ones; those that need a missing optional program are skipped
+	$(BIN)/pytest -q -n 4 --dist worksteal -m 'not nightly'
 
 plain: $(STAMP)  ## tests of real processes on what a plain `pip install` of the wheel gives, outside the checkout
 	PYTHON=$(abspath $(BIN)/python) scripts/test-plain-install.sh
+
+client-versions: $(STAMP) ## the pytest plugin beside the oldest and the newest supported Kafka clients
+	scripts/test-client-versions.sh
 
 scenarios: scenarios-sim ## the scenario suites: in the simulator with 20 seeds, then the real ones on processes
 	$(BIN)/pytest -q -n 2 tests/scenarios -m real --cluster-env=local
@@ -54,7 +61,8 @@ fuzz: $(STAMP)   ## ten million damaged inputs against the Kafka and the Raft li
 	$(BIN)/python tests/server/fuzz/campaign.py --target kafka --inputs 8000000
 	$(BIN)/python tests/server/fuzz/campaign.py --target raft --inputs 2000000
 
-nightly: $(STAMP) ## long simulator searches, which must reach every coverage mark, and the search for every mutant
+nightly: test-all scenarios-sim client-versions ## every test and group, all known bugs, and long simulator searches
+	$(BIN)/pytest -q -n 2 --dist worksteal -m nightly
 	$(BIN)/seatrial sim --level core --seeds 20000 --coverage
 	$(BIN)/seatrial sim --seeds 2000 --coverage
 	$(BIN)/seatrial sim --mutant all
@@ -72,7 +80,7 @@ compiled: $(STAMP) ## build the hot path with mypyc into .venv-compiled, and run
 	.venv-compiled/bin/python -m pip uninstall --quiet --yes seatrial
 	.venv-compiled/bin/python -m pip install --quiet --force-reinstall --no-deps .venv-compiled/dist/seatrial-*.whl
 	.venv-compiled/bin/python -c 'import seatrial.server.raft.node as node; assert node.__file__.endswith(".so"), node.__file__'
-	.venv-compiled/bin/pytest -q -n 4 --dist worksteal
+	.venv-compiled/bin/pytest -q -n 4 --dist worksteal -m 'not nightly'
 
 docs:            ## build the manual into site/ with MkDocs, failing on broken links
 	test -x .venv-docs/bin/python || $(PYTHON) -m venv .venv-docs

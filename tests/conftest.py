@@ -7,6 +7,7 @@ from __future__ import annotations
 import atexit
 import gc
 import os
+import runpy
 import signal
 from pathlib import Path
 
@@ -29,14 +30,57 @@ gc.disable()
 atexit.register(gc.freeze)
 
 
+TESTS = Path(__file__).parent
+
+
+def pytest_addoption(parser):
+    parser.addoption("--record-skipped", type=Path, metavar="FILE", help="write the ids of the skipped tests to FILE")
+    parser.addoption(
+        "--remainder",
+        type=Path,
+        metavar="FILE",
+        help="run the tests that `make test` omits, and those that it skipped and recorded in FILE",
+    )
+    parser.addoption("--changed", action="store_true", help="omit what tests/groups.toml lists as unchanged")
+
+
+def _is_in(item, ids):
+    return not ids.isdisjoint((item.nodeid, item.nodeid.partition("[")[0], item.nodeid.partition("::")[0]))
+
+
+def _tier(name):
+    lines = (TESTS / f"{name}_tier.txt").read_text().splitlines()
+    return {line.split(maxsplit=1)[1] for line in lines if line and not line.startswith("#")}
+
+
 @pytest.hookimpl(tryfirst=True)
-def pytest_collection_modifyitems(items):
-    """Mark the tests that full_tier.txt lists as `full`, before `-m` selects by mark."""
-    lines = Path(__file__).with_name("full_tier.txt").read_text().splitlines()
-    listed = {line.split(maxsplit=1)[1] for line in lines if line and not line.startswith("#")}
-    for item in items:
-        if item.nodeid in listed or item.nodeid.partition("[")[0] in listed:
-            item.add_marker(pytest.mark.full)
+def pytest_collection_modifyitems(config, items):
+    """Mark the tests that the tier files list, before `-m` selects by mark. Then apply --remainder and --changed."""
+    for name in ("full", "nightly"):
+        listed = _tier(name)
+        for item in items:
+            if _is_in(item, listed):
+                item.add_marker(name)
+    kept = list(items)
+    if record := config.getoption("remainder"):
+        skipped = set(record.read_text().splitlines()) if record.exists() else set()
+        kept = [
+            item
+            for item in kept
+            if item.get_closest_marker("full") or item.get_closest_marker("external") or _is_in(item, skipped)
+        ]
+    if config.getoption("changed"):
+        is_needed = runpy.run_path(str(TESTS / "groups.py"))["Selection"].of(TESTS.parent).is_needed
+        kept = [item for item in kept if is_needed(item.nodeid.partition("::")[0])]
+    config.hook.pytest_deselected(items=list(set(items) - set(kept)))
+    items[:] = kept
+
+
+def pytest_terminal_summary(terminalreporter, config):
+    """Record skipped tests without their parameters, which may differ once the missing program is installed."""
+    if record := config.getoption("record_skipped"):
+        skipped = {report.nodeid.partition("[")[0] for report in terminalreporter.stats.get("skipped", ())}
+        record.write_text("".join(f"{test}\n" for test in sorted(skipped)))
 
 
 def pytest_collection_finish() -> None:

@@ -31,6 +31,7 @@ import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGES = sorted([ROOT / "README.md", *(ROOT / "docs").rglob("*.md")])
+LATEST_RELEASE = "10572d9d"
 Page = Path | zipfile.Path
 LAUNCH = [sys.executable, "-c", "from seatrial.launcher import main; main()"]
 # The exit statuses that each comment allows.
@@ -115,7 +116,8 @@ def shortened(words: list[str]) -> list[str]:
 def of_releases() -> Iterator[zipfile.Path]:
     """Yield the pages of earlier releases that have commands or files that no page before them has."""
     seen = []
-    for archive in sorted((ROOT / "tests/released").glob("*.zip")):
+    archives = (ROOT / "tests/released").glob("*.zip")
+    for archive in sorted(archives, key=lambda path: (path.stem != LATEST_RELEASE, path)):
         opened = zipfile.ZipFile(archive)
         for name in sorted(name for name in opened.namelist() if name.endswith(".md")):
             page = zipfile.Path(opened, name)
@@ -211,9 +213,15 @@ def check_command(words: list[str], directory: Path, expected: tuple[int, ...]) 
     assert words[1] != "run" or "could not run" not in done.stderr, done.stderr[-3000:]
 
 
+def with_tier(page: Page):
+    """Leave the pages of all releases but the latest to `make nightly`."""
+    is_old = not isinstance(page, Path) and Path(page.root.filename).stem != LATEST_RELEASE
+    return pytest.param(page, id=name_of(page), marks=[pytest.mark.nightly] if is_old else [])
+
+
 @pytest.mark.slow
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize("page", [page for page in (*PAGES, *of_releases()) if commands_of(page)], ids=name_of)
+@pytest.mark.parametrize("page", [with_tier(page) for page in (*PAGES, *of_releases()) if commands_of(page)])
 def test_every_command_on_the_page_works(page: Page, tmp_path: Path, tmp_path_factory: pytest.TempPathFactory) -> None:
     base = tmp_path_factory.getbasetemp()
     shared = base.parent if "PYTEST_XDIST_WORKER" in os.environ else base  # there, each worker's lies in that of all

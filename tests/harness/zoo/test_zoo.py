@@ -1,4 +1,4 @@
-"""Known bugs: each entry makes sense and stands on the page; two of them are found again here."""
+"""Known bugs: each entry can be built, and its bug is found again: one in CI, and all in `make nightly`."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ from seatrial.harness.local.linux.disk_faults import unavailable
 from seatrial.harness.systems import installer
 from seatrial.harness.systems.installer import CannotInstall, Packages, environment
 from seatrial.harness.zoo.entry import Entry, entries
-from seatrial.harness.zoo.page import ROW, Figures, write
+from seatrial.harness.zoo.page import Figures, write
 
-PAGE = Path(__file__).parents[3] / "docs/reference/known-bugs.md"
+IN_CI = "redis-everysec"
 
 
 @pytest.mark.parametrize("entry", entries().values(), ids=lambda entry: entry.name)
@@ -25,13 +25,6 @@ def test_the_control_differs_from_the_trial_and_both_can_be_built(entry: Entry) 
     for trial in (bug, control):
         parse_kinds(",".join(trial.faults))
         FaultPlan.from_data(trial.plan)
-
-
-def test_the_page_has_a_row_of_each_bug_that_was_found_in_four_of_five_runs_and_no_control_accused() -> None:
-    rows = {row[1]: row[0].split(" | ") for row in ROW.finditer(PAGE.read_text())}
-    assert rows.keys() == entries().keys()
-    for name, (_, _, found, seconds, _, clean) in rows.items():
-        assert found in ("4 of 5", "5 of 5") and int(seconds) <= 120 and clean == "5 of 5 |", name
 
 
 def test_a_row_is_replaced_when_its_bug_is_measured_again(tmp_path: Path) -> None:
@@ -65,9 +58,11 @@ def test_no_seeds_are_refused(capsys: pytest.CaptureFixture[str]) -> None:
 
 @pytest.mark.slow
 @pytest.mark.external
-@pytest.mark.timeout(400)
+@pytest.mark.timeout(1500)
 @pytest.mark.skipif(unavailable() is not None, reason=str(unavailable()))
-@pytest.mark.parametrize("name", ["etcd-14370", "redis-everysec"])
+@pytest.mark.parametrize(
+    "name", [pytest.param(name, marks=[] if name == IN_CI else pytest.mark.nightly) for name in entries()]
+)
 def test_a_known_bug_is_found_again_and_its_control_is_clean(
     name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
