@@ -38,6 +38,7 @@ AllowCode = Annotated[
         help="Allow loading the user-defined Python code, such as drivers and checkers, that the run used.",
     ),
 ]
+Verbose = Annotated[bool, Option("--verbose", help="Print all details, instead of a summary that fits the screen.")]
 
 
 def main() -> NoReturn:
@@ -196,6 +197,7 @@ def run(
     on: Annotated[str | None, Option(help="Distribute the runs over the workers of this Dask scheduler.")] = None,
     view: Annotated[bool, Option("--view", help="Serve a live view of the run for a browser.")] = False,
     junit: Annotated[Path | None, Option(help="Also write the verdict to this file as JUnit XML.")] = None,
+    verbose: Verbose = False,
     json: Json = False,
 ) -> int:
     """Run a fault-injection test against a cluster.
@@ -238,21 +240,23 @@ def run(
     }
     base = Trial.load(trial_file) if trial_file is not None else None
     trial = asked_trial(base, {key: value for key, value in changes.items() if value is not None})
-    command = _one_or_many(repeat, budget, jobs, on, view=view, keep_going=keep_going)
+    command = _one_or_many(repeat, budget, jobs, on, view=view, keep_going=keep_going, verbose=verbose)
     return command(trial, out=out, json=json, junit_file=junit, then=_shrinker(json) if shrink else None)
 
 
 def _one_or_many(
-    runs: int | None, budget: str | None, jobs: int, on: str | None, *, view: bool, keep_going: bool
+    runs: int | None, budget: str | None, jobs: int, on: str | None, *, view: bool, keep_going: bool, verbose: bool
 ) -> Callable[..., int]:
     if (runs, budget, jobs, on) == (None, None, 1, None):
         from seatrial.harness.trial.run_command import run_command
 
-        return partial(run_command, keep_going=keep_going, page=_page() if view else None)
+        return partial(run_command, keep_going=keep_going, verbose=verbose, page=_page() if view else None)
     from seatrial.harness.trial.repeat import Repeats, repeat_command
 
     if view:
         raise BadTrial("--view shows one run; omit --repeat and --budget")
+    if verbose:
+        raise BadTrial("--verbose describes one run; omit --repeat and --budget, or use `seatrial check DIR --verbose`")
     budget_s = None if budget is None else parse_duration(budget)
     repeats = Repeats(runs=runs, budget_s=budget_s, jobs=jobs, on=on, keep_going=keep_going)
     return partial(repeat_command, repeats=repeats)
@@ -482,6 +486,7 @@ def check(
     durability: Annotated[
         bool, Option("--durability", help="Also require that the last read of each key has every acknowledged write.")
     ] = False,
+    verbose: Verbose = False,
     json: Json = False,
 ) -> int:
     """Check a recorded history for consistency violations.
@@ -503,6 +508,7 @@ def check(
         consistency=consistency,
         initial=initial,
         durability=durability,
+        verbose=verbose,
         time_limit_s=None if time_limit is None else parse_duration(time_limit),
         memory_limit_bytes=None if memory_limit is None else _size(memory_limit),
     )

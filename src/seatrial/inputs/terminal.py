@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import Final
 
 # C1 controls, line separators and bidirectional overrides use the escape that is also valid inside a JSON string.
@@ -9,6 +10,12 @@ _ESCAPES: Final = {
     **{code: f"\\x{code:02x}" for code in range(0x20) if chr(code) not in "\t\n"},
     **{code: f"\\u{code:04x}" for code in (*range(0x7F, 0xA0), *range(0x2028, 0x202F), *range(0x2066, 0x206A))},
 }
+_COLOR: Final = re.compile(r"\x1b\[[0-9;:]*[mK]")
+
+
+def without_colors(text: str) -> str:
+    """Remove the escape sequences that set a color, which many programs write to their logs."""
+    return _COLOR.sub("", text)
 
 
 def printable(text: str) -> str:

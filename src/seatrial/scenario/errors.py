@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from seatrial.checkers.base import Validity, Verdict
+from seatrial.checkers.verdict_text import anomaly_count
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.sim.case import Violation
 
@@ -65,8 +66,8 @@ def _format_verdict(verdict: Verdict) -> str:
     lines = [f"{verdict.checker}: {verdict.validity.name}" + (f": {verdict.reason}" if verdict.reason else "")]
     if verdict.validity is Validity.INVALID:
         lines += [f"  {anomaly.name}: {anomaly.message}" for anomaly in verdict.anomalies[:SHOWN_MAX]]
-        left = len(verdict.anomalies) - SHOWN_MAX
-        lines += [f"  and {left} more"] if left > 0 else []
+        left = anomaly_count(verdict.stats, len(verdict.anomalies)) - len(verdict.anomalies[:SHOWN_MAX])
+        lines += [f"  and {left:,} more"] if left > 0 else []
     return "\n".join(lines)
 
 

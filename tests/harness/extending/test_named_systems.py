@@ -73,4 +73,4 @@ def test_mongodb_is_linearizable_with_its_strongest_settings(tmp_path: Path) -> 
 )
 def test_what_is_not_synced_is_lost_with_the_power(system: str, option: str, tmp_path: Path) -> None:
     status, said = exit_status(system, tmp_path, *UNSYNCED, option)
-    assert status == 1 and ("│ lost" in said or "nonlinearizable" in said), said
+    assert status == 1 and ("\nlost" in said or "nonlinearizable" in said), said

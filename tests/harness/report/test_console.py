@@ -7,6 +7,7 @@ import json
 from typing import Any
 
 import msgspec
+from rich.cells import cell_len
 
 from seatrial.harness.report.client_errors import most_common_errors
 from seatrial.harness.report.console import Console, Progress
@@ -64,12 +65,16 @@ def test_a_replay_command_is_never_broken_by_the_width_of_the_console() -> None:
     assert command in stream.getvalue()
 
 
-def test_the_final_block_has_the_verdict_the_reason_the_anomalies_and_where_the_report_is(synthetic: Any) -> None:
+def printed(verdict, **options):
+    stream = io.StringIO()
+    Console(stream).verdict(verdict, **options)
+    return stream.getvalue()
+
+
+def test_the_verbose_summary_has_every_checker_and_anomaly(synthetic: Any) -> None:
     run = synthetic(seconds=8.0, rate=100.0).write("INVALID")
     verdict = json.loads(run.verdict.read_text()) | {"report": "/runs/" + "x" * 120 + "/report.html"}
-    stream = io.StringIO()
-    Console(stream).verdict(verdict)
-    said = " ".join(stream.getvalue().replace("│", " ").split())
+    said = " ".join(printed(verdict, verbose=True).split())
     assert "✗ INVALID" in said
     for checker in verdict["checkers"]:
         assert checker["checker"] in said
@@ -77,6 +82,51 @@ def test_the_final_block_has_the_verdict_the_reason_the_anomalies_and_where_the_
             assert anomaly["message"] in said
     assert verdict["replay"] in said
     assert verdict["report"] in said
+
+
+def test_the_summary_of_a_large_failure_fits_the_screen():
+    lost = {"name": "lost-write", "message": "key 鍵 lost the value " + "值7 " * 900}
+    kinds = {f"fault-{number}": 3 for number in range(30)}
+    stopped = "ended after 3.2 s with a violation (use --keep-going to continue): repeated"
+    text = printed(
+        {
+            "validity": "INVALID",
+            "system": "postgres",
+            "versions": {"postgres": "15.18"},
+            "program": "/usr/bin/postgres",
+            "workloads": ["set"],
+            "replay": "seatrial run --faults " + ",".join(kinds),
+            "run_directory": "my run",
+            "report": "my run/report.html",
+            "checkers": [
+                {"checker": "set", "validity": "INVALID", "anomalies": [lost] * 5, "stats": {"anomalies": 1700}},
+                {"checker": "assumptions", "validity": "UNKNOWN", "reason": stopped},
+                *({"checker": f"checker-{number}", "validity": "VALID"} for number in range(20)),
+            ],
+            "documented": [{"anomalies": ["lost-write"], "statement": "a crash can lose commits " * 20}],
+            "faults": {"injected": kinds, "bit": kinds},
+            "reached": {"restarts": 2, "reactions": [{"id": 1, "fault": kind, "elections": 1} for kind in kinds]},
+            "client_errors": [{"error": "not connected: " + "x " * 140 + ": \x1b[2mstarting up", "count": 9}] * 3,
+        }
+    )
+    assert len(text.splitlines()) == 24 and max(map(cell_len, text.splitlines())) <= 80
+    for part in ("postgres 15.18", "/usr/bin/postgres", "1,700 lost-write", "stopped early, after 3.2 s", "2 restarts"):
+        assert part in text
+    assert "9 not connected … starting up" in text and "seatrial run 'my run/trial.toml'" in text
+    assert text.count("lost the value") == 1 and "repeated" not in text
+
+
+def test_the_reasons_for_unknown_are_never_shortened():
+    reasons = [f"fault {number} had no effect," + " and so on" * 20 for number in range(12)]
+    checkers = [{"checker": "c", "validity": "UNKNOWN", "reason": reason} for reason in reasons]
+    text = " ".join(printed({"validity": "UNKNOWN", "checkers": checkers}).split())
+    assert all(reason in text for reason in reasons)
+
+
+def test_only_a_run_without_faults_suggests_them():
+    verdict = {"validity": "VALID", "workloads": ["kv"]}
+    assert "--faults" in printed(verdict)
+    assert "--faults" not in printed(verdict | {"faults": {"injected": {"kill": 1}}})
 
 
 def test_square_brackets_in_messages_are_no_markup() -> None:
@@ -103,19 +153,19 @@ def test_a_check_that_was_not_made_is_not_shown_as_valid():
         {"checker": "raft-invariants", "validity": "VALID", "not_checked": "no terms"},
     ]
     Console(stream).verdict({"validity": "VALID", "checkers": checkers})
-    text = " ".join(stream.getvalue().replace("│", " ").split())
+    text = " ".join(stream.getvalue().split())
     assert "1 checker found no violation" in text
-    assert "- not checked raft-invariants no terms" in text
+    assert "passed kv skipped raft-invariants" in text
     assert "1,200 operations examined, 2 ignored (unknown: scan)" in text
 
 
 def test_the_three_most_common_errors_are_listed_with_their_share():
     errors = [f"node {n}: deadlock in process {n}" for n in range(79)] + ["mismatch"] * 9
-    errors += ["HTTP 503"] * 4 + ["HTTP 504"] * 3 + ["rare"]
+    errors += ["HTTP 503\nretry", "HTTP 503\nlater"] * 2 + ["HTTP 504"] * 3 + ["rare"]
     history = [Op(index=0, time_ns=0, client=0, type=OpType.FAIL, f="cas", error=error) for error in errors]
     stream = io.StringIO()
     found = msgspec.to_builtins(most_common_errors(history))
     Console(stream).verdict({"validity": "VALID", "stats": {"operations": 100}, "client_errors": found})
-    text = " ".join(stream.getvalue().replace("│", " ").split())
-    assert "79 79.0% deadlock in process 0 4 4.0% HTTP 503 3 3.0% HTTP 504" in text
+    text = " ".join(stream.getvalue().split())
+    assert "79 (79.0%) deadlock in process 0 4 (4.0%) HTTP 503 3 (3.0%) HTTP 504" in text
     assert "rare" not in text and "mismatch" not in text

@@ -110,3 +110,37 @@ def test_the_headline_counts_the_anomalies_that_are_not_listed() -> None:
         "G2-item (write skew): 2 transactions form a dependency cycle that serializable forbids. "
         "In all, 1,200 anomalies were found."
     )
+
+
+def test_a_lost_write_is_explained_by_the_fault_that_followed_it(synthetic):
+    run = synthetic(seconds=20.0, rate=30.0).write("INVALID")
+    fault = next(event for event in run.load_faults() if event.type == "inject")
+    verdict = json.loads(run.verdict.read_text())
+    write, read = (next(op for op in run.load_history() if op.f == f and op.type == "ok") for f in ("write", "read"))
+    lost = {"name": "lost-write", "time_ns": 1, "ops": [write.index, read.index], "detail": {"first_ns": 1}}
+    verdict["checkers"] = [verdict["checkers"][0] | {"anomalies": [lost]}]
+    run.verdict.write_text(json.dumps(verdict | {"client_errors": [{"error": "refused", "count": 1}]}))
+    sizes = LogSizes(run)
+    for time_ns, text in [(0, "start-up\n"), (fault.time_ns + 1, "\x1b[2mrecovering\x1b[0m\n")]:
+        with (run.node(1) / "stdout.log").open("a") as log:
+            log.write(text)
+        sizes.sample(time_ns)
+    page = render(run).read_text()
+    section = page.partition('id="bug-report"')[2].partition("</section>")[0]
+    assert fault.description in section and "node 1  recovering\n" in section and "start-up" not in section
+    assert re.findall(r'class="bar ok offending".*?<span>✗ (\w+)', page) == ["read"]
+    assert page.index('id="anomalies"') < page.index('id="client-errors"')
+
+
+def test_the_check_of_a_file_fits_the_screen_unless_it_is_verbose(tmp_path, capsys):
+    steps = [(f"key-{key}", f, value) for key in range(40) for f, value in (("write", 1), ("write", 2), ("read", 1))]
+    events = [
+        {"type": kind, "client": 0, "f": f, "key": key, "value": value}
+        for key, f, value in steps
+        for kind in ("invoke", "ok")
+    ]
+    (history := tmp_path / "history.jsonl").write_text("".join(json.dumps(event) + "\n" for event in events))
+    for options in ([], ["--verbose"]):
+        assert run_arguments(["check", str(history), *options]) == 1
+        rows = sum(-(-len(line) // 80) for line in capsys.readouterr().out.splitlines())
+        assert (rows > 24) == bool(options)

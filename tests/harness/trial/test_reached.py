@@ -45,3 +45,18 @@ def test_elections_and_errors_belong_to_the_fault_that_was_active():
 
 def test_a_figure_that_was_not_observed_is_not_zero():
     assert msgspec.convert(reached(Evidence(history=History()), []), Reached) == Reached()
+
+
+@pytest.mark.parametrize(("failing_of_ten", "reactions"), [(3, "none"), (4, "none"), (9, "latency 1/1")])
+def test_only_errors_above_the_rate_without_faults_are_a_reaction(failing_of_ten, reactions):
+    def outcome(tick):
+        return OpType.FAIL if tick % 10 < (failing_of_ten if 400 <= tick < 600 else 3) else OpType.OK
+
+    steps = [(tick, kind) for tick in range(1000) for kind in (OpType.INVOKE, outcome(tick))]
+    ops = [Op(index=n, time_ns=at * SECOND // 100, client=0, type=kind, f="txn") for n, (at, kind) in enumerate(steps)]
+    faults = [
+        FaultEvent(time_ns=second * SECOND, type=kind, id=0, fault="latency", description="")
+        for second, kind in ((4, "inject"), (6, "heal"))
+    ]
+    evidence = Evidence(history=History(ops), faults=faults, duration_ns=10 * SECOND)
+    assert msgspec.convert(reached(evidence, []), Reached).describe_reactions() == reactions

@@ -24,6 +24,7 @@ from seatrial.harness.cluster.errors import ClusterError, NodeExited, Unavailabl
 from seatrial.harness.local import reaper
 from seatrial.harness.local.netns.unshare import enter_network, enter_user
 from seatrial.inputs import process_lifetime
+from seatrial.inputs.terminal import without_colors
 
 EXIT_POLL_S = 0.02
 LOG_TAIL_BYTES = 2000
@@ -114,7 +115,7 @@ class NodeProcess:
             with path.open("rb") as log:
                 size = log.seek(0, os.SEEK_END)
                 log.seek(max(start, size - LOG_TAIL_BYTES))
-                if tail := log.read().decode("utf-8", "replace").strip():
+                if tail := without_colors(log.read().decode("utf-8", "replace")).strip():
                     return tail
         return ""
 

@@ -13,6 +13,7 @@ from seatrial.history import Op, OpType
 LISTED: Final = 3
 MESSAGE_MAX: Final = 300
 _NODE: Final = re.compile(r"^node \d+: ")
+_EXCEPTION: Final = re.compile(r"""([\w.]+)\((['"])(.+)\2\)""")
 # Identifiers differ between occurrences of one error. Status codes, such as HTTP 503 or SQLSTATE 40001, do not.
 _VARIABLE: Final = re.compile(r"((?:HTTP|status|code|errno|sqlstate)\W{1,4}\w+)|\b[0-9a-f]{8}[0-9a-f-]*|\d+", re.I)
 
@@ -23,13 +24,27 @@ def is_mismatch(op: Op) -> bool:
 
 
 def most_common_errors(history: Iterable[Op]) -> list[ClientError]:
-    """Return the most common errors. Messages that differ only in numbers count as one, shown by its commonest form."""
+    """Return the most common errors, each shown by its commonest form.
+
+    Messages count as one if their first lines differ only in numbers.
+    """
     messages = Counter(op.error for op in history if op.error and op.type is not OpType.OK and not is_mismatch(op))
     counts: Counter[str] = Counter()
-    examples: dict[str, str] = {}
+    examples: dict[str, tuple[str, str]] = {}
     for message, count in messages.most_common():
-        text = " ".join(_NODE.sub("", message).split())[:MESSAGE_MAX]
-        pattern = _VARIABLE.sub(lambda match: match[1] or "#", text)
+        text = _NODE.sub("", message).strip()
+        brief = _first_line(text)
+        pattern = _VARIABLE.sub(lambda match: match[1] or "#", brief)
         counts[pattern] += count
-        examples.setdefault(pattern, text)
-    return [ClientError(error=examples[pattern], count=count) for pattern, count in counts.most_common(LISTED)]
+        examples.setdefault(pattern, (" ".join(text.split())[:MESSAGE_MAX], brief))
+    return [
+        ClientError(error=examples[pattern][0], brief=examples[pattern][1], count=count)
+        for pattern, count in counts.most_common(LISTED)
+    ]
+
+
+def _first_line(message: str) -> str:
+    """Return the first line of a message, which may be the `repr` of an exception. A colon continues the line."""
+    if match := _EXCEPTION.fullmatch(message):
+        message = f"{match[1]}: " + match[3].replace("\\n", "\n")
+    return " ".join(re.split(r"(?<!:)\n", message, maxsplit=1)[0].split())[:MESSAGE_MAX]

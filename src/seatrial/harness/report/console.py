@@ -11,27 +11,15 @@ from typing import TextIO
 
 import msgspec
 import rich.console
-from rich.console import Group
 from rich.live import Live
-from rich.panel import Panel
-from rich.table import Table
 from rich.text import Text
 
-from seatrial.checkers import verdict_text
-from seatrial.harness.report.summary import (
-    NOT_CHECKED,
-    CheckerSummary,
-    RunSummary,
-    one_sentence,
-    ordered_checkers,
-    plural,
-)
+from seatrial.harness.report.summary import RunSummary, plural
+from seatrial.harness.report.synopsis import synopsis
 from seatrial.history import Json
+from seatrial.inputs.screen import ROWS, lay_out
 from seatrial.inputs.terminal import printable, printable_line
 
-STYLES = {"VALID": "green", "INVALID": "red", "UNKNOWN": "yellow", "UNFINISHED": "blue", NOT_CHECKED: "dim"}
-GLYPHS = {"VALID": "✓", "INVALID": "✗", "UNKNOWN": "?", "UNFINISHED": "…", NOT_CHECKED: "-"}
-ANOMALIES_SHOWN = 5
 LEADERS_SHOWN = 6
 PLAIN_LINE_EVERY_S = 5.0
 
@@ -125,93 +113,16 @@ class Console:
         """Print an event at once."""
         self._rich.print(Text(printable(text), style="yellow"), soft_wrap=True)
 
-    def verdict(self, verdict: Mapping[str, Json]) -> None:
-        """Print the summary from the object of verdict.json, including its `report` and `acknowledged` fields."""
+    def verdict(self, verdict: Mapping[str, Json], *, verbose: bool = False) -> None:
+        """Print the summary of the object of verdict.json. It fits one screen, unless `verbose` is set."""
         self.close()
         summary = msgspec.convert(verdict, RunSummary, strict=False)
-        print_summary(self._rich, summary, report=verdict.get("report"))
+        paragraphs = synopsis(summary, report=verdict.get("report"), verbose=verbose)
+        for label, text, style in lay_out(paragraphs, None if verbose else ROWS):
+            self._rich.print(Text.assemble((label, "dim"), (text, style)), soft_wrap=True)
 
     def close(self) -> None:
         """Release the terminal. Safe to call twice."""
         if self._live is not None:
             self._live.stop()
             self._live = None
-
-
-def print_summary(console: rich.console.Console, summary: RunSummary, *, report: str | None = None) -> None:
-    """Print the verdict, its reason, the checkers, the first anomalies, the faults, the replay command and the
-    report path.
-    """
-    style = STYLES.get(summary.validity, "yellow")
-    head = Text(f"{GLYPHS.get(summary.validity, '?')} {summary.validity}", style=f"bold {style}")
-    parts: list[Text | Table] = [head, Text(printable(one_sentence(summary))), Text()]
-    parts.append(_checkers(summary))
-    parts += _anomalies(summary)
-    for one in summary.documented:
-        parts += [Text(), Text(printable(f"documented behavior ({', '.join(one.anomalies)}): {one.statement}"))]
-    parts += _client_errors(summary)
-    if summary.faults.injected:
-        counts = (
-            f"{kind} {summary.faults.bit.get(kind, 0)}/{injected}" for kind, injected in summary.faults.injected.items()
-        )
-        parts += [Text(), Text(printable(f"faults that took effect: {', '.join(counts)}"))]
-    parts += _reached(summary)
-    console.print(Panel(Group(*parts), border_style=style, title="seatrial", title_align="left"))
-    # Print these outside the frame and unwrapped, so that they can be copied.
-    if summary.replay:
-        console.print(Text.assemble(("replay  ", "dim"), printable(summary.replay)), soft_wrap=True)
-    if report is not None:
-        console.print(Text.assemble(("report  ", "dim"), printable(report)), soft_wrap=True)
-
-
-def _reached(summary: RunSummary) -> list[Text]:
-    lines = []
-    if summary.reached.reactions:
-        lines.append(f"faults followed by an election or client errors: {summary.reached.describe_reactions()}")
-        lines.append(f"reached: {summary.reached.describe()}")
-    if summary.tunables:
-        lines.append("tunables: " + ", ".join(f"{name}={value}" for name, value in summary.tunables.items()))
-    return [Text(printable(line)) for line in lines]
-
-
-def _checkers(summary: RunSummary) -> Table:
-    table = Table(box=None, show_header=False, padding=(0, 2, 0, 0))
-    table.add_column(no_wrap=True)
-    for checker in ordered_checkers(summary):
-        state = Text(f"{GLYPHS.get(checker.state, '?')} {checker.state}", style=STYLES.get(checker.state, "yellow"))
-        table.add_row(state, Text(printable_line(checker.checker)), Text(printable(_remark(checker))))
-    return table
-
-
-def _remark(checker: CheckerSummary) -> str:
-    count = verdict_text.anomaly_count(checker.stats, len(checker.anomalies)) if checker.anomalies else 0
-    found = plural(count, "anomaly", "anomalies") + " found" if count else ""
-    first = "; ".join(filter(None, dict.fromkeys((found, checker.not_checked, checker.brief_reason, checker.coverage))))
-    return "\n".join((first, *verdict_text.remarks(checker.stats)))
-
-
-def _client_errors(summary: RunSummary) -> list[Text | Table]:
-    if not summary.client_errors:
-        return []
-    total = summary.stats.get("operations")
-    table = Table(box=None, show_header=False, padding=(0, 0, 0, 2))
-    table.add_column(justify="right", no_wrap=True)
-    table.add_column(justify="right", no_wrap=True)
-    table.add_column(overflow="fold")
-    for one in summary.client_errors:
-        share = f"{one.count / total:.1%}" if isinstance(total, int) and total else ""
-        table.add_row(f"{one.count:,}", share, Text(printable_line(one.error)))
-    return [Text(), Text("most common client errors:"), table]
-
-
-def _anomalies(summary: RunSummary) -> list[Text | Table]:
-    found = summary.anomalies
-    lines: list[Text | Table] = [Text()] if found else []
-    for _, anomaly in found[:ANOMALIES_SHOWN]:
-        title = printable_line(verdict_text.title(anomaly.name, anomaly.detail))
-        message = "" if "because" in anomaly.detail else f"  {printable(anomaly.message)}"
-        lines.append(Text.assemble((title, "bold red"), message))
-        lines += [Text(f"  {printable_line(line)}") for line in verdict_text.argument(anomaly.detail)]
-    if len(found) > ANOMALIES_SHOWN:
-        lines.append(Text(f"and {len(found) - ANOMALIES_SHOWN:,} more in the report", style="dim"))
-    return lines

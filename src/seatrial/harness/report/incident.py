@@ -16,6 +16,7 @@ import msgspec
 from seatrial.harness.report.loading import RunRecords
 from seatrial.harness.report.timeline import FaultRow
 from seatrial.harness.rundir import RunDirectory
+from seatrial.inputs.terminal import without_colors
 
 FAULTS_LISTED: Final = 5
 BEFORE_NS, AFTER_NS = 5_000_000_000, 1_000_000_000
@@ -46,32 +47,57 @@ class LogLine:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Incident:
-    """The first anomaly's time, the faults that preceded it, and the nodes' log lines around it."""
+    """The first anomaly's time, the faults that can explain it, and the nodes' log lines.
+
+    If `is_loss`, the time is that of a lost write's acknowledgement, and the faults are those that followed it.
+    """
 
     time_ns: int
-    faults: Sequence[FaultRow]  # the most recent first
+    faults: Sequence[FaultRow]  # the nearest first
     lines: Sequence[LogLine]
+    is_loss: bool = False
 
 
 def first_incident(records: RunRecords, faults: Sequence[FaultRow]) -> Incident | None:
-    """Return the faults that preceded the earliest anomaly, and the log lines around it.
+    """Return the faults and the log lines that belong to the earliest anomaly.
 
     Returns None if no anomaly has a timestamp or there is no run directory.
     """
     first = next((anomaly for _, anomaly in records.summary.anomalies), None)
     if records.run is None or first is None or first.time_ns is None:
         return None
-    earlier = [fault for fault in faults if not fault.skipped and fault.begin_ns <= first.time_ns]
-    earlier.sort(key=lambda fault: fault.end_ns, reverse=True)
-    lines = _log_lines(records.run, first.time_ns)
-    if lines:
-        lines.append(LogLine(first.time_ns, "", f"first anomaly: {first.name}"))
-    return Incident(
-        time_ns=first.time_ns, faults=earlier[:FAULTS_LISTED], lines=sorted(lines, key=lambda line: line.time_ns)
-    )
+    time_ns, injected = first.time_ns, [fault for fault in faults if not fault.skipped]
+    later = [fault for fault in injected if fault.end_ns >= time_ns] if "first_ns" in first.detail else []
+    if later:
+        reacted = {one.id for one in records.summary.reached.reactions if one.describe()}
+        cause = next((fault for fault in later[:FAULTS_LISTED] if fault.id in reacted), later[0])
+        recovered_ns, event = _recovery(records, cause)
+        lines = _log_lines(records.run, min(cause.begin_ns, recovered_ns) - AFTER_NS, recovered_ns)
+        marks = [LogLine(cause.begin_ns, "", cause.description), LogLine(recovered_ns, "", event)]
+        marks.append(LogLine(time_ns, "", "the first lost write is acknowledged"))
+    else:
+        lines = _log_lines(records.run, time_ns - BEFORE_NS, time_ns)
+        marks = [LogLine(time_ns, "", f"first anomaly: {first.name}")]
+    earlier = sorted((one for one in injected if one.begin_ns <= time_ns), key=lambda one: one.end_ns, reverse=True)
+    lines = sorted(lines + marks, key=lambda line: line.time_ns) if lines else []
+    return Incident(time_ns=time_ns, faults=(later or earlier)[:FAULTS_LISTED], lines=lines, is_loss=bool(later))
 
 
-def _log_lines(run: RunDirectory, time_ns: int) -> list[LogLine]:
+def _recovery(records: RunRecords, fault: FaultRow) -> tuple[int, str]:
+    """Return the time and description of the failover that a fault caused, or else of the fault's end."""
+    leaders: dict[str, int] = {}
+    for sample in records.statuses:
+        if sample.time_ns > fault.end_ns + BEFORE_NS:
+            break
+        if sample.role == "leader" and sample.time_ns < fault.begin_ns:
+            leaders[sample.group] = sample.node
+        elif sample.role == "leader" and leaders.get(sample.group, sample.node) != sample.node:
+            return sample.time_ns, f"node {sample.node} is the new leader"
+    return fault.end_ns, f"healed: {fault.description}"
+
+
+def _log_lines(run: RunDirectory, begin_ns: int, time_ns: int) -> list[LogLine]:
+    """Return each log's last lines between `begin_ns` and `time_ns`, and its first lines after that."""
     if not run.holds(run.log_sizes):
         return []
     by_file: dict[tuple[int, str], list[LogSize]] = {}
@@ -81,7 +107,7 @@ def _log_lines(run: RunDirectory, time_ns: int) -> list[LogLine]:
     lines: list[LogLine] = []
     for (node, name), sizes in sorted(by_file.items()):
         if run.holds(run.node(node) / name):
-            near = _lines_between(run.node(node) / name, sizes, time_ns - BEFORE_NS, time_ns + AFTER_NS)
+            near = _lines_between(run.node(node) / name, sizes, begin_ns, time_ns + AFTER_NS)
             before = sum(line.time_ns <= time_ns for line in near)
             lines += near[max(before - LINES_BEFORE, 0) : before + LINES_AFTER]
     return lines
@@ -100,7 +126,7 @@ def _lines_between(path: Path, sizes: Sequence[LogSize], begin_ns: int, end_ns: 
             if begin_ns <= sample.time_ns <= end_ns and sample.size > offset:
                 start = file.seek(max(offset, sample.size - READ_BYTES_MAX))
                 *complete, partial = (partial + file.read(sample.size - start)).split(b"\n")
-                texts = (text.decode(errors="replace").rstrip()[:LINE_MAX] for text in complete)
+                texts = (without_colors(text.decode(errors="replace")).rstrip()[:LINE_MAX] for text in complete)
                 lines += [LogLine(sample.time_ns, f"node {sample.node}", text) for text in texts if text]
             offset = max(sample.size, 0)
     return lines

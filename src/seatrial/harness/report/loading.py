@@ -19,6 +19,7 @@ from seatrial.harness.record_file import RecordFile, stream_pairs
 from seatrial.harness.report.summary import RunSummary, load_summary
 from seatrial.harness.rundir import RunDirectory
 from seatrial.history import FaultEvent, MalformedRecord, MessageSeen, Op, OpType, Record, StatusSample
+from seatrial.inputs.terminal import without_colors
 
 TAIL_BYTES = 12_000
 TAIL_LINES = 80
@@ -154,7 +155,7 @@ def _tails(run: RunDirectory) -> list[Tail]:
 def _tail(path: Path) -> str:
     with path.open("rb") as file:
         file.seek(max(path.stat().st_size - TAIL_BYTES, 0))
-        text = file.read().decode("utf-8", "replace")
+        text = without_colors(file.read().decode("utf-8", "replace"))
     return "\n".join(text.splitlines()[-TAIL_LINES:])
 
 

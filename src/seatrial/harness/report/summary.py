@@ -73,10 +73,11 @@ class CheckerSummary(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ClientError(msgspec.Struct, frozen=True, kw_only=True):
-    """An error message, and the number of operations that ended with it."""
+    """An error message, and the number of operations that ended with it. `brief` is the message's first line."""
 
     error: str
     count: int
+    brief: str = ""
 
 
 class FaultCounts(msgspec.Struct, frozen=True, kw_only=True):
@@ -106,6 +107,8 @@ class Reached(msgspec.Struct, frozen=True, kw_only=True):
     snapshots_installed: int | None = None
     restarts: int | None = None
     longest_outage_s: float | None = None
+    longest_read_outage_s: float | None = None
+    longest_write_outage_s: float | None = None
     reactions: tuple[Reaction, ...] = ()
 
     def describe(self) -> str:
@@ -114,7 +117,11 @@ class Reached(msgspec.Struct, frozen=True, kw_only=True):
         if self.snapshots_installed is not None:
             parts.append(f"{plural(self.snapshots_installed, 'snapshot')} installed")
         parts += [] if self.restarts is None else [plural(self.restarts, "restart")]
-        parts += [] if self.longest_outage_s is None else [f"longest outage {self.longest_outage_s:.1f} s"]
+        outages = {"reads": self.longest_read_outage_s, "writes": self.longest_write_outage_s}
+        if known := [f"{seconds:.1f} s for {kind}" for kind, seconds in outages.items() if seconds is not None]:
+            parts.append(f"longest outage {' and '.join(known)}")
+        elif self.longest_outage_s is not None:
+            parts.append(f"longest outage {self.longest_outage_s:.1f} s")
         return ", ".join(parts)
 
     def describe_reactions(self) -> str:
@@ -141,6 +148,9 @@ class RunSummary(msgspec.Struct, frozen=True, kw_only=True):
     seed: int | None = None
     replay: str = ""
     system: str = ""
+    program: str | None = None  # the path of the program that was tested
+    nodes: int = 0
+    run_directory: str = ""
     environment: str = ""
     started: str = ""
     duration_s: float = 0.0
@@ -155,6 +165,12 @@ class RunSummary(msgspec.Struct, frozen=True, kw_only=True):
     reached: Reached = Reached()
     tunables: dict[str, str] = {}
     documented: tuple[Documented, ...] = ()
+
+    @property
+    def tested(self) -> str:
+        """The system's name, with the version that ran if it is known."""
+        name = self.system.partition(" ")[0]
+        return f"{name} {self.versions[name]}" if name in self.versions else self.system
 
     @property
     def anomalies(self) -> tuple[tuple[CheckerSummary, AnomalySummary], ...]:
@@ -184,7 +200,7 @@ def one_sentence(summary: RunSummary, *, acknowledged: int | None = None) -> str
         acknowledged = summary.stats["ok"]
     found = summary.anomalies
     if summary.validity == "INVALID" and found:
-        first, total = _sentence(_headline(*found[0])), summary.anomaly_count
+        first, total = _sentence(headline(*found[0])), summary.anomaly_count
         return (
             first
             if total == 1 or found[0][1].detail.get("lost") == total
@@ -204,7 +220,7 @@ def one_sentence(summary: RunSummary, *, acknowledged: int | None = None) -> str
     return "This run has no verdict: it is still running, or it was interrupted. Its records so far are below."
 
 
-def _headline(checker: CheckerSummary, anomaly: AnomalySummary) -> str:
+def headline(checker: CheckerSummary, anomaly: AnomalySummary) -> str:
     """Return the anomaly's message. A cycle is only summarized, because its edges are listed below the headline."""
     edges = anomaly.detail.get("edges")
     if "because" not in anomaly.detail or not isinstance(edges, list | tuple):

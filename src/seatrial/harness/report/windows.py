@@ -33,7 +33,7 @@ class Bar:
     key: str
     what: str
     label: str  # the text on the bar: the name of a transaction, or else `what`
-    offending: bool  # True for the operation that cannot be linearized.
+    offending: bool  # True for an operation that cannot be linearized, or a read that misses a write.
     error: str
     left: float
     width: float
@@ -86,8 +86,8 @@ def window_of(anomaly: AnomalySummary, operations: OperationsByEvent, faults: Se
     named = operations.find(anomaly.ops)
     if not named:
         return None
-    offender = _offender(anomaly, named)
-    drawn = [o for place, o in enumerate(named) if place < OPERATIONS_MAX or o is offender]
+    offenders = {o.invoked.index for o in _offenders(anomaly, named)}
+    drawn = [o for place, o in enumerate(named) if place < OPERATIONS_MAX or o.invoked.index in offenders]
     open_ended = {o.invoked.index for o in drawn if o.outcome is OpType.INFO}
     called = {entry.get("op"): f"{entry['transaction']}: " for entry in _core(anomaly) if "transaction" in entry}
     times = sorted({t for o in drawn for t in _times(o, o.invoked.index in open_ended)})
@@ -98,7 +98,7 @@ def window_of(anomaly: AnomalySummary, operations: OperationsByEvent, faults: Se
             place,
             o.invoked.index in open_ended,
             name=called.get(o.invoked.index, ""),
-            offending=o is offender,
+            offending=o.invoked.index in offenders,
         )
         for o in drawn
     )
@@ -113,15 +113,23 @@ def window_of(anomaly: AnomalySummary, operations: OperationsByEvent, faults: Se
     )
 
 
-def _offender(anomaly: AnomalySummary, named: Sequence[Operation]) -> Operation | None:
-    """Return the operation that cannot be linearized, or None if the anomaly does not identify exactly one.
+def _offenders(anomaly: AnomalySummary, named: Sequence[Operation]) -> list[Operation]:
+    """Return the reads that miss a lost write, or the one operation that cannot be linearized.
 
-    It is the operation in `named` that completed at the time of the anomaly.
+    The latter is the operation in `named` that completed at the time of the anomaly.
     """
+    if anomaly.name == "lost-write":
+        last = {o.invoked.key: o for o in named if o.outcome is OpType.OK and _only_reads(o)}
+        return [*last.values()][:OPERATIONS_MAX]
     if anomaly.name != "nonlinearizable":
-        return None
+        return []
     found = [o for o in named if o.completed is not None and o.completed.time_ns == anomaly.time_ns]
-    return found[0] if len(found) == 1 else None
+    return found if len(found) == 1 else []
+
+
+def _only_reads(operation: Operation) -> bool:
+    value = operation.invoked.value
+    return all(part[0] == "r" for part in value) if _is_transaction(value) else operation.invoked.f.endswith("read")
 
 
 def _core(anomaly: AnomalySummary) -> list[Mapping[str, Json]]:

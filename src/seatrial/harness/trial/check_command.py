@@ -25,6 +25,7 @@ from seatrial.harness.rundir import RunDirectory
 from seatrial.harness.trial.model import BadTrial
 from seatrial.history import Json
 from seatrial.inputs.plugins import BadExtension
+from seatrial.inputs.screen import first_screen
 from seatrial.inputs.terminal import printable
 
 if TYPE_CHECKING:
@@ -43,6 +44,7 @@ def check_command(
     consistency: str | None = None,
     initial: str | None = None,
     durability: bool = False,
+    verbose: bool = False,
     time_limit_s: float | None = None,
     memory_limit_bytes: int | None = None,
 ) -> int:
@@ -52,7 +54,7 @@ def check_command(
     """
     run = RunDirectory(path) if (path / "trial.toml").exists() and (path / "history.jsonl").exists() else None
     if run is not None and model is None and initial is None and not durability:
-        return _check_run(run, json, allow_code, consistency, report, time_limit_s, memory_limit_bytes)
+        return _check_run(run, json, allow_code, consistency, report, time_limit_s, memory_limit_bytes, verbose)
     model = model or "kv"
     warnings: Sequence[str] = ()
     events, stored = 0, None
@@ -91,7 +93,8 @@ def check_command(
         told = asdict(verdict) | {"validity": verdict.validity.name, "history": str(path), "warnings": [*warnings]}
         print(printable(json_library.dumps(told, ensure_ascii=False)))
     else:
-        print(_describe(path, events, verdict))
+        text = _describe(path, events, verdict)
+        print(text if verbose or verdict.validity is Validity.UNKNOWN else first_screen(text))
     if report is not None:
         from seatrial.harness.report.history_page import render_history
 
@@ -118,6 +121,7 @@ def _check_run(
     report: Path | None,
     seconds: float | None,
     memory: int | None,
+    verbose: bool,
 ) -> int:
     # Imported here because the workloads and drivers take longer to import than a small history takes to check.
     from seatrial.harness.report.console import Console
@@ -139,7 +143,7 @@ def _check_run(
     if json:
         print(json_library.dumps(as_check_result(verdict, run)))
     else:
-        Console(sys.stdout).verdict(verdict)
+        Console(sys.stdout).verdict(verdict, verbose=verbose)
     return EXIT_STATUS[verdict["validity"]]
 
 

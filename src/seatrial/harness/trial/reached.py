@@ -5,6 +5,7 @@ Invariant: every figure is observed. A figure that the system does not report is
 
 from __future__ import annotations
 
+import math
 import re
 from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
@@ -75,25 +76,52 @@ def _reactions(evidence: Evidence, elections: Sequence[int]) -> list[dict[str, J
     """
     injected = [event for event in evidence.faults if event.type == "inject"]
     healed_ns = {event.id: event.time_ns for event in evidence.faults if event.type == "heal"}
-    errors = [
-        op.time_ns
-        for op in (evidence.history if injected else ())
-        if op.type is OpType.INFO or (op.type is OpType.FAIL and op.error != "mismatch")
-    ]
-    rows: list[dict[str, Json]] = []
+    spans: list[tuple[int, int]] = []
     previous_ns = 0
     for event in injected:
         # Look back before the `inject` event. It is recorded once the fault has begun, and a graceful stop causes an
         # election earlier.
         previous_ns = max([previous_ns, *(at_ns for at_ns in healed_ns.values() if at_ns < event.time_ns)])
         start_ns = max(previous_ns, event.time_ns - REACTION_NS)
-        end_ns = healed_ns.get(event.id, evidence.duration_ns) + REACTION_NS
-        counts = {
-            name: max(0, bisect_right(times, end_ns) - bisect_left(times, start_ns))
-            for name, times in (("elections", elections), ("client_errors", errors))
-        }
-        rows.append({"id": event.id, "fault": event.fault, **counts})
-    return rows
+        spans.append((start_ns, healed_ns.get(event.id, evidence.duration_ns) + REACTION_NS))
+    errors = _excess_errors(evidence, spans) if spans else []
+    return [
+        {"id": event.id, "fault": event.fault, "elections": _within(elections, span), "client_errors": count}
+        for event, span, count in zip(injected, spans, errors, strict=True)
+    ]
+
+
+def _excess_errors(evidence: Evidence, spans: Sequence[tuple[int, int]]) -> list[int]:
+    """Count the client errors in each span beyond the share of operations that also fail outside all spans.
+
+    An excess within four standard deviations counts as none.
+    """
+    ended: list[int] = []
+    errors: dict[OpType, list[int]] = {OpType.FAIL: [], OpType.INFO: []}
+    for op in evidence.history:
+        if op.type is not OpType.INVOKE and op.time_ns <= max(evidence.duration_ns, spans[-1][1]):
+            ended.append(op.time_ns)
+            if op.type is not OpType.OK and op.error != "mismatch":
+                errors[op.type].append(op.time_ns)
+    quiet, free_ns = [], 0
+    for start_ns, end_ns in sorted(spans):
+        quiet.append((free_ns, start_ns - 1))
+        free_ns = max(free_ns, end_ns + 1)
+    quiet.append((free_ns, evidence.duration_ns))
+    sample = max(1, sum(_within(ended, span) for span in quiet))
+    counts = [0] * len(spans)
+    for times in errors.values():
+        share = sum(_within(times, span) for span in quiet) / sample
+        for place, span in enumerate(spans):
+            operations = _within(ended, span)
+            excess = _within(times, span) - share * operations
+            if excess > 4 * math.sqrt(operations * share * (1 - share) * (1 + operations / sample)):
+                counts[place] += round(excess)
+    return counts
+
+
+def _within(times: Sequence[int], span: tuple[int, int]) -> int:
+    return max(0, bisect_right(times, span[1]) - bisect_left(times, span[0]))
 
 
 def count_log_lines(run: RunDirectory, nodes: Sequence[int], pattern: str) -> int:

@@ -42,6 +42,7 @@ def run_command(
     out: Path | None,
     json: bool,
     keep_going: bool = False,
+    verbose: bool = False,
     junit_file: Path | None = None,
     then: Callable[[RunDirectory, Mapping[str, Json]], None] | None = None,
     page: Callable[[RunDirectory], AbstractContextManager[str]] | None = None,
@@ -84,7 +85,7 @@ def run_command(
     if json:
         print(json_library.dumps(verdict))
     else:
-        Console(sys.stdout).verdict(verdict)
+        Console(sys.stdout).verdict(verdict, verbose=verbose)
     if then is not None and verdict["validity"] == "INVALID":
         then(run, verdict)
     return EXIT_STATUS[verdict["validity"]]
