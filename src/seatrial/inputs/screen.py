@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import Final
 from unicodedata import east_asian_width
 
-from seatrial.inputs.terminal import printable_line, without_colors
+from seatrial.inputs.terminal import printable_line
 
 COLUMNS, ROWS = 80, 24
 LABEL_COLUMNS: Final = 9
@@ -93,7 +93,7 @@ def _split(text: str, columns: int) -> list[str]:
 
 
 def _clean(text: str) -> str:
-    return printable_line(without_colors(text)).replace("\t", " ")
+    return printable_line(text).replace("\t", " ")
 
 
 def _rows(line: str) -> int:

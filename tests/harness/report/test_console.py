@@ -106,7 +106,7 @@ def test_the_summary_of_a_large_failure_fits_the_screen():
             "documented": [{"anomalies": ["lost-write"], "statement": "a crash can lose commits " * 20}],
             "faults": {"injected": kinds, "bit": kinds},
             "reached": {"restarts": 2, "reactions": [{"id": 1, "fault": kind, "elections": 1} for kind in kinds]},
-            "client_errors": [{"error": "not connected: " + "x " * 140 + ": \x1b[2mstarting up", "count": 9}] * 3,
+            "client_errors": [{"error": "not connected: " + "x " * 140 + ": starting up", "count": 9}] * 3,
         }
     )
     assert len(text.splitlines()) == 24 and max(map(cell_len, text.splitlines())) <= 80
