@@ -10,6 +10,7 @@ import pytest
 from seatrial.checkers.base import Evidence, Validity, Verdict
 from seatrial.checkers.registry import by_model
 from seatrial.checkers.txn.levels import LEVELS
+from seatrial.checkers.verdict_text import anomaly_count
 from seatrial.harness.workloads.key_scope import ScopedChecker
 from seatrial.history import History, Op, OpType
 
@@ -43,9 +44,9 @@ def test_lost_appends_are_invalid_at_every_level(level: str) -> None:
     verdict = run(checker, *appends("ok", "ok", "ok"), read(1))
     assert verdict.validity is Validity.INVALID
     assert verdict.stats["anomalies"]["lost-write"] == 2
-    assert verdict.anomalies[-1].message == (
+    assert verdict.anomalies[0].message == (
         "2 of 3 acknowledged writes are missing from the final reads (acknowledged at 3.000 s to 5.000 s): "
-        '2 to "x", 3 to "x"'
+        "key x lost the values 2, 3"
     )
 
 
@@ -63,6 +64,8 @@ def test_a_register_loses_the_writes_after_its_final_value() -> None:
     for final, lost in ((1, 2), (None, 3)):
         verdict = run(by_model("kv"), *writes, ("read", final))
         assert verdict.stats["anomalies"] == {"nonlinearizable": 1, "lost-write": lost}
+        assert [one.detail.get("caused_by") for one in verdict.anomalies] == [None, "lost-write"]
+        assert anomaly_count(verdict.stats, len(verdict.anomalies)) == lost
     assert run(by_model("kv"), *writes, ("read", 9)).stats["anomalies"] == {"nonlinearizable": 1}
 
 

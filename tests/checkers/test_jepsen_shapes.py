@@ -60,6 +60,7 @@ CASES = {
     "initial counter": ("counter --initial 10", ["0 add 1", "0 read nil -> ok %s"], "11", "1"),
     "set as text": ("set", ["0 add 1", "1 read nil -> ok [%s]"], '"1"', '"2"'),
     "set-full": ("set-full", ["0 add 1", "0 add 2", "1 read nil -> ok #{}", "1 read nil -> ok #{%s}"], "1 2", "1"),
+    "broadcast": ("broadcast", ["0 broadcast 1", "0 read nil -> ok [%s]", "1 read nil -> ok [1]"], "1", ""),
     "set-full duplicate": ("set-full", ["0 add 1", "1 read nil -> ok [%s]"], "1", "1 1"),
     "counter": ("eventual-counter", [*ADDS, "2 read nil -> ok %s"], "8", "0"),
     "counter gap": ("pn-counter", [*ADDS, "3 read nil -> ok %s :final? true"], "5", "6"),
@@ -115,6 +116,22 @@ def test_shape_passes_and_its_twin_fails(name: str, tmp_path: Path) -> None:
     options, operations, good, bad = CASES[name]
     for value, expected in ((good, 0), (bad, 1)):
         assert status(tmp_path, edn(*(one.replace("%s", value) for one in operations)), options) == expected
+
+
+@pytest.mark.parametrize(
+    ("options", "mark", "expected"),
+    [("set-full", " :final? true", 1), ("set-full", "", 0), ("durability", " :final? true", 0), ("durability", "", 0)],
+)
+def test_the_order_of_concurrent_final_reads_does_not_matter(
+    options: str, mark: str, expected: int, tmp_path: Path
+) -> None:
+    def history(first: str, second: str) -> str:
+        reads = [f"invoke read nil :process {n}{mark}" for n in (1, 2)]
+        reads += [f"ok read [0 {first}] :process 1", f"ok read [0 {second}] :process 2"]
+        return edn("0 add 0", "0 add 1") + "\n" + events(*reads)
+
+    results = [status(tmp_path, history(*reads), options) for reads in (("1", "1"), ("1", ""), ("", "1"), ("", ""))]
+    assert results == [0, expected, expected, 1]
 
 
 def events(*lines: str) -> str:

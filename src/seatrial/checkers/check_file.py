@@ -215,6 +215,8 @@ def _unknown(f: str, name: str, known: Model) -> str:
 def _located(anomaly: Anomaly, ops: Sequence[StoredOp]) -> Anomaly:
     """Rewrite an anomaly so that it refers to operations by their numbers and lines in the history file."""
     detail = {**anomaly.detail, "lines": [ops[index].line for index in anomaly.ops]}
+    if "missed_by" in detail:
+        detail["missed_by"] = [ops[index].number for index in detail["missed_by"]]
     if "core" in detail:
         detail["core"] = [
             {**row, **{part: ops[row[part]].number for part in ("op", "completion") if row[part] is not None}}

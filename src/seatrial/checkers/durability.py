@@ -19,7 +19,7 @@ from seatrial.history import History, Json, Op, OpType
 from seatrial.inputs.wording import plural
 
 LOST_WRITE: Final = "lost-write"
-DURABLE_OPERATIONS: Final = frozenset({TRANSACTION, "read", "write", "cas", "delete", "add"})
+DURABLE_OPERATIONS: Final = frozenset({TRANSACTION, "read", "write", "cas", "delete", "add", "broadcast"})
 _EXAMPLES_MAX: Final = 5
 _NEVER: Final = 1 << 60
 
@@ -62,6 +62,7 @@ class Durability:
             reason = "nothing to check: no acknowledged write is followed by a final read of its key"
             return Verdict(checker=self.name, validity=Validity.UNKNOWN, reason=reason, stats=stats)
         anomalies = (_anomaly(lost, checked),) if lost else ()
+        stats |= {"keys": [*dict.fromkeys(key for key, _, _ in lost if type(key) is str)]} if lost else {}
         validity = Validity.INVALID if lost else Validity.VALID
         return Verdict(checker=self.name, validity=validity, anomalies=anomalies, stats=stats)
 
@@ -80,16 +81,28 @@ class Durability:
 
 
 def with_lost_writes(verdict: Verdict, durability: Verdict) -> Verdict:
-    """Return the verdict of another checker, extended by the lost writes that `Durability` found."""
+    """Return the verdict of another checker, with the lost writes that `Durability` found as its first anomaly.
+
+    A key that lost a write is also not linearizable. `stats["consequences"]` counts such anomalies, so that
+    `verdict_text.anomaly_count` counts each defect once, and those that are listed get `detail["caused_by"]`.
+    """
     if not durability.anomalies:
         return verdict
-    counts = {**verdict.stats.get("anomalies", {}), **durability.stats["anomalies"]}
-    return replace(
-        verdict,
-        validity=Validity.INVALID,
-        anomalies=(*verdict.anomalies, *durability.anomalies),
-        stats={**verdict.stats, "anomalies": counts},
+    keys, counts = {*durability.stats["keys"]}, verdict.stats.get("anomalies", {})
+    lost = durability.stats["anomalies"][LOST_WRITE]
+    implied = {"nonlinearizable": len(keys) or 1, "lost": lost}
+    others = (
+        replace(one, detail={**one.detail, "caused_by": LOST_WRITE})
+        if one.name in implied and (one.key is None or one.key in keys)
+        else one
+        for one in verdict.anomalies
     )
+    stats = {
+        **verdict.stats,
+        "anomalies": {LOST_WRITE: lost, **counts},
+        "consequences": sum(min(most, counts.get(name, 0)) for name, most in implied.items()),
+    }
+    return replace(verdict, validity=Validity.INVALID, anomalies=(*durability.anomalies, *others), stats=stats)
 
 
 def describe_losses(
@@ -166,18 +179,25 @@ def _parts(begun: Op, ended: Op | None) -> Iterator[Sequence[Json]]:
         yield "w", begun.key, begun.value if begun.f == "write" else None
     elif begun.f == "cas" and isinstance(begun.value, list | tuple) and len(begun.value) == 2:
         yield "w", begun.key, begun.value[1]
-    elif begun.f == "add":
+    elif begun.f in ("add", "broadcast"):
         yield "add", begun.key, begun.value
+
+
+def is_marked_final(begun: Op, ended: Op | None) -> bool:
+    """Return whether an operation has Jepsen's `final?` flag, which only the events of a history file can have."""
+    return bool(getattr(begun, "final", None) or getattr(ended, "final", None))
 
 
 def _final_reads(reads: Sequence[_Access], quiet: int, duration_ns: int) -> Sequence[_Access]:
     """Return the reads that show a key's final state.
 
     These began after the last write, which has the history index `quiet`, and after the fault phase, which lasted
-    `duration_ns`. If there was no fault phase, only the last read is returned.
+    `duration_ns`. If there was no fault phase, they are the reads that are marked as final, or else the last read and
+    those that are concurrent with it.
     """
     if not duration_ns:
-        return reads[-1:]
+        marked = [one for one in reads if is_marked_final(one.begun, one.ended)]
+        return marked or [one for one in reads if one.ended and one.ended.index > reads[-1].begun.index]
     return [one for one in reads if one.begun.index > quiet and one.begun.time_ns >= duration_ns]
 
 
@@ -192,19 +212,25 @@ def _anomaly(lost: Sequence[tuple[Identity, _Access, _Access]], checked: int) ->
     rows = sorted(((write.ended or write.begun, key, write, read) for key, write, read in lost), key=_acknowledged)
     text, detail = describe_losses([row[0] for row in rows], checked, "write", "missing from the final reads")
     examples = rows[:_EXAMPLES_MAX]
-    listed = ", ".join(
-        shown(write.value) + ("" if key == identity(None) else f" to {shown_identity(key)}")
-        for _, key, write, _ in examples
+    values: dict[Identity, list[str]] = {}
+    for _, key, write, _ in examples:
+        values.setdefault(key, []).append(shown(write.value))
+    listed = "; ".join(
+        f"{_subject(key)} lost the value{'s' * (len(some) > 1)} {', '.join(some)}" for key, some in values.items()
     )
-    more = f" and {len(rows) - len(examples):,} more" if len(rows) > len(examples) else ""
+    more = f"; and {len(rows) - len(examples):,} more" if len(rows) > len(examples) else ""
     ops = {op.index for _, _, write, read in examples for op in (*write[:2], *read[:2]) if op is not None}
     return Anomaly(
         name=LOST_WRITE,
         message=f"{text}: {listed}{more}",
         ops=tuple(sorted(ops)),
         time_ns=rows[0][0].time_ns,
-        detail=detail,
+        detail=detail | {"missed_by": sorted({read.begun.index for _, _, _, read in examples})},
     )
+
+
+def _subject(key: Identity) -> str:
+    return "the store" if key == identity(None) else f"key {key if type(key) is str else shown_identity(key)}"
 
 
 def _acknowledged(row: tuple[Op, Identity, _Access, _Access]) -> int:

@@ -8,11 +8,13 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from seatrial.checkers.base import Evidence, Verdict
+from seatrial.checkers.durability import is_marked_final
 from seatrial.checkers.findings import Findings
 from seatrial.checkers.sets_counters import ADD, READ
 from seatrial.checkers.txn.ops import Identity, identity, shown, shown_identity
 from seatrial.history import History, Json, Op, OpType
 
+BROADCAST: Final = "broadcast"
 _SUMS_MAX: Final = 1 << 20  # width of the range in which the possible values of a counter are enumerated
 
 
@@ -25,38 +27,45 @@ class _Operations:
     reads: list[tuple[Op, Op]] = field(default_factory=list)
 
 
-def _by_key(history: History) -> list[_Operations]:
+def _by_key(history: History, add: str = ADD) -> list[_Operations]:
     found: dict[str | None, _Operations] = defaultdict(_Operations)
     for begun, ended in history.pairs():
-        if begun.f in (ADD, READ) and ended is not None and ended.type is OpType.OK:
+        if begun.f in (add, READ) and ended is not None and ended.type is OpType.OK:
             (found[begun.key].reads if begun.f == READ else found[begun.key].acknowledged).append((begun, ended))
-        elif begun.f == ADD and (ended is None or ended.type is OpType.INFO):
+        elif begun.f == add and (ended is None or ended.type is OpType.INFO):
             found[begun.key].indeterminate.append(begun)
     return [*found.values()]
 
 
+@dataclass(frozen=True, slots=True)
 class SetFull:
-    """Jepsen's `set-full`: the last read contains every element that was acknowledged or read before it began."""
+    """Jepsen's `set-full`: the final reads contain every element that was acknowledged or read before they began.
 
-    name = "set-full"
+    A read that is known to be final must be complete by itself. Otherwise the replicas may not have had time to
+    converge, so an element is lost only if all of the last, concurrent reads miss it. `add` names the addition.
+    """
+
+    name: str = "set-full"
+    add: str = ADD
 
     def check(self, evidence: Evidence) -> Verdict:
         found, stats = Findings(self.name), Counter[str]()
-        for here in _by_key(evidence.history):
+        for here in _by_key(evidence.history, self.add):
             if odd := next((end for _, end in here.reads if type(end.value) not in (list, type(None))), None):
                 found.undecided.append(f"{odd.place}: a set is read as a list, not as {shown(odd.value)[:80]}")
             elif here.reads:
-                self._check_set(here, found, stats)
+                self._check_final(here, self._elements(here, found), evidence.duration_ns, found, stats)
         if not stats["stable"]:
-            found.undecided.append("nothing to check: the last read contains no element")
+            found.undecided.append("nothing to check: no final read contains an element")
         return found.verdict(stats)
 
-    def _check_set(self, here: _Operations, found: Findings, stats: Counter[str]) -> None:
+    def _elements(self, here: _Operations, found: Findings) -> dict[Identity, Op]:
+        """Return each element with the first response that shows it, and report the reads that are wrong anyway."""
         attempted = {identity(op.value) for op in (*here.indeterminate, *(begun for begun, _ in here.acknowledged))}
         events = [(ended, begun) for begun, ended in (*here.acknowledged, *here.reads)]
-        known: dict[Identity, Op] = {}  # element -> the first response that shows that it was added
+        known: dict[Identity, Op] = {}
         for ended, begun in sorted(events, key=lambda pair: pair[0].index):
-            if begun.f == ADD:
+            if begun.f != READ:
                 known.setdefault(identity(begun.value), ended)
                 continue
             elements = Counter(map(identity, ended.value or ()))
@@ -67,15 +76,33 @@ class SetFull:
                 known[element] = ended
                 if element not in attempted:
                     found.add("unexpected", f"{shown_identity(element)} was read but never added", begun, ended)
-        begun, ended = here.reads[-1]
-        final = set(map(identity, ended.value or ()))
-        stats["stable"] += len(final)
+        return known
+
+    def _check_final(
+        self, here: _Operations, known: dict[Identity, Op], duration_ns: int, found: Findings, stats: Counter[str]
+    ) -> None:
+        # Maelstrom always ends a broadcast test with a read of each node, but old versions do not mark these reads.
+        has_final = duration_ns or self.add == BROADCAST or any(is_marked_final(*pair) for pair in here.reads)
+        final = _final_reads(here, duration_ns) if has_final else []
+        reads = final or [pair for pair in here.reads if pair[1].index > here.reads[-1][0].index]
+        contents = [set(map(identity, ended.value or ())) for _, ended in reads]
+        everywhere, anywhere = set.intersection(*contents), set.union(*contents)
+        stats["stable"] += len(everywhere)
+        acknowledged = {identity(begun.value): ended for begun, ended in here.acknowledged}
         for element, proof in known.items():
-            if element not in final and proof.index < begun.index:
-                how = "acknowledged" if proof.f == ADD else "read"
-                message = f"{shown_identity(element)} was {how} before the last read began, and is missing from it"
+            if element in (everywhere if final else anywhere):
+                continue
+            begun, ended = next(
+                pair for pair, has in zip(reads[::-1], contents[::-1], strict=True) if element not in has
+            )
+            if final and proof.index > reads[0][0].index:  # the order of the final reads proves nothing
+                proof = acknowledged.get(element, ended)
+            if proof.index < begun.index:
+                how = "read" if proof.f == READ else "acknowledged"
+                which = f"the final read of client {begun.client}" if len(final) > 1 else "the last read"
+                message = f"{shown_identity(element)} was {how} before {which} began, and is missing from it"
                 found.add("lost", message, proof, begun, ended)
-            elif element not in final:
+            else:
                 stats["never_read"] += 1
 
 
@@ -135,7 +162,7 @@ def _final_reads(here: _Operations, duration_ns: int) -> list[tuple[Op, Op]]:
     These are the reads that have Jepsen's `final?` flag. If no read has it, each client's last read is used, provided
     that it began after all additions and after the fault phase, which lasted `duration_ns`.
     """
-    if marked := [pair for pair in here.reads if any(getattr(op, "final", None) for op in pair)]:
+    if marked := [pair for pair in here.reads if is_marked_final(*pair)]:
         return marked
     quiet = max((op.index for op in (*here.indeterminate, *(ended for _, ended in here.acknowledged))), default=-1)
     late = [

@@ -68,7 +68,7 @@ class Bank:
             elif not self.overdrafts and min(balances.values(), default=0) < 0:
                 account = min(balances, key=balances.__getitem__)
                 found.add("negative-balance", f"account {account} has the balance {balances[account]:,}", op)
-        if not reads:
+        if not any(balances for _, balances in reads):
             found.undecided.append("nothing to check: no read returned balances")
         return found.verdict({"reads": len(reads)})
 

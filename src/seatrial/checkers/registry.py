@@ -15,7 +15,7 @@ from seatrial.checkers.base import Checker, Verdict
 from seatrial.checkers.catch_up import CatchUp
 from seatrial.checkers.custom import as_checker
 from seatrial.checkers.durability import DURABLE_OPERATIONS, Durability
-from seatrial.checkers.eventual import EventualCounter, SetFull
+from seatrial.checkers.eventual import BROADCAST, EventualCounter, SetFull
 from seatrial.checkers.invariants import BANK_OPERATIONS, GENERATE, Bank, Comments, LongFork, Sequential, UniqueIds
 from seatrial.checkers.kafka.compacted_log import COMPACTED_OPERATIONS, CompactedLog
 from seatrial.checkers.kafka.exactly_once import TRANSACTION_OPERATIONS, ExactlyOnce
@@ -160,6 +160,11 @@ MODELS: Final[Mapping[str, Model]] = {
     "set-full": Model(
         "an eventually consistent set: reads may be stale, but nothing is lost", SetFull, ADDING_OPERATIONS
     ),
+    "broadcast": Model(
+        "Maelstrom's broadcast: every acknowledged message is in the final read of every node",
+        lambda: SetFull(name=BROADCAST, add=BROADCAST),
+        frozenset({BROADCAST, "read"}),
+    ),
     "eventual-counter": Model(
         "an eventually consistent counter: final reads include every acknowledged addition",
         EventualCounter,
@@ -211,6 +216,7 @@ OPERATIONS: Final[Mapping[str, str]] = {
     '`"error": "mismatch"`, it also means that the value differed from the expected one',
     "get": "ok: the string; empty or null if the key has none",
     "add": "a unique element; for a counter, a number, which may be negative",
+    "broadcast": "a unique message; a `read` returns `[message, …]`",
     "transfer": '`{"from": account, "to": account, "amount": number}`; a `read` of a bank returns `{account: balance}`',
     "generate": "ok: the new ID",
     "enqueue": "a unique element",

@@ -15,6 +15,8 @@ def anomaly_count(stats: Mapping[str, Json], listed: int) -> int:
         level = stats.get("consistency")
         # A verdict on transactions also counts the anomalies that its level allows.
         counts = sum(count for name, count in counts.items() if level is None or _is_violation(level, name))
+        if stats.get("consequences"):
+            return int(counts - stats["consequences"])
     return max(listed, counts if isinstance(counts, int) else 0)
 
 
@@ -28,7 +30,13 @@ def remarks(stats: Mapping[str, Json]) -> list[str]:
     notes, counts = [*stats.get("notes", ())], stats.get("anomalies")
     if "holds" in stats and isinstance(counts, dict) and counts.get("lost-write"):
         notes.append("isolation levels do not cover durability, and a lost write is a violation at every level")
-    return [*levels.describe(stats), *(f"Note: {note}." for note in notes)]
+    lines = levels.describe(stats)
+    if "holds" in stats and counts and not anomaly_count(stats, 0):
+        allowed = (
+            f"{count:,} {title(name, {'known_as': levels.familiar_name(name)})}" for name, count in counts.items()
+        )
+        lines.append(f"Anomalies that this level allows: {', '.join(allowed)}")
+    return [*lines, *(f"Note: {note}." for note in notes)]
 
 
 def title(name: str, detail: Mapping[str, Json]) -> str:
