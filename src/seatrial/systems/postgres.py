@@ -188,7 +188,10 @@ class Transactions(Connection):
 
     def read(self, key: str) -> dict[str, int]:
         with self.transaction(db := self.reader()):
-            return dict(db.execute("SELECT key, value FROM accounts").fetchall())
+            balances = dict(db.execute("SELECT key, value FROM accounts").fetchall())
+            if not balances and db.execute("SELECT pg_is_in_recovery()").fetchone()[0]:
+                raise Failed("the standby has not yet applied the creation of the accounts")
+            return balances
 
     def close(self) -> None:  # type: ignore[override]
         if self.own is not None:
@@ -232,7 +235,7 @@ class Postgres(Driver):
             return {}
         if self.server_version:
             return {"conda": {f"postgresql={self.server_version}": "initdb"}}
-        return {"debian": {"postgresql": "initdb"}}
+        return {"debian": {"postgresql": "initdb"}, "conda": {"postgresql": "initdb"}}
 
     def start(self, node: Node) -> list[object]:
         own, primary = node.address("peer"), node.peers[PRIMARY]

@@ -104,7 +104,7 @@ class Redis(Driver):
     def packages(self) -> dict[str, Any]:
         if self.version:
             return {"conda": {f"redis-server={self.version}": "redis-server"}}
-        return {"debian": {"redis-server": "redis-server"}}
+        return {"debian": {"redis-server": "redis-server"}, "conda": {"redis-server": "redis-server"}}
 
     def configure(self, node: Node) -> None:  # node 1 is the first primary
         redis, sentinel, known_as, first = (

@@ -2,20 +2,24 @@
 
 from __future__ import annotations
 
+import asyncio
 import hashlib
 import os
 import shutil
 import subprocess
+import time
 import venv
 import zipfile
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 
-from seatrial.harness.systems import package_managers
+from seatrial.harness.systems import installer, package_managers
 from seatrial.harness.systems.installer import MANIFEST, CannotInstall, Packages, environment
+from seatrial.harness.systems.unprivileged import as_nobody
 
 GREETER = Packages(debian={"greeter": "greeter"})
 Publish = Callable[[str], None]
@@ -118,7 +122,8 @@ def wheel_in(directory: Path) -> Path:
 
 @pytest.mark.slow
 @pytest.mark.full
-def test_a_directory_that_an_earlier_release_left_unverified_is_replaced(tmp_path: Path) -> None:
+def test_a_directory_that_an_earlier_release_left_unverified_is_replaced(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setenv("PIP_USER", "1")  # pip rejects this together with --target.
     packages = Packages(pip=(str(wheel_in(tmp_path)),))
     place = Path(environment(packages, print)["PYTHONPATH"].split(os.pathsep)[0])
     for name in (MANIFEST, "tiny.py"):
@@ -167,3 +172,86 @@ def test_a_cache_that_cannot_be_written_is_reported(tmp_path: Path) -> None:
     (tmp_path / "cache").write_text("a file")
     with pytest.raises(CannotInstall, match="set XDG_CACHE_HOME"):
         environment(Packages(pip=("tiny",)), print)
+
+
+@pytest.fixture
+def program(tmp_path, monkeypatch):
+    """Empty the PATH, and return a function that puts a shell script on it."""
+    (directory := tmp_path / "bin").mkdir()
+    path = os.environ["PATH"]
+    monkeypatch.setenv("PATH", str(directory))
+
+    def add(name, script=""):
+        (directory / name).write_text(f"#!/bin/sh\nPATH='{path}'\n{script}\n")
+        (directory / name).chmod(0o755)
+
+    return add
+
+
+SLOW = Packages(maven=("a:b:1",))
+
+
+def test_an_installation_shows_progress_and_stops_when_it_is_cancelled(program, cache, tmp_path, monkeypatch):
+    program("mvn", f"echo $$ > {tmp_path}/pid; echo Downloading b; exec sleep 600")
+    monkeypatch.setattr(package_managers, "PROGRESS_S", 0.01)
+    monkeypatch.setattr(package_managers, "announce", (lines := []).append)
+
+    async def cancel():
+        task = asyncio.create_task(installer.interruptibly(lambda: environment(SLOW, print)))
+        async with asyncio.timeout(60):
+            while not any(line.endswith(" s: Downloading b") for line in lines):
+                await asyncio.sleep(0.01)
+        task.cancel()
+        await task
+
+    with pytest.raises(asyncio.CancelledError):
+        asyncio.run(cancel())
+    assert not Path("/proc", (tmp_path / "pid").read_text().strip()).exists()
+    assert list(cache.iterdir()) == []
+
+
+def test_concurrent_runs_install_once_and_delete_old_leftovers(program, cache, tmp_path):
+    program("mvn", f"pwd >> {tmp_path}/calls; sleep 0.05")
+    (old := cache / "pip-0123456789abcdef.scratch").mkdir(parents=True)
+    os.utime(old, (0, time.time() - 2 * installer.ABANDONED_S))
+    with ThreadPoolExecutor(3) as pool:
+        list(pool.map(lambda _: environment(SLOW, print), range(3)))
+    assert (tmp_path / "calls").read_text().split() == [str(place) for place in cache.iterdir()]
+
+
+def test_without_apt_conda_forge_is_used_or_the_program_is_named(program):
+    either = Packages(debian={"store-server": "stored"}, conda={"store": "stored"})
+    assert "micromamba or conda, which is not on the PATH; or install stored" in installer.unavailable(either)
+    program("micromamba", "echo no store >&2; exit 1")
+    assert installer.unavailable(either) is None
+    with pytest.raises(CannotInstall, match="micromamba create store"):
+        environment(either, print)
+    assert "apt-get, which is not on the PATH; or install greeter" in installer.unavailable(GREETER)
+
+
+def test_a_go_that_cannot_fetch_toolchains_is_rejected(program):
+    program("go", "echo go version go1.19.8 linux/amd64")
+    with pytest.raises(CannotInstall, match=r"requires Go 1\.21 or later, but the PATH has go1\.19"):
+        environment(Packages(go={"example.com/a@v1": "a"}), print)
+
+
+@pytest.mark.slow
+@pytest.mark.external
+def test_an_upstream_version_is_pinned_and_an_unknown_one_lists_the_offers(publish):
+    publish("libgreet")
+    with pytest.raises(CannotInstall, match=r"no version 2 of greeter; it offers 1$"):
+        environment(Packages(debian={"greeter=2": "greeter"}), print)
+    assert greeting(environment(Packages(debian={"greeter=1": "greeter"}), print)) == "hello\n"
+
+
+@pytest.mark.slow
+@pytest.mark.external
+@pytest.mark.timeout(900)
+@pytest.mark.skipif(package_managers.conda_program() is None, reason="micromamba is not installed")
+def test_postgresql_from_conda_forge_creates_a_database(tmp_path):
+    found = environment(Packages(conda={"postgresql=17": "initdb"}), print)
+    (data := tmp_path / "data").mkdir()
+    command = as_nobody(["initdb", "--no-sync", "--locale=C", "-U", "postgres", data], data)
+    done = subprocess.run(command, env=os.environ | found, capture_output=True, text=True, cwd=data)
+    assert done.returncode == 0, done.stderr
+    assert (data / "PG_VERSION").read_text() == "17\n"

@@ -37,7 +37,7 @@ from seatrial.harness.local.process import NodeProcess
 from seatrial.harness.local.temp_dirs import TemporaryWorkspace, sweep
 from seatrial.harness.proxy.client import ProxyClient, ProxyError
 from seatrial.harness.rundir import RunDirectory
-from seatrial.harness.systems import registry
+from seatrial.harness.systems import installer, registry
 from seatrial.harness.systems.user_driver import UserDriver
 from seatrial.inputs.cancellation import run_shielded
 
@@ -78,7 +78,7 @@ async def spawn_cluster(
     if reason is not None:
         raise Unavailable(reason)
     for each in (driver, *companions_of(driver).values()):
-        await run_shielded(asyncio.to_thread(each.prepare))
+        await installer.interruptibly(each.prepare)
     async with AsyncExitStack() as stack:
         lease = lease_addresses()
         stack.callback(lease.close)

@@ -1,17 +1,21 @@
 """Installs the packages of a system into the user's cache, and returns the environment variables to use them.
 
-Invariant: a directory enters the cache only after its programs have started. It is checked again before each use, and
-fetched again if it is damaged.
+Invariant: a directory gets its manifest last, after its programs have started, and is not used without one. It is
+checked again before each use, and fetched again if it is damaged.
 """
 
 from __future__ import annotations
 
+import asyncio
+import fcntl
 import os
 import shutil
 import subprocess
 import sys
-import tempfile
-from collections.abc import Callable, Collection, Mapping, Sequence
+import threading
+import time
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from functools import partial
 from hashlib import sha256
 from pathlib import Path
@@ -21,9 +25,12 @@ import msgspec
 
 from seatrial.harness.systems import package_managers as managers
 from seatrial.harness.systems.package_managers import CannotInstall as CannotInstall
+from seatrial.harness.systems.package_managers import announce as announce
+from seatrial.inputs.cancellation import run_shielded
 
 MANIFEST: Final = ".seatrial-files.json"  # the size of each file that was installed
 PROBE_S: Final = 10.0
+ABANDONED_S: Final = 7 * 86_400  # the age at which the files of an unfinished installation are deleted
 NOT_LOADED: Final = 127  # the dynamic loader's exit status for a missing library or symbol
 PROGRAM_DIRECTORIES: Final = ("usr/bin", "usr/sbin", "bin", "sbin", "usr/lib/*/*/bin")
 LIBRARY_DIRECTORIES: Final = ("usr/lib/*-linux-gnu*", "lib/*-linux-gnu*", "usr/lib")
@@ -37,14 +44,24 @@ class Packages(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     pip: tuple[str, ...] = ()
     debian: dict[str, str] = {}  # package -> its program; the package is skipped if the program is on the PATH
     # As `debian`, but for conda-forge. A package with a pinned version (name=1.2) is never skipped.
+    # A program that `debian` also lists comes from conda-forge only on a host without apt.
     conda: dict[str, str] = {}
     maven: tuple[str, ...] = ()  # group:artifact:version
     go: dict[str, str] = {}  # package@version or a module's directory -> the name of its program
 
 
-def announce(line: str) -> None:
-    """Report progress on standard error."""
-    print(line, file=sys.stderr, flush=True)
+async def interruptibly(prepare: Callable[[], None]) -> None:
+    """Call a function that may install packages, in a thread. Cancellation kills the package manager."""
+    token = managers.STOP.set(stop := threading.Event())
+    task = asyncio.ensure_future(asyncio.to_thread(prepare))
+    managers.STOP.reset(token)
+    try:
+        await asyncio.shield(task)
+    except asyncio.CancelledError:
+        stop.set()
+        await run_shielded(asyncio.wait([task]))
+        task.exception()  # otherwise asyncio logs that it was never retrieved
+        raise
 
 
 def cache_directory() -> Path:
@@ -53,16 +70,20 @@ def cache_directory() -> Path:
 
 def unavailable(packages: Packages) -> str | None:
     """Return an error message if a required package manager is missing, or None. This does not use the network."""
+    debian, conda = _by_manager(packages)
     wanted = (
         ("pip", "pip or uv", packages.pip, managers.pip_command()),
-        ("debian", "apt-get", list(_missing(packages.debian)), shutil.which("apt-get")),
-        ("conda", "micromamba or conda", list(_missing(packages.conda)), managers.conda_program()),
+        ("debian", "apt-get", list(debian), shutil.which("apt-get")),
+        ("conda", "micromamba or conda", list(conda), managers.conda_program()),
         ("maven", "mvn", packages.maven, shutil.which("mvn")),
         ("go", "go", list(packages.go), shutil.which("go")),
     )
     for manager, program, names, found in wanted:
         if names and not found and _damage(_place(manager, names)) is not None:
-            return f"installing {' '.join(names)} requires {program}, which is not on the PATH"
+            ways = {"debian": debian, "conda": conda}.get(manager, {})
+            programs = dict.fromkeys(each for name, each in ways.items() if "=" not in name)
+            other = f"; or install {' and '.join(programs)} yourself, on the PATH" if programs else ""
+            return f"installing {names[0]} requires {program}, which is not on the PATH{other}"
     return None
 
 
@@ -77,16 +98,17 @@ def environment(packages: Packages, say: Log) -> dict[str, str]:
         place = install_pip(packages.pip, say)
         first["PYTHONPATH"].append(place)
         first["PATH"].append(place / "bin")
-    if missing := _missing(packages.debian):
-        fetch, check = partial(managers.fetch_debian, list(missing)), partial(_check_programs, set(missing.values()))
-        place = _install("debian", list(missing), fetch, say, check)
+    debian, conda = _by_manager(packages)
+    if debian:
+        fetch = partial(managers.fetch_debian, list(debian), _beside(_place("debian", list(debian)), "downloads"))
+        place = _install("debian", list(debian), fetch, say, partial(_check_programs, set(debian.values())))
         # Append to the PATH, so that dependencies do not shadow the host's programs. Prepend if a version is pinned.
-        side = first if any("=" in name for name in missing) else last
+        side = first if any("=" in name for name in debian) else last
         side.setdefault("PATH", []).extend(_directories(place, PROGRAM_DIRECTORIES))
         first["LD_LIBRARY_PATH"] += _directories(place, LIBRARY_DIRECTORIES)
-    if missing := _missing(packages.conda):
-        fetch, check = partial(managers.fetch_conda, list(missing)), partial(_check_programs, set(missing.values()))
-        first["PATH"].append(_install("conda", list(missing), fetch, say, check) / "usr" / "bin")
+    if conda:
+        fetch, check = partial(managers.fetch_conda, list(conda)), partial(_check_conda, set(conda.values()))
+        first["PATH"].append(_install("conda", list(conda), fetch, say, check) / "usr" / "bin")
     if packages.maven:
         place = _install("maven", packages.maven, partial(managers.fetch_maven, packages.maven), say)
         first["CLASSPATH"].append(place / "*")
@@ -112,6 +134,20 @@ def cached_pip(requirements: Sequence[str]) -> Path | None:
     """Return the directory that holds these Python packages, if they are already cached and intact."""
     place = _place("pip", requirements)
     return place if _damage(place) is None else None
+
+
+def cached_go(programs: Mapping[str, str]) -> Path | None:
+    """Return the directory that holds these Go programs, if they are already built and intact."""
+    place = _place("go", list(programs))
+    return place if _damage(place) is None else None
+
+
+def _by_manager(packages: Packages) -> tuple[dict[str, str], dict[str, str]]:
+    """Return the packages to install from Debian and from conda-forge. A program that both offer comes from one."""
+    debian, conda = _missing(packages.debian), _missing(packages.conda)
+    if shutil.which("apt-get") or _damage(_place("debian", list(debian))) is None:
+        return debian, {name: one for name, one in conda.items() if "=" in name or one not in debian.values()}
+    return {name: one for name, one in debian.items() if "=" in name or one not in conda.values()}, conda
 
 
 def _missing(programs: Mapping[str, str]) -> dict[str, str]:
@@ -148,32 +184,71 @@ def _install(
     check: Callable[[Path], None] | None = None,
 ) -> Path:
     place = _place(manager, names)
-    if (damage := _damage(place, check)) is None:
+    if _damage(place, check) is None:
         return place
-    repair = f" again, because the cached copy is damaged: {damage}" if place.exists() else ""
-    say(f"installing {' '.join(names)} ({manager}){repair}")
     try:
-        place.parent.mkdir(parents=True, exist_ok=True)
-        with tempfile.TemporaryDirectory(prefix=f"{place.name}.", dir=place.parent) as scratch:
-            fresh = Path(scratch, "fresh")
-            fresh.mkdir()
-            fetch(fresh)
-            if check is not None:
-                check(fresh)
-            files = [file for file in fresh.rglob("*") if file.is_file() and "__pycache__" not in file.parts]
-            sizes = {str(file.relative_to(fresh)): file.lstat().st_size for file in files}
-            (fresh / MANIFEST).write_bytes(msgspec.json.encode(sizes))
-            # Keep an intact directory: a concurrent run has installed it and may be using it.
-            if _damage(place, check) is not None:
-                if place.exists():
-                    place.rename(Path(scratch, "damaged"))
-                fresh.rename(place)
+        with _locked(place, lambda: say(f"waiting for another process that is installing {' '.join(names)}")):
+            if (damage := _damage(place, check)) is not None:
+                repair = f" again, because the cached copy is damaged: {damage}" if place.exists() else ""
+                say(f"installing {' '.join(names)} ({manager}){repair}")
+                _sweep(place)
+                _fill(place, fetch, check)
     except OSError as error:
-        if _damage(place, check) is not None:
-            raise CannotInstall(
-                f"cannot write to the cache ({error}); set XDG_CACHE_HOME to a writable directory"
-            ) from error
+        raise CannotInstall(
+            f"cannot write to the cache ({error}); set XDG_CACHE_HOME to a writable directory"
+        ) from error
     return place
+
+
+def _beside(place: Path, kind: str) -> Path:
+    """Return the path of a cache directory's lock or downloads."""
+    return place.parent.with_name(kind) / place.name
+
+
+@contextmanager
+def _locked(place: Path, report_wait: Callable[[], None]) -> Iterator[None]:
+    path, deadline = _beside(place, "locks"), None
+    path.parent.mkdir(parents=True, exist_ok=True)
+    with path.open("a") as lock:
+        while True:
+            with suppress(BlockingIOError):
+                fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                break
+            if deadline is None:
+                deadline = time.monotonic() + managers.INSTALL_S
+                report_wait()
+            elif time.monotonic() > deadline:
+                raise CannotInstall(f"another process has held the lock {path} for {managers.INSTALL_S:g} s")
+            managers.pause(0.1)
+        yield
+
+
+def _sweep(place: Path) -> None:
+    """Delete what killed or abandoned installations left beside `place`."""
+    unfinished = [each for each in place.parent.glob("*-*") if not (each / MANIFEST).exists()]
+    for directory in (*unfinished, *_beside(place, "downloads").parent.glob("*")):
+        with suppress(FileNotFoundError):  # Another process may sweep at the same time.
+            if time.time() - directory.stat().st_mtime > ABANDONED_S:
+                shutil.rmtree(directory, ignore_errors=True)
+
+
+def _fill(place: Path, fetch: Callable[[Path], None], check: Callable[[Path], None] | None) -> None:
+    """Install at the final path, which conda writes into its programs. A failure leaves only the downloads."""
+    if place.exists():
+        (place / MANIFEST).unlink(missing_ok=True)
+        shutil.rmtree(place)
+    place.mkdir(parents=True)
+    try:
+        fetch(place)
+        if check is not None:
+            check(place)
+        files = [file for file in place.rglob("*") if file.is_file() and "__pycache__" not in file.parts]
+        sizes = {str(file.relative_to(place)): file.lstat().st_size for file in files}
+        (place / MANIFEST).write_bytes(msgspec.json.encode(sizes))
+    except BaseException:
+        shutil.rmtree(place, ignore_errors=True)
+        raise
+    shutil.rmtree(_beside(place, "downloads"), ignore_errors=True)
 
 
 def _damage(place: Path, check: Callable[[Path], None] | None = None) -> str | None:
@@ -190,6 +265,15 @@ def _damage(place: Path, check: Callable[[Path], None] | None = None) -> str | N
     except (OSError, msgspec.DecodeError, CannotInstall) as error:
         return str(error)
     return None
+
+
+def _check_conda(programs: Collection[str], place: Path) -> None:
+    """Also reject an environment whose programs look for their files in the scratch directory in which release 0.2 created it."""
+    _check_programs(programs, place)
+    history, old = place / "usr/conda-meta/history", b"/fresh/usr/"
+    for program in programs if history.exists() and old in history.read_bytes() else ():
+        if old + b"share" in (place / "usr/bin" / program).read_bytes():
+            raise CannotInstall(f"{program} was installed for another directory")
 
 
 def _check_programs(programs: Collection[str], place: Path) -> None:

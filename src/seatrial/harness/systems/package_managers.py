@@ -13,13 +13,19 @@ import subprocess
 import sys
 import sysconfig
 import tempfile
-from collections.abc import Mapping, Sequence
+import threading
+import time
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from contextvars import ContextVar
 from pathlib import Path
-from typing import Final
+from typing import IO, Final
 from xml.sax.saxutils import escape
 
-INSTALL_S: Final = 600.0
+INSTALL_S: Final = 3600.0
+PROGRESS_S: Final = 5.0  # between the lines that show the progress of a package manager
+GO_MIN: Final = (1, 21)  # From this release on, Go fetches the newer toolchain that a module requires.
+STOP: Final[ContextVar[threading.Event | None]] = ContextVar("stop", default=None)  # Setting the event interrupts.
 POM: Final = """<project><modelVersion>4.0.0</modelVersion>
 <groupId>seatrial</groupId><artifactId>zoo</artifactId><version>1</version>
 <dependencies>{}</dependencies></project>"""
@@ -43,13 +49,22 @@ class CannotInstall(Exception):
     """A package manager is missing or failed, or the program that it fetched does not start."""
 
 
+class Interrupted(Exception):
+    """The event in `STOP` was set."""
+
+
+def announce(line: str) -> None:
+    """Report progress on standard error."""
+    print(line, file=sys.stderr, flush=True)
+
+
 def pip_command() -> list[str] | None:
     """Return a command that installs packages for this interpreter, using pip, uv or Python's bundled pip."""
-    pip = ["install", "--quiet", "--disable-pip-version-check"]
+    pip = ["install", "--no-user", "--disable-pip-version-check", "--progress-bar=off"]
     if importlib.util.find_spec("pip") is not None:
         return [sys.executable, "-m", "pip", *pip]
     if uv := shutil.which(os.environ.get("UV") or "uv"):
-        return [uv, "pip", "install", "--quiet", "--python", sys.executable]
+        return [uv, "pip", "install", "--python", sys.executable]
     bundled = Path(
         sysconfig.get_config_var("WHEEL_PKG_DIR") or Path(sysconfig.get_path("stdlib"), "ensurepip/_bundled")
     )
@@ -65,25 +80,48 @@ def fetch_pip(requirements: Sequence[str], place: Path) -> None:
     _run([*command, "--target", str(place), *requirements], f"pip install {shlex.join(requirements)}")
 
 
-def fetch_debian(names: Sequence[str], place: Path) -> None:
-    """Unpack Debian packages and all of their dependencies except the base system."""
-    with tempfile.TemporaryDirectory(dir=place) as directory:
-        scratch = Path(directory)
-        for part in ("archives", "lists"):
-            (scratch / part / "partial").mkdir(parents=True)
-        (scratch / "status").write_text(_base_system(names))
-        (scratch / "apt.conf").write_text(APT_CONFIGURATION.format(scratch=scratch))
-        apt = ["apt-get", "-q", "-c", str(scratch / "apt.conf")]
-        download, title = ["install", "--download-only", "--yes", "--", *names], f"apt-get install {shlex.join(names)}"
-        try:
-            _run([*apt, *download], title)
-        except CannotInstall:  # Container images have no package lists, and other hosts may have outdated ones.
-            apt += ["-o", f"Dir::State::lists={scratch / 'lists'}"]
-            _run([*apt, "update"], "apt-get update")
-            _run([*apt, *download], title)
-        for archive in sorted((scratch / "archives").glob("*.deb")):
-            _run(["dpkg-deb", "--extract", str(archive), str(place)], f"dpkg-deb --extract {archive.name}")
+def fetch_debian(names: Sequence[str], downloads: Path, place: Path) -> None:
+    """Unpack Debian packages and all of their dependencies except the base system.
+
+    apt keeps its files in `downloads`, and resumes what an interrupted call left there.
+    """
+    is_resumed = downloads.exists()
+    for part in ("archives", "lists"):
+        (downloads / part / "partial").mkdir(parents=True, exist_ok=True)
+    (downloads / "status").write_text(_base_system(names))
+    (downloads / "apt.conf").write_text(APT_CONFIGURATION.format(scratch=downloads))
+    apt = ["-q", "-c", str(downloads / "apt.conf")]
+    try:
+        _download(apt, names)
+    except CannotInstall:  # Container images have no package lists, and other hosts may have outdated ones.
+        apt += ["-o", f"Dir::State::lists={downloads / 'lists'}"]
+        _run(["apt-get", *apt, "update"], "apt-get update")
+        _download(apt, names)
+    if is_resumed:  # Delete the archives that newer versions have replaced since.
+        _run(["apt-get", *apt, "autoclean"], "apt-get autoclean")
+    for archive in sorted((downloads / "archives").glob("*.deb")):
+        _run(["dpkg-deb", "--extract", str(archive), str(place)], f"dpkg-deb --extract {archive.name}")
     _relocate_links(place)
+
+
+def _download(apt: Sequence[str], names: Sequence[str]) -> None:
+    """Download the packages. A version in a name pins every package that is built from the same source."""
+    pins = []
+    for name, _, version in (name.partition("=") for name in names if "=" in name):
+        table = _run(["apt-cache", *apt, "madison", "--", name], f"apt-cache madison {name}")
+        offered = list(dict.fromkeys(row.split("|")[1].strip() for row in table.splitlines() if "|" in row))
+        # Accept the upstream version, such as 10.11.6 for 1:10.11.6-0+deb12u1.
+        upstream = re.compile(rf"(\d+:)?{re.escape(version)}($|[-+.~])")
+        if (exact := next(filter(upstream.match, offered), None)) is None:
+            raise CannotInstall(f"apt has no version {version} of {name}; it offers {', '.join(offered) or 'none'}")
+        record = _run(["apt-cache", *apt, "show", "--", f"{name}={exact}"], f"apt-cache show {name}")
+        source = re.search(r"^Source: (\S+)", record, re.MULTILINE)
+        pins.append(f"Package: {name} src:{source[1] if source else name}\nPin: version {exact}\nPin-Priority: 1001\n")
+    with tempfile.NamedTemporaryFile("w", suffix=".pref") as preferences:
+        print(*pins, sep="\n", file=preferences, flush=True)
+        pinned = ["-o", f"Dir::Etc::Preferences={preferences.name}"] if pins else []
+        install = ["install", "--download-only", "--yes", "--", *(name.partition("=")[0] for name in names)]
+        _run(["apt-get", *apt, *pinned, *install], f"apt-get install {shlex.join(names)}")
 
 
 def _base_system(wanted: Sequence[str]) -> str:
@@ -119,10 +157,11 @@ def conda_program() -> str | None:
 def fetch_conda(names: Sequence[str], place: Path) -> None:
     """Install these packages from conda-forge into a new environment at `place / "usr"`.
 
-    Their programs end up in `usr/bin`, like those of unpacked Debian packages.
+    Their programs end up in `usr/bin`, like those of unpacked Debian packages. They contain this path, so the directory
+    cannot be moved.
     """
     program = conda_program() or "micromamba"
-    create = ["create", "--yes", "--quiet", "--prefix", str(place / "usr"), "--override-channels", "-c", "conda-forge"]
+    create = ["create", "--yes", "--prefix", str(place / "usr"), "--override-channels", "-c", "conda-forge"]
     _run([program, *create, *names], f"{Path(program).name} create {shlex.join(names)}")
 
 
@@ -136,7 +175,7 @@ def fetch_maven(coordinates: Sequence[str], place: Path) -> None:
         dependencies += f"<version>{version}</version></dependency>"
     (place / "pom.xml").write_text(POM.format(dependencies))
     copy = ["dependency:copy-dependencies", "-DincludeScope=runtime", "-DoutputDirectory=."]
-    _run(["mvn", "-q", "-B", *_maven_repository(), *copy], "mvn dependency:copy-dependencies", place)
+    _run(["mvn", "-B", *_maven_repository(), *copy], "mvn dependency:copy-dependencies", place)
 
 
 def _maven_repository() -> list[str]:
@@ -156,37 +195,75 @@ def fetch_go(programs: Mapping[str, str], place: Path) -> None:
     `programs` maps a Go package or a local module directory to the name of its executable. This uses `go build`,
     because `go install` rejects a module that has a `replace` directive.
     """
+    found = re.search(r"go(\d+)\.(\d+)", _run(["go", "version"], cwd=place))
+    if found and (int(found[1]), int(found[2])) < GO_MIN:
+        raise CannotInstall(f"the build requires Go 1.{GO_MIN[1]} or later, but the PATH has {found[0]}")
     for name, program in programs.items():
         if Path(name).is_dir():
-            _run(["go", "build", "-buildvcs=false", "-o", str(place / program), "."], f"go build {name}", Path(name))
+            _run(
+                ["go", "build", "-v", "-buildvcs=false", "-o", str(place / program), "."],
+                f"go build {name}",
+                Path(name),
+            )
             continue
         if not (place / "go.mod").exists():
             _run(["go", "mod", "init", "zoo"], cwd=place)
         _run(["go", "get", name], cwd=place)
-        _run(["go", "build", "-o", program, name.partition("@")[0]], cwd=place)
+        _run(["go", "build", "-v", "-o", program, name.partition("@")[0]], cwd=place)
 
 
 def run_to_end(
-    argv: Sequence[str], timeout_s: float, cwd: Path | None = None, environment: Mapping[str, str] | None = None
+    argv: Sequence[str],
+    timeout_s: float,
+    cwd: Path | None = None,
+    environment: Mapping[str, str] | None = None,
+    *,
+    progress: Callable[[str], None] | None = None,
 ) -> subprocess.CompletedProcess[str]:
-    """Run a command, then kill whatever is left of its process group. Raises OSError or TimeoutExpired."""
-    with subprocess.Popen(
-        argv,
-        cwd=cwd,
-        env={**os.environ, **(environment or {})},
-        stdin=subprocess.DEVNULL,
-        stdout=subprocess.PIPE,
-        stderr=subprocess.PIPE,
-        text=True,
-        errors="replace",
-        start_new_session=True,
-    ) as process:
+    """Run a command, then kill whatever is left of its process group. Raises OSError, TimeoutExpired or Interrupted.
+
+    `progress` regularly receives the elapsed time and the command's latest output.
+    """
+    began, reports = time.monotonic(), 0
+    with (
+        tempfile.TemporaryFile() as output,
+        tempfile.TemporaryFile() as errors,
+        subprocess.Popen(
+            argv,
+            cwd=cwd,
+            env={**os.environ, **(environment or {})},
+            stdin=subprocess.DEVNULL,
+            stdout=output,
+            stderr=errors,
+            start_new_session=True,
+        ) as process,
+    ):
         try:
-            output, errors = process.communicate(timeout=timeout_s)
+            while process.poll() is None:
+                if (elapsed := time.monotonic() - began) > timeout_s:
+                    raise subprocess.TimeoutExpired(argv, timeout_s)
+                if progress is not None and elapsed // PROGRESS_S > reports:
+                    reports = int(elapsed // PROGRESS_S)
+                    latest = _COLOUR.sub("", _text(output) or _text(errors)).strip().splitlines() or [
+                        Path(argv[0]).name
+                    ]
+                    progress(f"  {elapsed:.0f} s: {''.join(filter(str.isprintable, latest[-1].strip()))[:100]}")
+                pause(min(0.1, 0.002 + elapsed / 10))
         finally:
             with suppress(ProcessLookupError):
                 os.killpg(process.pid, signal.SIGKILL)
-    return subprocess.CompletedProcess(argv, process.returncode, output, errors)
+        return subprocess.CompletedProcess(argv, process.returncode, _text(output), _text(errors))
+
+
+def pause(seconds: float) -> None:
+    """Sleep, unless the installation is interrupted. Raises Interrupted."""
+    if (STOP.get() or threading.Event()).wait(seconds):
+        raise Interrupted
+
+
+def _text(file: IO[bytes]) -> str:
+    """Return a file's content without moving its offset, at which a running command writes."""
+    return os.pread(file.fileno(), os.fstat(file.fileno()).st_size, 0).decode(errors="replace")
 
 
 def describe_failure(done: subprocess.CompletedProcess[str]) -> str:
@@ -202,11 +279,11 @@ def _run(argv: Sequence[str], title: str = "", cwd: Path | None = None) -> str:
     """Return the command's output. `title` is a short form of the command for error messages."""
     title = title or shlex.join(argv)
     try:
-        done = run_to_end(argv, INSTALL_S, cwd)
+        done = run_to_end(argv, INSTALL_S, cwd, progress=announce)
     except OSError as error:
         raise CannotInstall(f"cannot run {argv[0]}: {error.strerror}") from error
     except subprocess.TimeoutExpired as error:
-        raise CannotInstall(f"`{title}` did not finish within {INSTALL_S:g} s") from error
+        raise CannotInstall(f"`{title}` did not finish within {INSTALL_S:g} s; run again to resume") from error
     if done.returncode != 0:
         raise CannotInstall(f"`{title}` failed: {describe_failure(done)}")
     return done.stdout

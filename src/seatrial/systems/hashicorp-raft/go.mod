@@ -1,6 +1,6 @@
 module example.com/hashicorp-raft
 
-go 1.23
+go 1.23.0
 
 require (
 	github.com/hashicorp/raft v1.7.3
