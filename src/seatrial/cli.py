@@ -88,7 +88,7 @@ def command_line() -> click.Group:
             *(command_of(function) for function in (run, explore, sim, up, view, check, report)),
             command_of(catalogue, "list"),
             # The last two exist only for `--help`. The launcher handles them before this module is imported.
-            *(command_of(function) for function in (zoo, docs, examples, members, serve, proxy)),
+            *(command_of(function) for function in (doctor, zoo, docs, examples, members, serve, proxy)),
         ],
     )
     return click.version_option(__version__, message="seatrial %(version)s", help="Print the version.")(group)
@@ -548,6 +548,19 @@ def catalogue(
     from seatrial.harness.trial.list_command import catalogue_command
 
     return catalogue_command(what, json=json)
+
+
+def doctor(*, json: Json = False) -> int:
+    """Report which environments and faults work on this host, and how to fix the others.
+
+    Example:
+
+    \b
+        seatrial doctor
+    """
+    from seatrial.harness.doctor.host import host_command
+
+    return host_command(json=json)
 
 
 def zoo(

@@ -86,6 +86,12 @@ def print_error(reason: str) -> int:
     return UNKNOWN
 
 
+def without_linux(what: str) -> str | None:
+    """Return the one-line refusal of `what` on another operating system, or None on Linux."""
+    refusal = f"{what} requires Linux, and this is {sys.platform}; use a Linux virtual machine or container"
+    return None if sys.platform == "linux" else refusal
+
+
 def explain(error: BaseException) -> str:
     """Describe an error: an OS error by its file name, and an internal error by its traceback."""
     if isinstance(error, OSError) and error.filename is not None and error.strerror:

@@ -11,7 +11,9 @@ import signal
 import sys
 from typing import NoReturn
 
-from seatrial.exit_status import interrupt, leave_threads_behind, print_error, run_command
+from seatrial.exit_status import interrupt, leave_threads_behind, print_error, run_command, without_linux
+
+LINUX_ONLY = ("run", "explore", "sim", "up")
 
 
 def main() -> NoReturn:
@@ -30,6 +32,9 @@ def _run() -> int:
     if os.name != "posix":
         return print_error(f"requires Linux, and this is {sys.platform}")
     command, rest = (sys.argv[1] if len(sys.argv) > 1 else ""), sys.argv[2:]
+    starts_nodes = command in LINUX_ONLY or (command == "zoo" and not set(rest) <= {"--json"})
+    if starts_nodes and "--help" not in rest and (reason := without_linux(f"`{command}`")):
+        return print_error(reason)
     if command == "serve":
         from seatrial.server.process import main as serve
 

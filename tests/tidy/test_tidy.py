@@ -55,6 +55,7 @@ MAY_IMPORT = {
     "harness.record_file harness.simulated harness.systems harness.workloads checkers sim",
     "harness.explore": "harness.cluster harness.local harness.node harness.report harness.rundir harness.systems "
     "harness.trial harness.workloads checkers",
+    "harness.doctor": "harness checkers",
     "harness.zoo": "harness.local harness.systems harness.trial",
 }
 # These packages are pure state machines, so `marks` is the only shared module that they may use.
@@ -249,7 +250,7 @@ def test_no_module_is_dead() -> None:
     imported |= {
         f"seatrial.{name_of(path.resolve())}" for path in (ROOT / "examples").glob("*.py") if path.is_symlink()
     }
-    entry_points = {"launcher", "pytest_plugin", "simtest.search.strategies", "api"}
+    entry_points = {"launcher", "pytest_plugin", "pytest_plugin.hooks", "simtest.search.strategies", "api"}
     for path in MODULES:
         name = name_of(path)
         if path.name in ("__init__.py", "__main__.py") or name in entry_points:

@@ -23,6 +23,8 @@ from typing import Any
 
 import pytest
 
+from seatrial.exit_status import without_linux
+
 ENVIRONMENTS = ("sim", "local", "netns")
 USUAL = ENVIRONMENTS[:2]  # The environments of a test without the `environments` mark.
 TEST_TIMEOUT_S = 60.0
@@ -242,7 +244,7 @@ def _why_not(
         return "simulated nodes do not support TLS or a users file; use --cluster-env=local"
     if environment == "sim" and system != "own":
         return f"{system} cannot be simulated, because it is an external program; use --cluster-env=local"
-    return _without_namespaces() if environment == "netns" else None
+    return without_linux("a cluster") or (_without_namespaces() if environment == "netns" else None)
 
 
 def _without_namespaces() -> str | None:

@@ -17,7 +17,7 @@ from seatrial.harness.cluster.errors import NodeExited, Unavailable
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.faults.base import injected
 from seatrial.harness.faults.machine import PowerFailure
-from seatrial.harness.local.linux import ptrace
+from seatrial.harness.local.linux import disk_faults, ptrace
 from seatrial.harness.local.linux.disk_faults import cannot_attach, unavailable
 from seatrial.harness.local.machine_faults import needed_at_start
 from seatrial.harness.local.spawn import spawn_cluster
@@ -111,6 +111,19 @@ def test_nodes_start_under_the_filter_with_the_default_profile_of_docker(tmp_pat
     reason, evidence = json.loads(done.stdout)
     assert reason is not None
     assert evidence["writes_lost"] == 1
+
+
+def test_an_event_loop_gets_no_ring_on_a_kernel_that_hides_its_requests(tmp_path, monkeypatch):
+    monkeypatch.setattr(disk_faults, "has_opaque_rings", lambda: True)
+    assert needed_at_start(["power"]) == {"power"}
+    action = f"assert ctypes.CDLL(None).syscall(425, 1, ctypes.create_string_buffer(120)) == -1; {WRITE}"
+    assert asyncio.run(cut_power(spec_of(tmp_path, action, ["power"]))).evidence["writes_lost"] == 1
+
+
+@pytest.mark.skipif(cannot_attach() is not None, reason="a filter cannot be attached")
+def test_the_filter_is_attached_if_the_vdso_has_no_room(tmp_path, monkeypatch):
+    monkeypatch.setattr(ptrace, "unused", lambda: len(ptrace.image()))
+    assert disk_faults._probe_attach.__wrapped__() is None
 
 
 def io_uring_with(opcode):

@@ -64,17 +64,21 @@ _UNAVAILABLE: Final[Mapping[str, Callable[[], str | None]]] = {
 }
 
 
+def host_lacks(need: str) -> str | None:
+    """Try the mechanism of the fault capability `need`, and return why it does not work, or None."""
+    return _UNAVAILABLE[need]()
+
+
 def machine_lacks(need: str) -> str | None:
     """Return the reason why this host does not support the fault capability `need`, or None if it does.
 
     A supported capability may still have to be requested when the cluster starts.
     """
-    reason = _UNAVAILABLE[need]()
+    reason = host_lacks(need)
     if reason is None:
         return None
-    elsewhere = (
-        "" if simulation_lacks(need) else "; the simulator supports it (--env sim, or --cluster-env=sim in pytest)"
-    )
+    is_simulated = sys.platform == "linux" and not simulation_lacks(need)
+    elsewhere = "; the simulator supports it (--env sim, or --cluster-env=sim in pytest)" if is_simulated else ""
     return f"{NEEDS[need]} is not available on this host: {reason}{elsewhere}"
 
 
@@ -84,7 +88,9 @@ def needed_at_start(needs: Collection[str]) -> set[str]:
     The others can be enabled later, when a fault begins.
     """
     found = set(needs) & NEEDS.keys()
-    return found - WATCHED if found & WATCHED and disk_faults.cannot_attach() is None else found
+    if not found & WATCHED or disk_faults.cannot_attach() is not None:
+        return found
+    return found - (WATCHED - {"power"} if "power" in found and disk_faults.has_opaque_rings() else WATCHED)
 
 
 class LocalMachines(Machines):
@@ -161,7 +167,7 @@ class LocalMachines(Machines):
                 signals = await run_shielded(asyncio.to_thread(interrupting_signals, new))
                 exposure.signals = signals.union(exposure.signals or ())
             attached: set[int] = set()
-            for _ in range(0 if needed_at_start(WATCHED) else ATTACH_ROUNDS):
+            for _ in range(0 if disk_faults.cannot_attach() else ATTACH_ROUNDS):
                 if not (unattached := [pid for pid in family(self._pid(node)) if pid not in attached]):
                     break
                 await self._calls().watch(node, self._data(node), unattached, lasting=False)

@@ -268,7 +268,7 @@ def _damage(place: Path, check: Callable[[Path], None] | None = None) -> str | N
 
 
 def _check_conda(programs: Collection[str], place: Path) -> None:
-    """Also reject an environment whose programs look for their files in the scratch directory in which release 0.2 created it."""
+    """Also reject an environment that release 0.2 renamed, if its programs look for files at the old path."""
     _check_programs(programs, place)
     history, old = place / "usr/conda-meta/history", b"/fresh/usr/"
     for program in programs if history.exists() and old in history.read_bytes() else ():

@@ -6,6 +6,7 @@ import json as json_library
 from collections.abc import Callable, Mapping
 
 from seatrial import checkers
+from seatrial.exit_status import without_linux
 from seatrial.harness.cluster.machine_faults import NEEDS
 from seatrial.harness.faults import registry as faults
 from seatrial.harness.local.machine_faults import machine_lacks
@@ -29,8 +30,13 @@ def _faults() -> dict[str, str]:
     return found
 
 
+def environment_lacks(name: str) -> str | None:
+    """Return why this environment does not work here, or None."""
+    return without_linux("a cluster") or (without_namespaces() if name == "netns" else None)
+
+
 def _environments() -> dict[str, str]:
-    return {name: _line(line, without_namespaces() if name == "netns" else None) for name, line in ENVIRONMENTS.items()}
+    return {name: _line(line, environment_lacks(name)) for name, line in ENVIRONMENTS.items()}
 
 
 def _line(summary: str, unavailable: str | None) -> str:

@@ -15,7 +15,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import ctypes
 import errno
 import struct
 import subprocess
@@ -31,7 +30,7 @@ from typing import ClassVar, Final
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.local.linux import deadlines
 from seatrial.harness.local.linux.host import unsupported_host
-from seatrial.harness.local.linux.vdso import NO_ROOM, image, mapped, unused
+from seatrial.harness.local.linux.vdso import NO_ROOM, image, mapped, symbols, unused
 from seatrial.harness.local.process_tree import briefly_stopped, family, kept_up
 from seatrial.inputs.cancellation import run_shielded
 
@@ -64,7 +63,7 @@ def unavailable() -> str | None:
         return reason
     try:
         _functions()
-    except (OSError, AttributeError, StopIteration) as error:
+    except (OSError, KeyError, struct.error, StopIteration) as error:
         return f"the clock functions were not found in the vDSO: {error!r}"
     if not _room():
         return NO_ROOM
@@ -179,9 +178,7 @@ class ClockPatch:
 @cache
 def _functions() -> dict[str, int]:
     """Return the offset of each clock function in the vDSO."""
-    library = ctypes.CDLL("linux-vdso.so.1")
-    start = mapped("self")[0]
-    return {name: (ctypes.cast(getattr(library, name), ctypes.c_void_p).value or 0) - start for name in ENTRIES}
+    return {name: symbols()[name] for name in ENTRIES}
 
 
 @cache

@@ -30,7 +30,7 @@ from seatrial.harness.cluster.machine_faults import CallKind, FileCall, HeldCall
 from seatrial.harness.local.interruptions import Interruption
 from seatrial.harness.local.linux import ptrace, seccomp_attach, seccomp_exec, seccomp_supervisor
 from seatrial.harness.local.linux.host import unsupported_host
-from seatrial.harness.local.linux.io_uring import only_polls
+from seatrial.harness.local.linux.io_uring import only_polls, polling_ring
 from seatrial.harness.local.persistence import Operation
 from seatrial.harness.local.process import Processes
 from seatrial.inputs.cancellation import run_shielded
@@ -111,6 +111,19 @@ def _probe_attach() -> str | None:
         finally:
             tried.kill()
     return None
+
+
+@cache
+def has_opaque_rings() -> bool:
+    """Return whether this kernel has io_uring but hides a ring's requests, as most kernels before Linux 6.10 do.
+
+    An event loop then looks like a program that writes through io_uring, so nodes whose writes are tracked get no ring.
+    """
+    try:
+        with polling_ring():
+            return not only_polls(os.getpid())
+    except OSError:
+        return False
 
 
 def _supervisor_command(descriptors: Sequence[int]) -> list[str]:
@@ -223,7 +236,7 @@ class DiskCalls:
         If `lasting` is true, the node's unsynced writes are tracked from its start, so that a power failure can lose
         them.
         """
-        scope = self._scopes.get(node, "faults")
+        scope = self._scopes.get(node, "faults-without-rings" if lasting and has_opaque_rings() else "faults")
         return _filtered_command(self._socket, node, directory, argv, lasting=lasting, scope=scope)
 
     async def watch(self, node: int, directory: Path, processes: Sequence[int], *, lasting: bool) -> None:

@@ -2,6 +2,11 @@
 
 from __future__ import annotations
 
+import ctypes
+import mmap
+import os
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Final
 
@@ -9,6 +14,20 @@ SUBMISSION_ENTRIES: Final = b"10000000"  # IORING_OFF_SQES, as an offset in /pro
 ENTRY_BYTES: Final = 64
 UNUSED: Final = 0
 EPOLL_CTL: Final = 29
+SETUP: Final = 425
+PARAMETERS_BYTES: Final = 120
+
+
+@contextmanager
+def polling_ring() -> Iterator[None]:
+    """Give this process a ring that looks like that of libuv. Raises OSError if the host has no io_uring."""
+    ring = ctypes.CDLL(None, use_errno=True).syscall(SETUP, 1, ctypes.create_string_buffer(PARAMETERS_BYTES))
+    if ring < 0:
+        raise OSError(ctypes.get_errno(), "io_uring_setup failed")
+    with ExitStack() as stack:
+        stack.callback(os.close, ring)
+        stack.enter_context(mmap.mmap(ring, ENTRY_BYTES, offset=int(SUBMISSION_ENTRIES, 16)))[0] = EPOLL_CTL
+        yield
 
 
 def only_polls(pid: int) -> bool:

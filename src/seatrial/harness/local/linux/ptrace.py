@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import ctypes
 import errno
+import mmap
 import os
 import signal
 import struct
@@ -23,7 +24,7 @@ from typing import Final, TypeVar
 import psutil
 
 from seatrial.harness.local.linux.host import unsupported_host
-from seatrial.harness.local.linux.vdso import NO_ROOM, image, mapped, unused
+from seatrial.harness.local.linux.vdso import image, mapped, unused
 
 T = TypeVar("T")
 
@@ -34,7 +35,8 @@ REGISTERS_BYTES = 27 * 8
 RAX, RDX, RSI, RDI, R10, R8, R9, ORIG_RAX, RIP = (8 * place for place in (10, 12, 13, 14, 7, 9, 8, 15, 16))
 ALL_SIGNALS = 2**64 - 1
 BEHIND_CLOCK = 0x200  # Skip this many bytes of the vDSO's unused space, which `clock_patch` uses.
-GETPID = 39
+GETPID, MMAP, MUNMAP = 39, 9, 11
+SCRATCH_BYTES = 4096
 WITHIN_S = 5.0  # The time to wait for a stop. A thread in disk I/O stops only when the I/O has finished.
 _tracing = threading.Lock()  # A process can have only one tracer, and faults can overlap.
 
@@ -77,6 +79,7 @@ class Tracee:
         self._instruction = start + image().index(b"\x0f\x05")
         self._room = start + unused() + BEHIND_CLOCK
         self._end = start + len(image())
+        self._page = 0
         self._registers = ctypes.create_string_buffer(REGISTERS_BYTES)
         self._mask = ctypes.c_uint64()
         _trace(SEIZE, pid, 0, MARK_CALLS)
@@ -93,9 +96,12 @@ class Tracee:
 
         `make` receives that address and returns the bytes to write. The next call overwrites them.
         """
+        # Prefer the vDSO, because a process at its memory limit cannot map a page.
+        if self._room + len(make(self._room)) > self._end and not self._page:
+            flags = mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS
+            self._room = self._page = self.call(MMAP, 0, SCRATCH_BYTES, mmap.PROT_READ | mmap.PROT_WRITE, flags, -1, 0)
         data = make(self._room)
-        if self._room + len(data) > self._end:
-            raise OSError(errno.ENOSPC, NO_ROOM)
+        assert len(data) <= SCRATCH_BYTES
         with Path(f"/proc/{self.pid}/mem").open("r+b", buffering=0) as memory:
             memory.seek(self._room)
             memory.write(data)
@@ -122,6 +128,9 @@ class Tracee:
 
     def detach(self) -> None:
         """Restore the registers and signal mask, and detach."""
+        if self._page:
+            with suppress(OSError):  # The registers must be restored in any case.
+                self.call(MUNMAP, self._page, SCRATCH_BYTES)
         _trace(SET_REGISTERS, self.pid, 0, ctypes.addressof(self._registers))
         _trace(SET_MASK, self.pid, 8, ctypes.addressof(self._mask))
         _trace(DETACH, self.pid)

@@ -49,6 +49,8 @@ SCOPES = {
     ),
     "reads": (FOR_RECORDING | READS | LOOKUPS, {"mmap": (3, MAP_SHARED)}),
 }
+# The supervisor rejects every `io_uring_setup` that it receives.
+SCOPES["faults-without-rings"] = (FOR_FAULTS | {"io_uring_setup": 425}, SCOPES["faults"][1])
 
 AUDIT_ARCH_X86_64 = 0xC000003E
 LOAD, JUMP_IF_EQUAL, JUMP_IF_AT_LEAST, JUMP_IF_SET, RETURN = 0x20, 0x15, 0x35, 0x45, 0x06
@@ -58,12 +60,18 @@ PR_SET_PTRACER, ANYBODY = 0x59616D61, -1
 SYS_SECCOMP, SET_MODE_FILTER = 317, 1
 NEW_LISTENER = 1 << 3
 WAIT_KILLABLE = 1 << 5  # Once the supervisor has received a call, only a fatal signal interrupts it.
+CAUSES = {
+    errno.EINVAL: "Linux 5.19 is required (on Ubuntu 22.04: apt-get install linux-generic-hwe-22.04; "
+    "on WSL2: wsl --update)",
+    errno.EBUSY: "another seccomp supervisor is already active (on WSL2, mirrored networking has one: set "
+    "networkingMode=NAT in .wslconfig, and run wsl --shutdown)",
+}
 
 
 def instructions(scope: str = "faults") -> tuple[bytes, int]:
     """Return the BPF program and its number of instructions.
 
-    The program is kept short, because `seccomp_attach` must fit it into the unused end of a process's vDSO.
+    The program is kept short, so that `seccomp_attach` can fit it into the unused end of a process's vDSO.
     """
     calls, conditions = SCOPES[scope]
     allow, notify = -2, -1  # As jump targets, these stand for the last two instructions.
@@ -101,8 +109,7 @@ def lay(scope: str = "faults") -> int:
     listener = int(libc.syscall(SYS_SECCOMP, SET_MODE_FILTER, NEW_LISTENER | WAIT_KILLABLE, program))
     if listener < 0:
         number = ctypes.get_errno()
-        known = {errno.EINVAL: "Linux 5.19 is required", errno.EBUSY: "another seccomp supervisor is already active"}
-        raise OSError(number, known.get(number, os.strerror(number)))
+        raise OSError(number, CAUSES.get(number, os.strerror(number)))
     return listener
 
 

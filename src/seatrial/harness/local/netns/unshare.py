@@ -6,6 +6,7 @@ import ctypes
 import errno
 import os
 import sys
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -20,6 +21,21 @@ ALLOW: Final = (
     "kernel.apparmor_restrict_unprivileged_userns=0`, on older Debians `sysctl kernel.unprivileged_userns_clone=1`, in "
     "a container `docker run --privileged`"
 )
+# A kernel setting that forbids user namespaces -> its value then, and the value that allows them.
+RESTRICTIONS: Final = {
+    "kernel.apparmor_restrict_unprivileged_userns": ("1", "0"),  # Ubuntu 24.04 and later
+    "kernel.unprivileged_userns_clone": ("0", "1"),
+    "user.max_user_namespaces": ("0", "10000"),
+}
+
+
+def remedy(settings: Path = Path("/proc/sys")) -> str:
+    """Return the command that allows user namespaces on this host, or all candidates if the cause is not visible."""
+    for name, (forbidding, allowing) in RESTRICTIONS.items():
+        with suppress(OSError):
+            if settings.joinpath(*name.split(".")).read_text().strip() == forbidding:
+                return f"{name}={forbidding} forbids user namespaces: `sudo sysctl {name}={allowing}`"
+    return ALLOW
 
 
 def _checked(result: int) -> None:
@@ -77,5 +93,5 @@ def explained(error: OSError) -> str:
     """Explain why network namespaces are unavailable and how to fix that."""
     reason = error.strerror or str(error)
     if error.errno in (errno.EPERM, errno.EACCES, errno.ENOSPC):
-        return f"network namespaces are refused here ({reason}): {ALLOW}"
+        return f"network namespaces are refused here ({reason}): {remedy()}"
     return f"the kernel has no network namespaces with a bridge and veth interfaces ({reason})"
