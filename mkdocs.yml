@@ -42,6 +42,7 @@ nav:
       - guides/search-and-ci.md
       - guides/pytest.md
       - guides/extending.md
+      - guides/client-programs.md
       - guides/drivers.md
       - guides/write-a-driver.md
       - guides/simulate-asyncio.md

@@ -116,7 +116,7 @@ def run(
         ),
     ] = None,
     client: Annotated[
-        str | None, Option(help="FILE.py:NAME of your client, for the workloads kv, set, txn, bank, queue and stream.")
+        str | None, Option(help="Your client for kv, set, txn, bank, queue or stream: FILE.py:NAME or exec:COMMAND.")
     ] = None,
     clients: Annotated[
         int | None,
@@ -291,7 +291,7 @@ def explore(
     workload: Annotated[
         str | None, Option(help="The workload to run; only one is allowed. Default: kv, if the system supports it.")
     ] = None,
-    client: Annotated[str | None, Option(help="FILE.py:NAME of your client.")] = None,
+    client: Annotated[str | None, Option(help="Your client: FILE.py:NAME or exec:COMMAND.")] = None,
     operations: Annotated[
         int | None,
         Option(

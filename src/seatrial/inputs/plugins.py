@@ -21,7 +21,10 @@ from typing import Final
 
 from seatrial.inputs.suggestions import unknown_name_message
 
-_REFERENCE: Final = re.compile(r"(?P<source>.+?\.py|\w+(?:\.\w+)*):(?P<name>[A-Za-z_]\w*)(?::(?P<rest>.*))?")
+# A name that begins with "exec:" or "maelstrom:" is a command.
+_REFERENCE: Final = re.compile(
+    r"(?!exec:|maelstrom:)(?P<source>.+?\.py|\w+(?:\.\w+)*):(?P<name>[A-Za-z_]\w*)(?::(?P<rest>.*))?"
+)
 _loaded: dict[Path, ModuleType] = {}
 _restriction: ContextVar[tuple[Collection[str], str] | None] = ContextVar("restriction", default=None)
 
@@ -82,7 +85,7 @@ def find(reference: str) -> object:
 
 def file_of(name: str) -> Path | None:
     """Return the user's file in a name such as `mine.py:Sets` or `mystore.toml`, or None for a built-in or a module."""
-    if name.endswith(".toml"):
+    if name.endswith(".toml") and not name.startswith(("exec:", "maelstrom:")):
         return Path(name)
     match = _REFERENCE.fullmatch(name)
     return Path(match["source"]) if match and match["source"].endswith(".py") else None

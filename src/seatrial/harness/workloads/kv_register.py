@@ -12,11 +12,13 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 from seatrial.checkers.base import Checker
 from seatrial.checkers.linear.checker import Linearizability
 from seatrial.env import Rng
+from seatrial.harness.program import NOT_SUPPORTED
 from seatrial.harness.workloads.base import Client, Completion, Endpoint, Generator, Request
 from seatrial.harness.workloads.detect_protocol import Dialect, compares_versions, find_dialect, with_http
 from seatrial.harness.workloads.etcd.client import EtcdClient
@@ -66,6 +68,7 @@ class KvWorkload:
         if client is not None:
             require_methods("kv", client, ("read", "write"))
         self.kind = client
+        self.creates_schema = True
         self._threads = threads
         self.name = name
         self.clients = clients
@@ -83,7 +86,8 @@ class KvWorkload:
     async def setup(self, endpoints: Sequence[Endpoint], *, timeout: float) -> None:
         if self.kind is not None:
             session = self._session(self.kind, endpoints, Rng(0))
-            await prepared(session, lambda: session.prepare("read", f"{self._prefix}first"), self.name, timeout=timeout)
+            read = partial(session.prepare, "read", f"{self._prefix}first")
+            await prepared(session, read, self.name, timeout=timeout, schema=self.creates_schema)
             return
         speaking = with_http(endpoints, self.name)
         if self._dialect is None:
@@ -96,7 +100,7 @@ class KvWorkload:
         self._generator = RegisterGenerator(
             rng, prefix=self._prefix, active=self._active, per_key=self._per_key, reads=self._reads, sets_aside=True
         )
-        return self._generator if self.kind is None or hasattr(self.kind, "cas") else _WithoutCas(self._generator)
+        return self._generator if self.kind is None else _OptionalCas(self._generator, hasattr(self.kind, "cas"))
 
     def _session(self, kind: type[UserClient], endpoints: Sequence[Endpoint], rng: Rng) -> Session:
         return _RegisterSession(kind, endpoints, rng, open_http=self._open_http, threads=self._threads)
@@ -139,15 +143,18 @@ class _RegisterSession(Session):
         return Completion(type=OpType.OK, value=request.value, node=node)
 
 
-class _WithoutCas:
-    """Wraps a source of requests, and turns each compare-and-set into a plain write of the new value."""
+class _OptionalCas:
+    """Turns each compare-and-set into a plain write of the new value if the client does not support it."""
 
-    def __init__(self, inner: RegisterGenerator) -> None:
+    def __init__(self, inner: RegisterGenerator, supported: bool) -> None:
         self._inner = inner
+        self._supported = supported
 
     def next(self, client: int) -> Request:
         request = self._inner.next(client)
-        return replace(request, f="write", value=request.value[1]) if request.f == "cas" else request
+        return request if self._supported or request.f != "cas" else replace(request, f="write", value=request.value[1])
 
     def completed(self, request: Request, completion: Completion) -> None:
+        if request.f == "cas" and (completion.error or "").partition(":")[0] == f"error {NOT_SUPPORTED}":
+            self._supported = False
         self._inner.completed(request, completion)

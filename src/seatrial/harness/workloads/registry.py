@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final, Literal, TypeVar
 
 from seatrial.checkers.base import Checker
+from seatrial.harness.program import split_command
 from seatrial.harness.workloads.bank import Bank
 from seatrial.harness.workloads.base import Workload
 from seatrial.harness.workloads.etcd.range_txn import TxnWorkload
@@ -17,6 +18,7 @@ from seatrial.harness.workloads.kafka.log import LogWorkload, ReadFrom
 from seatrial.harness.workloads.kafka.transactions import TransactionsWorkload
 from seatrial.harness.workloads.kv_register import SET, KvWorkload
 from seatrial.harness.workloads.list_append import Txn
+from seatrial.harness.workloads.program_client import program_client
 from seatrial.harness.workloads.queues import Queue, Stream
 from seatrial.harness.workloads.user_client import Client
 from seatrial.harness.workloads.user_workload import UserWorkload, is_transactional, scoped_checkers
@@ -136,6 +138,10 @@ class Settings:
 
     def client_of(self, name: str) -> type[Client] | None:
         """Return the client class of a workload, or None if the workload brings its own. Raises ValueError."""
+        if self.client is not None and self.client.startswith("exec:"):
+            if self.simulated:
+                raise UnknownWorkload("a client program cannot be simulated; use --env local")
+            return program_client(split_command(self.client))
         if self.client is not None:
             return found(self.client, Client, "client")
         return self.clients.get(name) or (self.clients.get("kv") if name == "set" else None)
@@ -202,6 +208,9 @@ def by_names(spec: str, **options: Any) -> tuple[Workload, ...]:
             f"--client applies only to the workloads {_takers('--client')} and to user-defined workloads; add one "
             "of them, or omit --client"
         )
+    on_clients = [workload for workload in workloads if isinstance(workload, KvWorkload | UserWorkload)]
+    for place, workload in enumerate(on_clients):
+        workload.creates_schema = all(workload.kind is not other.kind for other in on_clients[:place])
     return workloads
 
 
@@ -262,7 +271,8 @@ def found(reference: str, base: type[T], what: str) -> type[T]:
     `what` names the kind of class in error messages, such as "workload". Raises ValueError.
     """
     if not plugins.is_reference(reference):
-        raise UnknownWorkload(f"there is no {what} {reference!r}: write FILE.py:NAME")
+        more = " or 'exec:COMMAND'" if base is Client else ""
+        raise UnknownWorkload(f"there is no {what} {reference!r}: write FILE.py:NAME{more}")
     loaded = plugins.find(reference)
     if not (isinstance(loaded, type) and issubclass(loaded, base)):
         raise UnknownWorkload(f"{reference} is not a {what}: extend seatrial.api.{base.__name__}")

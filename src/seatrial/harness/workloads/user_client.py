@@ -25,6 +25,7 @@ from seatrial.checkers.txn.levels import STRONGEST
 from seatrial.checkers.txn.ops import TRANSACTION
 from seatrial.env import Rng
 from seatrial.harness.node import Node
+from seatrial.harness.program import ProgramFailed
 from seatrial.harness.workloads.base import Completion, Endpoint, Request
 from seatrial.harness.workloads.http_outcomes import open_client
 from seatrial.harness.workloads.node_choice import NodeChoice
@@ -68,7 +69,8 @@ class Client:
     """
 
     reads: ClassVar[Collection[str]] = frozenset({"read"})  # read-only operations, whose errors are `fail`
-    timeout: ClassVar[float] = 2.0  # seconds for connecting and one operation together
+    timeout: ClassVar[float] = 2.0  # seconds for one operation
+    open_timeout: ClassVar[float | None] = None  # seconds for `open`; None means the same as `timeout`
     # True if the client routes requests itself, so that results are not attributed to a node.
     any_node: ClassVar[bool] = False
     consistency: ClassVar[str] = STRONGEST  # the isolation level that the system guarantees
@@ -92,6 +94,9 @@ class Client:
 
     async def open(self) -> None:
         """Connect to the node."""
+
+    async def create_schema(self) -> None:
+        """Create tables or buckets. One client does this before the workloads start, and retries until it succeeds."""
 
     async def close(self) -> None:
         """Disconnect. This must finish within one second."""
@@ -127,10 +132,12 @@ class Session:
         reads = request.f in self._kind.reads
         begun = False
         try:
+            connection = await self._connected(at)
+            begun = True
             async with asyncio.timeout(self._kind.timeout):
-                connection = await self._connected(at)
-                begun = True
                 answer = await connection.call(method_of(request), arguments_of(request))
+        except ProgramFailed:
+            raise
         except Failed as error:
             if error.reconnect or not begun:
                 await self.reconnect()
@@ -156,7 +163,15 @@ class Session:
         `reads` is true if the operation only reads. For other operations, an answer of None or True is recorded as the
         request's value. Raises BadExtension if the answer cannot be stored as JSON.
         """
-        answer = self._understood(request, answer)
+        try:
+            answer = self._understood(request, answer)
+        except plugins.BadExtension:
+            raise
+        except (ValueError, TypeError, LookupError) as error:
+            raise plugins.BadExtension(
+                f"{self._kind.__name__}.{method_of(request)} returned {answer!r:.200}, which the workload cannot use: "
+                f"{plugins.where(error)}"
+            ) from error
         if not reads and (answer is None or answer is True):
             answer = request.value
         if not isinstance(answer, int | str | float | None):
@@ -181,7 +196,15 @@ class Session:
                 client.http.headers.update(at.http_headers)
             # Store it before opening, so that `close` is always called.
             connection = self._open[place] = _Connection(client, threads=self._threads)
-            await connection.call("open", ())
+            limit_s = self._kind.open_timeout or self._kind.timeout
+            try:
+                async with asyncio.timeout(limit_s) as limit:
+                    await connection.call("open", ())
+            except TimeoutError as error:
+                if not limit.expired():
+                    raise
+                name = self._kind.__name__
+                raise ConnectionError(f"{name}.open exceeded open_timeout ({limit_s:g} s)") from error
         return self._open[place]
 
     async def prepare(self, first: Callable[[Any], Any] | str, *arguments: Json) -> None:
@@ -190,8 +213,7 @@ class Session:
         If `first` is a function, it is called with the user's client object. If it is a string, the client's method of
         that name is called with `arguments`.
         """
-        async with asyncio.timeout(self._kind.timeout):
-            connection = await self._connected(self._choice.pick(None))
+        connection = await self._connected(self._choice.pick(None))
         if isinstance(first, str):
             await connection.call(first, arguments)
         else:

@@ -17,6 +17,7 @@ from seatrial.checkers.registry import by_model
 from seatrial.checkers.txn.checker import Transactional
 from seatrial.checkers.txn.levels import canonical
 from seatrial.env import Rng
+from seatrial.harness.program import ProgramFailed
 from seatrial.harness.workloads import base
 from seatrial.harness.workloads.base import Completion, Endpoint, Request, SetupFailed, Unsupported
 from seatrial.harness.workloads.http_outcomes import open_client
@@ -89,13 +90,14 @@ class UserWorkload:
         rate: float | None = None,
     ) -> None:
         self._script = script
-        self._kind = client or script.client
+        self.kind = client or script.client
+        self.creates_schema = True
         self._open_http = open_http
         self._threads = threads
         self.name = plugins.kebab(type(script).__name__)
-        require_methods(self.name, self._kind, script.methods)
+        require_methods(self.name, self.kind, script.methods)
         self.is_transactional = is_transactional(script)
-        self.consistency = self._kind.consistency
+        self.consistency = self.kind.consistency
         self.clients = script.clients
         self.rate = script.rate if rate is None else rate
 
@@ -113,7 +115,7 @@ class UserWorkload:
                 asked = scoped(first, self._prefix)
                 await session.prepare(method_of(asked), *arguments_of(asked))
 
-        await prepared(session, prepare, self.name, timeout=timeout)
+        await prepared(session, prepare, self.name, timeout=timeout, schema=self.creates_schema)
 
     def generator(self, rng: Rng) -> base.Generator:
         return _Scripts(self._script, self._prefix, rng)
@@ -123,7 +125,7 @@ class UserWorkload:
 
     def _session(self, endpoints: Sequence[Endpoint], rng: Rng) -> Session:
         return Session(
-            self._kind,
+            self.kind,
             endpoints,
             rng,
             open_http=self._open_http,
@@ -133,7 +135,7 @@ class UserWorkload:
 
     def final(self, endpoints: Sequence[Endpoint]) -> Sequence[Request]:
         wanted = [scoped(request, self._prefix) for request in self._script.final()]
-        return [request for each in wanted for request in everywhere(each, endpoints, any_node=self._kind.any_node)]
+        return [request for each in wanted for request in everywhere(each, endpoints, any_node=self.kind.any_node)]
 
     def checkers(self) -> Sequence[Checker]:
         return scoped_checkers(self._script, self.consistency)
@@ -238,33 +240,41 @@ def integer(answer: Any, method: str) -> int | None:
 
 def require_methods(workload: str, kind: type[Client], names: Sequence[str]) -> None:
     """Raise BadExtension if the client class lacks one of these methods."""
-    missing = [name for name in names if not callable(getattr(kind, name, None))]
+    missing = [name for name in names if not callable(getattr(kind, name, getattr(kind, "__getattr__", None)))]
     if missing and kind is Client:
         needed = f"a client for your system that implements {', '.join(missing)}"
-        raise plugins.BadExtension(f"the workload {workload} needs {needed}; pass --client FILE.py:NAME")
+        raise plugins.BadExtension(
+            f"the workload {workload} needs {needed}; pass --client FILE.py:NAME or exec:COMMAND"
+        )
     if missing:
         raise plugins.BadExtension(
             f"the workload {workload} needs {kind.__name__} to implement {' and '.join(missing)}"
         )
 
 
-async def prepared(session: Session, first: Callable[[], Awaitable[None]], workload: str, *, timeout: float) -> None:
-    """Retry the setup step `first` until it succeeds, and then close `session`.
+async def prepared(
+    session: Session, first: Callable[[], Awaitable[None]], workload: str, *, timeout: float, schema: bool
+) -> None:
+    """Create the client's schema if `schema` is true, run the setup step `first`, and close `session`.
 
-    The session reconnects between attempts. After `timeout` seconds, raises SetupFailed with the last error and the
-    name `workload`. Unsupported is raised at once.
+    Each step is retried until it succeeds, and the session reconnects between attempts. After `timeout` seconds, raises
+    SetupFailed with the last error and the name `workload`. Unsupported and ProgramFailed are raised at once.
     """
+    last = "no answer"
     loop = asyncio.get_running_loop()
     deadline = loop.time() + timeout
     try:
         while True:
             try:
                 async with asyncio.timeout_at(deadline):
+                    if schema:
+                        await session.prepare("create_schema")
+                        schema = False
                     return await first()
-            except Unsupported:
+            except (Unsupported, ProgramFailed):
                 raise
             except Exception as error:
-                last = plugins.where(error) if str(error) or not isinstance(error, TimeoutError) else "no answer"
+                last = plugins.where(error) if str(error) or not isinstance(error, TimeoutError) else last
             if loop.time() + SETUP_PAUSE_S >= deadline:
                 raise SetupFailed(f"workload {workload} could not be prepared within {timeout:g} s; last error: {last}")
             await session.reconnect()
