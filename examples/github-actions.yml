@@ -20,6 +20,7 @@ jobs:
         with:
           python-version: "3.12"
       - run: pip install "git+$SEATRIAL_REPOSITORY"
+      - run: seatrial doctor
       - name: One trial for a pull request, a search at night
         env:
           SEARCH: ${{ github.event_name == 'schedule' && '--budget 30m' || '' }}
@@ -30,6 +31,12 @@ jobs:
           seatrial run "${options[@]}" --out trial --junit trial.xml | tee verdict.txt || status=$?
           sed 's/^/    /' verdict.txt >> "$GITHUB_STEP_SUMMARY"
           exit "$status"
+      - name: Publish the JUnit file
+        uses: mikepenz/action-junit-report@v5
+        if: always()
+        with:
+          report_paths: trial.xml
+          annotate_only: true # needs no write permission
       - uses: actions/upload-artifact@v4
         if: always()
         with:

@@ -30,7 +30,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
-PAGES = sorted([ROOT / "README.md", *(ROOT / "docs").rglob("*.md")])
+PAGES = sorted([ROOT / "README.md", *(ROOT / "docs").rglob("*.md"), *(ROOT / "src").rglob("*.md")])
 LATEST_RELEASE = "10572d9d"
 Page = Path | zipfile.Path
 LAUNCH = [sys.executable, "-c", "from seatrial.launcher import main; main()"]

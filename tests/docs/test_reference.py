@@ -344,7 +344,7 @@ def fields_block(cls: type) -> str:
 def case_files() -> Iterator[str]:
     yield "# Case files"
     yield (
-        "A case file is a TOML file that describes one run of [`seatrial sim`](../server/simulation.md). "
+        "A case file is a TOML file that describes one run of [`seatrial sim`](cli.md#seatrial-sim). "
         "Omitted settings have the defaults shown here."
     )
     sections = {"Top level": case.Case, "`[network]`": case.Network, "`[disk]`": case.Disk, "`[raft]`": case.Raft}

@@ -21,11 +21,13 @@ def anchors(page: Path) -> set[str]:
 
 def test_links_lead_to_existing_headings_inside_the_manual() -> None:
     broken = []
-    for page in (*PAGES, *ROOT.glob("*.md")):
+    for page in (*PAGES, *ROOT.glob("*.md"), *(ROOT / "src").rglob("*.md")):
         for path, anchor in re.findall(r"\]\((?![a-z]+:)([^)#\s]*)(?:#([^)\s]+))?\)", prose(page)):
             target = (page.parent / path).resolve() if path else page
             if page in PAGES and DOCS not in target.parents:
                 broken.append(f"{page}: {path} is outside docs/; name it without a link")
+            elif not target.exists():
+                broken.append(f"{page}: there is no {path}")
             elif anchor and anchor not in anchors(target):
                 broken.append(f"{page}: {target.name} has no heading #{anchor}")
     assert not broken, "\n".join(broken)

@@ -13,6 +13,7 @@ CHECKED = (
     "examples/**/*.py",
     "examples/**/*.toml",
     "docs/**/*.md",
+    "src/**/*.md",
     "*.md",
 )
 # Each phrase, with the advice that is shown when it is found.

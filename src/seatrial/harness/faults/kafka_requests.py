@@ -111,7 +111,8 @@ class RequestError(_OfApi):
     """Reject the next `count` Kafka requests of an API on each target with an error code, without applying them.
 
     `error` is the name of a Kafka error. If `api` lists several APIs, `error` may list one name for each, separated by
-    commas. The default is a transient error that Apache Kafka itself returns for the API.
+    commas. The default is a transient error that Apache Kafka itself returns for the API. The error is sent as given,
+    although Kafka never sends KAFKA_STORAGE_ERROR to Fetch v4 or v5, or NOT_ENOUGH_REPLICAS for `acks=1`.
     """
 
     error: str = ""
@@ -177,7 +178,10 @@ class _OnCoordinator(_RequestFault):
 
 
 class Rebalance(_OnCoordinator):
-    """Make each member of a consumer group, or of all groups, rejoin at its next heartbeat."""
+    """Make each member of a consumer group, or of all groups, rejoin at its next heartbeat.
+
+    A member that uses the consumer protocol (KIP-848) is fenced, so it loses its partitions without a revocation.
+    """
 
     duration_range_us: ClassVar[tuple[int, int] | None] = (
         3_500_000,

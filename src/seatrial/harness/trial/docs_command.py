@@ -34,6 +34,18 @@ FORMER_PAGES: Final = {
 }
 # Generated lists that are kept beside the tests that they describe.
 TEST_LISTS: Final = {"mutants": "tests/simtest/mutants/README.md", "scenarios": "tests/scenarios/README.md"}
+# Pages about the built-in server that are kept beside its source.
+SOURCE_PAGES: Final = {
+    "server/benchmarks": "server/BENCHMARKS.md",
+    "server/design": "server/DESIGN.md",
+    "server/limits": "server/kafka/LIMITS.md",
+    "server/members": "server/MEMBERS.md",
+    "server/raft": "server/raft/README.md",
+    "server/responses": "server/kafka/RESPONSES.md",
+    "server/securing": "server/SECURING.md",
+    "server/simulation": "simtest/README.md",
+    "server/transport": "server/transport/README.md",
+}
 PARTS: Final = (".", "start", "concepts", "guides", "reference", "server", "project")
 
 
@@ -42,6 +54,7 @@ def _pages() -> dict[str, Path]:
     root = shipped("docs")
     paths = [path for part in PARTS for path in sorted((root / part).glob("*.md"))]
     pages = {path.relative_to(root).with_suffix("").as_posix(): path for path in paths}
+    pages |= {name: Path(__file__).parents[2] / path for name, path in SOURCE_PAGES.items()}
     return pages | {name: shipped(path) for name, path in TEST_LISTS.items()}
 
 

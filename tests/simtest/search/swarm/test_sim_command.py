@@ -144,7 +144,7 @@ def test_a_case_file_that_makes_no_sense_is_refused_by_field(
 
 
 def test_the_documented_case_file_is_one() -> None:
-    page = Path(__file__).parents[4] / "docs/server/simulation.md"
+    page = Path(__file__).parents[4] / "src/seatrial/simtest/README.md"
     (text,) = re.findall(r"```toml\n(.*?)```", page.read_text(), flags=re.DOTALL)
     case = Case.from_toml(text)
     assert (malformed(case), over_budget(case)) == (None, None)
