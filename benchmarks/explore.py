@@ -35,7 +35,7 @@ TARGET = 1.5
 async def start_up(bench: Bench, state: State) -> float:
     """Return the seconds that the program needs, without the harness, until it serves a read."""
     bench.lay_out(1, state)
-    command = bench.cluster.driver.command(bench.cluster.places[0])
+    command = bench.cluster.command(1)
     talk = Conversation(bench.subject.new_workload(), endpoints_of(bench.cluster), [], seed=0)
     read = talk.workload.final(talk.endpoints)[0]
     began = time.perf_counter()

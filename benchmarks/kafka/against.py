@@ -19,7 +19,7 @@ from peers import Own
 from producing import throughput
 from sizes import SMALL
 
-from seatrial.harness.cluster.driver import NodePlace
+from seatrial.harness.node import Node
 
 RATIO_MIN = 0.9
 
@@ -30,7 +30,7 @@ class Checkout(Own):
     def __init__(self, root: Path) -> None:
         self._source = root.resolve() / "src"
 
-    def command(self, place: NodePlace, durability: str) -> tuple[str, ...]:
+    def command(self, place: Node, durability: str) -> tuple[str, ...]:
         return ("env", f"PYTHONPATH={self._source}", *super().command(place, durability))
 
 

@@ -17,11 +17,11 @@ from pathlib import Path
 import psutil
 from peers import Peer
 
-from seatrial.harness.cluster.driver import NodePlace
 from seatrial.harness.cluster.ports import lease_addresses
 from seatrial.harness.local.nodes import clean_environment
 from seatrial.harness.local.process import NodeProcess, Processes
 from seatrial.harness.local.temp_dirs import TemporaryWorkspace, sweep
+from seatrial.harness.node import Address, Node
 
 LAST_WORDS = 2000  # characters of each log
 
@@ -33,7 +33,7 @@ class Nodes:
         self,
         peer: Peer,
         durability: str,
-        places: Mapping[int, NodePlace],
+        places: Mapping[int, Node],
         processes: Processes,
         runner: asyncio.Runner,
     ) -> None:
@@ -112,12 +112,12 @@ def prepared(peer: Peer, durability: str) -> Iterator[Nodes]:
                 processes.remove_at_end(workspace.root)
                 numbers = range(1, peer.processes + 1)
                 listen = {
-                    node: {service: lease.address(node, port) for service, port in peer.ports.items()}
+                    node: {service: Address.of(lease.address(node, port)) for service, port in peer.ports.items()}
                     for node in numbers
                 }
                 peers = {node: listen[node]["peer"] for node in numbers}
                 places = {
-                    node: NodePlace(node=node, directory=workspace.root / str(node), listen=listen[node], peers=peers)
+                    node: Node(id=node, directory=workspace.root / str(node), ports=listen[node], peers=peers)
                     for node in numbers
                 }
                 with ThreadPoolExecutor() as threads:

@@ -17,8 +17,8 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final, Protocol
 
-from seatrial.harness.cluster.driver import NodePlace
 from seatrial.harness.cluster.errors import Unavailable
+from seatrial.harness.node import Node
 from seatrial.harness.systems.own_server import OwnDriver, rack_of
 
 KAFKA_VERSION: Final = "4.3.0"
@@ -46,12 +46,12 @@ class Peer(Protocol):
     def prepare(self) -> None:
         """Fetch what it needs, once for all runs.  Raises Unavailable."""
 
-    def lay_out(self, place: NodePlace, durability: str) -> None:
+    def lay_out(self, place: Node, durability: str) -> None:
         """Write what a node must find before its first start.  Raises Unavailable."""
 
-    def command(self, place: NodePlace, durability: str) -> tuple[str, ...]: ...
+    def command(self, place: Node, durability: str) -> tuple[str, ...]: ...
 
-    def bootstrap(self, places: Mapping[int, NodePlace]) -> str:
+    def bootstrap(self, places: Mapping[int, Node]) -> str:
         """The Kafka addresses, once its processes are started."""
 
 
@@ -69,14 +69,14 @@ class Own:
     def prepare(self) -> None:
         """Nothing: it is this installation."""
 
-    def lay_out(self, place: NodePlace, durability: str) -> None:
+    def lay_out(self, place: Node, durability: str) -> None:
         place.directory.mkdir(parents=True)
 
-    def command(self, place: NodePlace, durability: str) -> tuple[str, ...]:
-        return OwnDriver(options={"durability": durability, "log_level": "warning"}).command(place).argv
+    def command(self, place: Node, durability: str) -> tuple[str, ...]:
+        return tuple(map(str, OwnDriver(options={"durability": durability, "log_level": "warning"}).start(place)))
 
-    def bootstrap(self, places: Mapping[int, NodePlace]) -> str:
-        return ",".join(place.listen["kafka"] for place in places.values())
+    def bootstrap(self, places: Mapping[int, Node]) -> str:
+        return ",".join(str(place.address("kafka")) for place in places.values())
 
 
 class ApacheKafka:
@@ -114,7 +114,7 @@ class ApacheKafka:
             command = ["mvn", "-q", "-B", "-f", str(project), "dependency:copy-dependencies"]
             _run([*command, f"-DoutputDirectory={self._jars}"], MAVEN_DEADLINE_S)
 
-    def lay_out(self, place: NodePlace, durability: str) -> None:
+    def lay_out(self, place: Node, durability: str) -> None:
         place.directory.mkdir(parents=True)
         settings = self._settings(place, durability)
         self._properties(place).write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
@@ -123,23 +123,23 @@ class ApacheKafka:
         command = ["java", "-Xmx128m", "-XX:TieredStopAtLevel=1", "-cp", f"{self._jars}/*", *tool]
         _run(command, FORMAT_DEADLINE_S)
 
-    def command(self, place: NodePlace, durability: str) -> tuple[str, ...]:
+    def command(self, place: Node, durability: str) -> tuple[str, ...]:
         return ("java", *KAFKA_JVM, "-cp", f"{self._jars}/*", "kafka.Kafka", str(self._properties(place)))
 
-    def bootstrap(self, places: Mapping[int, NodePlace]) -> str:
-        return ",".join(place.listen["kafka"] for place in places.values())
+    def bootstrap(self, places: Mapping[int, Node]) -> str:
+        return ",".join(str(place.address("kafka")) for place in places.values())
 
     def _is_fetched(self) -> bool:
         return (self._jars / f"kafka_2.13-{KAFKA_VERSION}.jar").exists()
 
-    def _properties(self, place: NodePlace) -> Path:
+    def _properties(self, place: Node) -> Path:
         return place.directory / "server.properties"
 
-    def _settings(self, place: NodePlace, durability: str) -> dict[str, str]:
-        broker, controller = place.listen["kafka"], place.listen["peer"]
+    def _settings(self, place: Node, durability: str) -> dict[str, str]:
+        broker, controller = str(place.address("kafka")), str(place.address("peer"))
         settings = {
             "process.roles": "broker,controller",
-            "node.id": str(place.node),
+            "node.id": str(place.id),
             "controller.quorum.voters": ",".join(f"{node}@{address}" for node, address in place.peers.items()),
             "listeners": f"PLAINTEXT://{broker},CONTROLLER://{controller}",
             "advertised.listeners": f"PLAINTEXT://{broker}",
@@ -150,7 +150,7 @@ class ApacheKafka:
             # The promise that a majority of our replicas makes: two of three hold what is acknowledged.
             "min.insync.replicas": "2",
             # Reads from the nearest replica, as ours has it by default.
-            "broker.rack": rack_of(place.node),
+            "broker.rack": rack_of(place.id),
             "replica.selector.class": "org.apache.kafka.common.replica.RackAwareReplicaSelector",
         }
         if durability == "fsync":
@@ -172,14 +172,14 @@ class LibrdkafkaMock:
     def prepare(self) -> None:
         """Nothing: it comes with confluent-kafka."""
 
-    def lay_out(self, place: NodePlace, durability: str) -> None:
+    def lay_out(self, place: Node, durability: str) -> None:
         assert durability == "os", "it keeps nothing on disk"
         place.directory.mkdir(parents=True)
 
-    def command(self, place: NodePlace, durability: str) -> tuple[str, ...]:
+    def command(self, place: Node, durability: str) -> tuple[str, ...]:
         return (sys.executable, str(Path(__file__).with_name("mock_cluster.py")), str(_mock_addresses(place)))
 
-    def bootstrap(self, places: Mapping[int, NodePlace]) -> str:
+    def bootstrap(self, places: Mapping[int, Node]) -> str:
         addresses = _mock_addresses(places[1])
         deadline = time.monotonic() + MOCK_START_DEADLINE_S
         while not addresses.exists():
@@ -199,7 +199,7 @@ def _run(command: list[str], deadline_s: float) -> None:
         raise Unavailable(f"{' '.join(command)}: {ended.stdout[-2000:]}")
 
 
-def _mock_addresses(place: NodePlace) -> Path:
+def _mock_addresses(place: Node) -> Path:
     return place.directory / "bootstrap"
 
 

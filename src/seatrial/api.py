@@ -6,12 +6,10 @@ from seatrial.api import Client, Driver
 from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
 from seatrial.checkers.linear.user_model import linearizable
 from seatrial.env import Rng
-from seatrial.harness.cluster.driver import NotReady
+from seatrial.harness.cluster.driver import Companion, Driver, NotReady, Status
 from seatrial.harness.faults.base import Effect, Fault
 from seatrial.harness.faults.targets import Target
 from seatrial.harness.node import Address, Node
-from seatrial.harness.systems.companions import Companion
-from seatrial.harness.systems.user_driver import Driver, Status
 from seatrial.harness.workloads.base import Request
 from seatrial.harness.workloads.user_client import Client, Failed
 from seatrial.harness.workloads.user_workload import Workload

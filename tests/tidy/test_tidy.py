@@ -48,8 +48,8 @@ MAY_IMPORT = {
     "harness.workloads": "harness.node harness.program checkers",
     "harness.faults": "harness.cluster harness.workloads.kafka",
     "harness.systems": "harness.cluster harness.node",
-    "harness.local": "harness.cluster harness.proxy harness.rundir harness.systems",
-    "harness.simulated": "harness.cluster harness.proxy harness.systems harness.workloads server sim",
+    "harness.local": "harness.cluster harness.node harness.proxy harness.rundir harness.systems",
+    "harness.simulated": "harness.cluster harness.node harness.proxy harness.systems harness.workloads server sim",
     "harness.report": "harness.record_file harness.rundir checkers",
     "harness.view": "harness.report harness.rundir",
     "harness.trial": "harness.cluster harness.faults harness.local harness.node harness.report harness.rundir "

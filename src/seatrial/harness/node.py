@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from dataclasses import dataclass, field
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import NamedTuple, Self
+from typing import Any, NamedTuple, Self, TypeVar, cast
 
 from seatrial.inputs.addresses import parse_address
+
+Method = TypeVar("Method", bound=Callable[..., Any])
 
 
 class Address(NamedTuple):
@@ -46,6 +48,28 @@ class KafkaLogin:
         return ("SASL_" if self.mechanism else "") + ("SSL" if self.authority else "PLAINTEXT")
 
 
+def _also_own_address(method: Method) -> Method:
+    """Make `node.peer` both a method and the node's own peer address, which `cluster.addresses(n).peer` has been."""
+
+    class Bound(str):
+        node: Node
+
+        def __call__(self, *arguments: Any, **named: Any) -> Any:
+            return method(self.node, *arguments, **named)
+
+    class Descriptor:
+        __func__ = staticmethod(method)
+
+        def __get__(self, node: Node | None, owner: type) -> object:
+            if node is None:
+                return method
+            bound = Bound(node.ports.get("peer", ""))
+            bound.node = node
+            return bound
+
+    return cast(Method, Descriptor())
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Node:
     """One node of a cluster.
@@ -56,6 +80,12 @@ class Node:
         peers: The addresses at which it reaches each node, including itself.
         directory: The directory in which it stores its data.
         http, kafka, endpoints: The addresses at which clients reach it.
+        clients: The address of the proxy in front of each client port, if there is one.
+        advertised: The peer address that the others use for a node that joins a running cluster; otherwise "".
+        ready: A URL that returns 200 when the node is ready, if the system has one.
+        sessions: Whether the system applies a write once if it is repeated with the same Seatrial-Client-Id and
+            Seatrial-Sequence headers. Clients retry writes only if this is set.
+        rack, kafka_login, http_headers: The node's rack, and the credentials for `kafka` and `http`.
     """
 
     id: int
@@ -66,6 +96,27 @@ class Node:
     http: str | None = None
     kafka: str | None = None
     endpoints: Mapping[str, str] = field(default_factory=dict)
+    clients: Mapping[str, str] = field(default_factory=dict)
+    advertised: str = ""
+    ready: str | None = None
+    sessions: bool = False
+    rack: str | None = None
+    kafka_login: KafkaLogin = field(default_factory=KafkaLogin)
+    http_headers: Mapping[str, str] = field(default_factory=dict, repr=False, compare=False)
+
+    def __hash__(self) -> int:
+        return self.id
+
+    @property
+    def node(self) -> int:
+        """An alias of `id`."""
+        return self.id
+
+    def as_node(self) -> Self:
+        """Return the node itself. Earlier releases had separate classes for a node and its addresses."""
+        return self
+
+    at = property(as_node)
 
     def address(self, port: str = "peer") -> Address:
         """Return the listen address of one of this node's ports.
@@ -80,6 +131,7 @@ class Node:
             raise ValueError(f"node {self.id} has no port {port!r}; its ports are: {', '.join(self.ports) or 'none'}")
         return self.ports[port]
 
+    @_also_own_address
     def peer(self, other: int, port: str = "peer") -> Address:
         """Return the address that this node must use to connect to a port of the node `other`.
 
@@ -97,3 +149,16 @@ class Node:
         if port not in known or other not in known[port]:
             raise ValueError(f"there is no port {port!r} of node {other}; the known ports are: {', '.join(known)}")
         return known[port][other]
+
+
+def through_client_proxies(node: Node) -> Node:
+    """Return a node's addresses as clients should use them: a port that has a proxy gets the proxy's address."""
+
+    def reached(url: str | None) -> str | None:
+        for port, address in node.clients.items():
+            url = url and url.replace(str(node.ports[port]), address)
+        return url
+
+    endpoints = {name: reached(url) or "" for name, url in node.endpoints.items()}
+    ports = {**node.ports, **{port: Address.of(address) for port, address in node.clients.items()}}
+    return replace(node, ports=ports, http=reached(node.http), kafka=reached(node.kafka), endpoints=endpoints)

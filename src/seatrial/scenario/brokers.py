@@ -15,9 +15,8 @@ from aiokafka import TopicPartition
 from aiokafka.client import AIOKafkaClient
 from aiokafka.conn import AIOKafkaConnection, create_conn
 
-from seatrial.harness.cluster.driver import NodeAddresses
 from seatrial.harness.cluster.ports import split_address
-from seatrial.harness.node import KafkaLogin
+from seatrial.harness.node import KafkaLogin, Node
 from seatrial.harness.workloads.kafka.aiokafka_clients import (
     BACKOFF_MS,
     CLIENT_ERRORS,
@@ -40,7 +39,7 @@ class ClusterView(Protocol):
 
     def running(self) -> tuple[int, ...]: ...
 
-    def addresses(self, node: int) -> NodeAddresses: ...
+    def addresses(self, node: int) -> Node: ...
 
 
 class Brokers:

@@ -108,7 +108,7 @@ class Log:
             if self._created:
                 return
             endpoints = [
-                Endpoint(node=node, kafka=self._brokers.address(node), kafka_login=self._brokers.login(node))
+                Endpoint(id=node, kafka=self._brokers.address(node), kafka_login=self._brokers.login(node))
                 for node in self._cluster.running()
             ]
             if not endpoints:

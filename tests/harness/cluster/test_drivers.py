@@ -10,21 +10,24 @@ from typing import Any
 import httpx
 import pytest
 
-from seatrial.harness.cluster.driver import NoAnswer, NodePlace
+from seatrial.harness.cluster.driver import NoAnswer
+from seatrial.harness.cluster.driver_calls import statuses_of
 from seatrial.harness.cluster.errors import Unavailable
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.cluster.status import NodeStatus
+from seatrial.harness.local.nodes import command_of
+from seatrial.harness.node import Address, Node
 from seatrial.harness.systems.etcd import EtcdDriver, download_wheel, find_binary
 from seatrial.harness.systems.own_server import OwnDriver
-from seatrial.harness.systems.registry import BUILT_IN, DRIVERS, by_name, systems
+from seatrial.harness.systems.registry import BUILT_IN, DRIVERS, by_name, systems, unavailable
 
 
-def place(tmp_path: Path, **listen: str) -> NodePlace:
-    return NodePlace(
-        node=2,
+def place(tmp_path: Path, **listen: str) -> Node:
+    return Node(
+        id=2,
         directory=tmp_path,
-        listen=listen,
-        peers={1: "127.1.1.102:1", 2: "127.1.1.102:2", 3: "127.1.1.102:3"},
+        ports={name: Address.of(address) for name, address in listen.items()},
+        peers={1: Address.of("127.1.1.102:1"), 2: Address.of("127.1.1.102:2"), 3: Address.of("127.1.1.102:3")},
     )
 
 
@@ -36,24 +39,24 @@ def following(flag: str, argv: tuple[str, ...]) -> str:
     return argv[argv.index(flag) + 1]
 
 
-def own_place(tmp_path: Path) -> NodePlace:
+def own_place(tmp_path: Path) -> Node:
     return place(tmp_path, peer="127.1.1.2:7400", kafka="127.1.1.2:9092", http="127.1.1.2:8080")
 
 
 def test_our_server_is_told_its_peers_through_its_own_proxies_and_itself_directly(tmp_path: Path) -> None:
     driver = OwnDriver(None, {"durability": "os", "unsafe": ["stale-reads", "forget-vote"], "uvloop": False})
-    argv = driver.command(own_place(tmp_path)).argv
+    argv = command_of(driver, own_place(tmp_path)).argv
     assert following("--peers", argv) == "1@127.1.1.102:1,2@127.1.1.2:7400,3@127.1.1.102:3"
     assert following("--node-id", argv) == "2"
     assert following("--durability", argv) == "os"
     assert following("--unsafe", argv) == "stale-reads,forget-vote"
     assert following("--uvloop", argv) == "false"
-    assert driver.addresses(own_place(tmp_path)).rack == following("--rack", argv)
+    assert driver.client_view(own_place(tmp_path)).rack == following("--rack", argv)
 
 
 def test_options_may_be_named_as_kafka_names_them(tmp_path: Path) -> None:
     driver = OwnDriver(None, {"group.min.session.timeout.ms": 1000, "num-partitions": 3})
-    argv = driver.command(own_place(tmp_path)).argv
+    argv = command_of(driver, own_place(tmp_path)).argv
     assert following("--group-min-session-timeout-ms", argv) == "1000"
     assert following("--num-partitions", argv) == "3"
 
@@ -71,13 +74,13 @@ def test_our_own_clients_log_in_as_the_first_user_who_may_do_everything(tmp_path
     users = tmp_path / "users.toml"
     users.write_text('alice = "hers"\nroot = "of all"\n')
     driver = OwnDriver(None, {"users_file": users, "acls": "true"})
-    login = driver.addresses(own_place(tmp_path)).kafka_login
+    login = driver.client_view(own_place(tmp_path)).kafka_login
     assert (login.user, login.password, login.protocol) == ("alice", "hers", "SASL_PLAINTEXT")
-    argv = driver.command(own_place(tmp_path)).argv
+    argv = command_of(driver, own_place(tmp_path)).argv
     assert following("--super-users", argv) == "alice"
     assert "hers" not in repr(login) and not any("hers" in word for word in argv)
     driver = OwnDriver(None, {"users_file": users, "acls": "true", "super_users": "User:root;admin"})
-    assert driver.addresses(own_place(tmp_path)).kafka_login.user == "root"
+    assert driver.client_view(own_place(tmp_path)).kafka_login.user == "root"
 
 
 @pytest.mark.parametrize(
@@ -97,7 +100,7 @@ def test_users_as_whom_our_own_clients_cannot_log_in_are_refused(
     Path("broken.toml").write_text("alice = secret")
     Path("users.toml").write_text('alice = "secret"')
     with pytest.raises(ValueError, match=reason) as raised:
-        OwnDriver(None, options).prepare()
+        OwnDriver(None, options).prepare_host()
     assert "secret" not in str(raised.value)
 
 
@@ -108,7 +111,7 @@ def test_our_servers_groups_are_read_one_by_one(tmp_path: Path) -> None:
     async def scenario() -> tuple[NodeStatus, ...]:
         transport = httpx.MockTransport(lambda request: httpx.Response(200, json=body))
         async with answering(transport) as http:
-            return await OwnDriver().status(own_place(tmp_path), http, digest=True)
+            return await statuses_of(http, OwnDriver(), own_place(tmp_path), (1, 2, 3), digest=True)
 
     metadata, kv = asyncio.run(scenario())
     assert metadata == NodeStatus(
@@ -125,7 +128,7 @@ def test_our_servers_groups_are_read_one_by_one(tmp_path: Path) -> None:
 def test_an_answer_that_cannot_be_understood_is_no_answer(tmp_path: Path, response: httpx.Response) -> None:
     async def scenario() -> None:
         async with answering(httpx.MockTransport(lambda request: response)) as http:
-            await OwnDriver().status(own_place(tmp_path), http, digest=False)
+            await statuses_of(http, OwnDriver(), own_place(tmp_path), (1, 2, 3), digest=False)
 
     with pytest.raises(NoAnswer, match="/api/v1/raft/info"):
         asyncio.run(scenario())
@@ -174,8 +177,8 @@ def test_a_wheel_that_pip_cannot_fetch_is_unavailable_with_pips_reason(
 def test_etcd_nodes_all_get_the_same_advertised_addresses(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("SEATRIAL_ETCD", str(fake_etcd(tmp_path / "bin", "3.9.9")))
     driver = EtcdDriver("3.9.9", {"election_timeout": 500, "unsafe_no_fsync": True})
-    driver.prepare()
-    argv = driver.command(place(tmp_path, peer="127.1.1.2:2380", client="127.1.1.2:2379")).argv
+    driver.prepare_host()
+    argv = command_of(driver, place(tmp_path, peer="127.1.1.2:2380", client="127.1.1.2:2379")).argv
     assert following("--initial-cluster", argv) == (
         "n1=http://127.1.1.102:1,n2=http://127.1.1.102:2,n3=http://127.1.1.102:3"
     )
@@ -195,9 +198,11 @@ def test_etcds_members_become_node_numbers_once_they_have_answered(tmp_path: Pat
         driver = EtcdDriver()
         handler = httpx.MockTransport(lambda request: httpx.Response(200, json=answers[request.url.host]))
         async with answering(handler) as http:
-            second = NodePlace(node=2, directory=tmp_path, listen={"client": "127.1.1.2:1"}, peers={})
-            first = NodePlace(node=1, directory=tmp_path, listen={"client": "127.1.1.1:1"}, peers={})
-            return [(await driver.status(place, http, digest=False))[0] for place in (second, first, second)]
+            second = Node(id=2, directory=tmp_path, ports={"client": Address.of("127.1.1.2:1")}, peers={})
+            first = Node(id=1, directory=tmp_path, ports={"client": Address.of("127.1.1.1:1")}, peers={})
+            return [
+                (await statuses_of(http, driver, place, (1, 2), digest=False))[0] for place in (second, first, second)
+            ]
 
     before, leader, after = asyncio.run(scenario())
     assert (before.leader, after.leader) == (None, 1)
@@ -214,7 +219,7 @@ def test_every_system_is_listed_with_a_line_of_its_own() -> None:
 def test_a_package_manager_that_is_missing_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", str(tmp_path))
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
-    reason = by_name("hashicorp-raft", None, {}).unavailable()
+    reason = unavailable(by_name("hashicorp-raft", None, {}))
     assert reason is not None and reason.endswith("requires go, which is not on the PATH")
 
 
@@ -223,5 +228,3 @@ def test_specs_that_make_no_sense_are_refused_with_the_reason() -> None:
         ClusterSpec(nodes=0)
     with pytest.raises(ValueError, match=r"no environment for processes 'moon'; there are: local"):
         ClusterSpec(environment="moon")
-    with pytest.raises(ValueError, match="toxiproxy cannot be combined with links=False"):
-        ClusterSpec(links=False, toxiproxy="http://127.0.0.1:8474")

@@ -39,10 +39,6 @@ def test_only_bytes_and_connections_that_were_touched_prove_that_a_fault_bit() -
     assert fault.by_link == {"1->2": {"bytes_held": 9}}
 
 
-def test_where_nothing_is_counted_nobody_knows_whether_it_bit() -> None:
-    assert LinkFault("hold", ((1, 2),), observed=False).bit is None
-
-
 def test_a_node_alone_has_no_proxy_in_its_place() -> None:
     """Clients' proxies are there all the same: it listened at the node's own address, which then could not start."""
     assert proxy_names(LinkStyle.PER_DESTINATION, [1]) == proxy_names(LinkStyle.PER_LINK, [1]) == {}

@@ -16,6 +16,7 @@ from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.cluster.status import StatusByNode
 from seatrial.harness.local.spawn import spawn_cluster
 from seatrial.harness.systems.etcd import EtcdDriver
+from seatrial.harness.systems.registry import prepare
 
 pytestmark = pytest.mark.slow
 OWN = pytest.param("own", None, id="own")
@@ -30,7 +31,7 @@ def with_cluster(scenario: Callable[[Cluster], Awaitable[None]], system: str, ve
     if system == "etcd":
         driver = EtcdDriver(version)
         try:
-            driver.prepare()
+            prepare(driver)
         except Unavailable as reason:
             pytest.skip(str(reason))
 

@@ -8,34 +8,38 @@ from pathlib import Path
 
 import pytest
 
-from seatrial.harness.cluster.driver import NoAnswer, NodePlace
+from seatrial.harness.cluster.driver import NoAnswer
+from seatrial.harness.cluster.driver_calls import statuses_of
+from seatrial.harness.cluster.errors import Unavailable
 from seatrial.harness.cluster.spec import ClusterSpec
+from seatrial.harness.local.nodes import command_of
 from seatrial.harness.local.spawn import spawn_cluster
+from seatrial.harness.node import Address, Node
 from seatrial.harness.systems.registry import by_name
-from seatrial.harness.systems.toml_driver import TemplateDriver, find
+from seatrial.harness.systems.toml_driver import TomlDriver, find
 
 DUMMY = Path(__file__).parent / "testdata" / "dummy.toml"
 DUMMY_ONE_ADDRESS = Path(__file__).parent / "testdata" / "dummy_one_address.toml"
 SMALLEST = 'name = "x"\ncommand = ["sh", "-c", "{node}"]\n[ports]\npeer = 7000\n'
 
 
-def place(tmp_path: Path) -> NodePlace:
-    return NodePlace(
-        node=2,
+def place(tmp_path: Path) -> Node:
+    return Node(
+        id=2,
         directory=tmp_path,
-        listen={"peer": "127.1.1.2:7000", "http": "127.1.1.2:8000"},
-        peers={1: "127.1.1.102:7001", 2: "127.1.1.102:7002", 3: "127.1.1.102:7003"},
+        ports={"peer": Address.of("127.1.1.2:7000"), "http": Address.of("127.1.1.2:8000")},
+        peers={1: Address.of("127.1.1.102:7001"), 2: Address.of("127.1.1.102:7002"), 3: Address.of("127.1.1.102:7003")},
     )
 
 
-def driver_of(tmp_path: Path, text: str) -> TemplateDriver:
+def driver_of(tmp_path: Path, text: str) -> TomlDriver:
     file = tmp_path / "system.toml"
     file.write_text(text)
-    return TemplateDriver(file)
+    return TomlDriver(file)
 
 
 def test_the_command_is_filled_in_with_the_nodes_own_view_of_its_peers(tmp_path: Path) -> None:
-    command = TemplateDriver(DUMMY).command(place(tmp_path))
+    command = command_of(TomlDriver(DUMMY), place(tmp_path))
     assert command.argv[3:] == (
         str(DUMMY.parent / "dummy_node.py"),
         "2",
@@ -47,26 +51,26 @@ def test_the_command_is_filled_in_with_the_nodes_own_view_of_its_peers(tmp_path:
 
 
 def test_with_one_address_for_all_a_node_is_told_its_own_advertised_one(tmp_path: Path) -> None:
-    peers = TemplateDriver(DUMMY_ONE_ADDRESS).command(place(tmp_path)).argv[-1]
+    peers = command_of(TomlDriver(DUMMY_ONE_ADDRESS), place(tmp_path)).argv[-1]
     assert peers == "1=127.1.1.102:7001,2=127.1.1.102:7002,3=127.1.1.102:7003"
 
 
 def test_the_environment_is_filled_in_and_a_node_can_be_left_out_of_its_own_peers(tmp_path: Path) -> None:
     text = SMALLEST + 'http = 8000\n[environment]\nPEERS = "{peers}"\n[peers]\ninclude_self = false\nseparator = " "\n'
-    environment = driver_of(tmp_path, text).command(place(tmp_path)).environment
+    environment = command_of(driver_of(tmp_path, text), place(tmp_path)).environment
     assert environment == {"PEERS": "1@127.1.1.102:7001 3@127.1.1.102:7003"}
 
 
 def test_client_addresses_come_from_the_endpoints(tmp_path: Path) -> None:
-    addresses = TemplateDriver(DUMMY).addresses(place(tmp_path))
+    addresses = TomlDriver(DUMMY).client_view(place(tmp_path))
     assert (addresses.http, addresses.kafka, addresses.rack) == ("http://127.1.1.2:8000", None, None)
     assert addresses.peer == "127.1.1.2:7000"
 
 
 def test_sessions_are_used_only_where_the_file_says_that_the_system_knows_them(tmp_path: Path) -> None:
     endpoints = SMALLEST + '[endpoints]\nhttp = "http://x"\n'
-    assert not driver_of(tmp_path, endpoints).addresses(place(tmp_path)).sessions
-    assert driver_of(tmp_path, endpoints + "sessions = true\n").addresses(place(tmp_path)).sessions
+    assert not driver_of(tmp_path, endpoints).client_view(place(tmp_path)).sessions
+    assert driver_of(tmp_path, endpoints + "sessions = true\n").client_view(place(tmp_path)).sessions
 
 
 @pytest.mark.parametrize(
@@ -75,11 +79,14 @@ def test_sessions_are_used_only_where_the_file_says_that_the_system_knows_them(t
         ("name = ", "not TOML"),
         ('nmae = "x"', "no key 'nmae'; did you mean 'name'.* There are: name, command"),
         ('name = "x"', "command is missing"),
-        (SMALLEST.replace('["sh", "-c", "{node}"]', '"sh"'), "command must be a list, not 'sh'"),
+        (
+            SMALLEST.replace('["sh", "-c", "{node}"]', '"sh"'),
+            "command must be a list of strings, program first, not 'sh'",
+        ),
         (SMALLEST.replace('"-c"', "1"), "command must be a list of strings, program first"),
         (SMALLEST.replace("peer", "client"), r"\[ports\] needs `peer`"),
         (SMALLEST.replace("7000", "80"), "between 1024 and 65535"),
-        ('links = "ring"\n' + SMALLEST, "links: 'ring' is not one of per_link, per_destination"),
+        ('links = "ring"\n' + SMALLEST, "links must be per_link or per_destination, not 'ring'"),
         (SMALLEST + "[health]\nurl = 5\n", r"\[health\] url must be text in quotes, not 5"),
         (SMALLEST + '[status]\nurl = "x"\n', r"\[status\] needs leader"),
         (SMALLEST + '[endpoints]\nsessions = "yes"\n', r"\[endpoints\] sessions must be true or false"),
@@ -92,14 +99,29 @@ def test_a_wrong_file_is_refused_with_file_key_and_expectation(tmp_path: Path, t
     assert "system.toml" in str(refused.value)
 
 
+def test_all_errors_are_reported_together(tmp_path):
+    text = 'nmae = "x"\ncommand = 5\n[ports]\nhttp = 80\n[health]\nurls = "x"\n[companions.a]\nsytem = "etcd"\n'
+    with pytest.raises(ValueError) as refused:
+        driver_of(tmp_path, text)
+    for part in ("mean 'name'", "command must be", "needs `peer`", "http must be", "mean 'url'", "mean 'system'"):
+        assert part in str(refused.value)
+
+
+def test_a_file_can_set_the_attributes_of_a_driver(tmp_path):
+    text = 'leaderless = true\nrestart_needs_all_nodes = true\nlinks = "per_destination"\nclient_ports = ["http"]\n'
+    driver = driver_of(tmp_path, f'{text}{SMALLEST}http = 8000\n[status]\nurl = "x"\n[packages]\npip = ["a"]\n')
+    assert driver.restart_needs_all_nodes and not driver.tells_leader and not driver.rolls_back
+    assert (driver.linked_ports, driver.packages()) == (("peer",), {"pip": ["a"]})
+
+
 def test_a_number_may_stand_in_quotes_or_without(tmp_path: Path) -> None:
     driver = driver_of(tmp_path, "start_timeout = 90\n" + SMALLEST.replace("7000", '"7000"'))
     assert (driver.start_timeout, driver.ports) == (90, {"peer": 7000})
 
 
 def test_an_unknown_placeholder_is_refused_with_those_that_there_are(tmp_path: Path) -> None:
-    with pytest.raises(ValueError, match=r"cannot fill in '\{nod\}'.*mean '\{node\}'.* There are: .*\{node\}"):
-        driver_of(tmp_path, SMALLEST.replace("{node}", "{nod}")).command(place(tmp_path))
+    with pytest.raises(Unavailable, match=r"cannot fill in '\{nod\}'.*mean '\{node\}'.* There are: .*\{node\}"):
+        command_of(driver_of(tmp_path, SMALLEST.replace("{node}", "{nod}")), place(tmp_path))
 
 
 def test_a_missing_program_is_unavailable_and_says_what_to_install(tmp_path: Path) -> None:
@@ -137,7 +159,7 @@ def test_what_is_beside_the_file_is_found_from_any_directory(
 ) -> None:
     driver = driver_of(beside, SMALLEST.replace('["sh", "-c", "{node}"]', repr(command)))
     assert driver.unavailable() is None
-    found = [str(Path(word)) if "/" in word else word for word in driver.command(place(tmp_path)).argv]
+    found = [str(Path(word)) if "/" in word else word for word in command_of(driver, place(tmp_path)).argv]
     assert found == [str(Path(word.format(beside))) if "/" in word else word for word in argv]
 
 
@@ -150,14 +172,14 @@ def test_a_program_that_may_not_be_executed_is_told_with_the_remedy(beside: Path
 def test_a_misspelt_file_is_told_with_the_one_that_is_there(tmp_path: Path) -> None:
     driver_of(tmp_path, SMALLEST)
     with pytest.raises(ValueError, match=r"No such file or directory; did you mean .*/system\.toml"):
-        TemplateDriver(tmp_path / "sytem.toml")
+        TomlDriver(tmp_path / "sytem.toml")
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
 def test_a_file_is_read_as_editors_on_windows_save_it(tmp_path: Path, encoding: str) -> None:
     file = tmp_path / "system.toml"
     file.write_bytes(SMALLEST.replace("\n", "\r\n").encode(encoding))
-    assert TemplateDriver(file).ports == {"peer": 7000}
+    assert TomlDriver(file).ports == {"peer": 7000}
 
 
 def test_a_json_path_goes_through_keys_and_list_indexes() -> None:
@@ -200,16 +222,16 @@ def test_files_are_written_and_the_first_command_run_before_a_nodes_first_start_
     at = replace(
         place(tmp_path),
         directory=data,
-        listen={"peer": "127.1.1.2:7000", "gossip": "127.1.1.2:7001"},
-        others={"gossip": {1: "127.1.1.102:20101", 2: "127.1.1.2:7001"}},
+        ports={"peer": Address.of("127.1.1.2:7000"), "gossip": Address.of("127.1.1.2:7001")},
+        reached={"gossip": {1: Address.of("127.1.1.102:20101"), 2: Address.of("127.1.1.2:7001")}},
     )
-    assert driver.command(at).argv == ("sh", "-c", "create 2")
+    assert command_of(driver, at).argv == ("sh", "-c", "create 2")
     assert (data / "conf" / "a.conf").read_text() == "port = 7000"
     assert (data / "b.conf").read_text() == "peers = 127.1.1.102:20101,127.1.1.2:7001"
-    assert driver.command(at).argv == ("sh", "-c", "2")
+    assert command_of(driver, at).argv == ("sh", "-c", "2")
     assert driver.start_timeout == 90
     assert driver.linked_ports == ("peer", "gossip")
-    assert driver.addresses(at).endpoints == {"nats": "nats://127.1.1.2:7001"}
+    assert driver.client_view(at).endpoints == {"nats": "nats://127.1.1.2:7001"}
 
 
 @pytest.mark.parametrize(
@@ -221,14 +243,14 @@ def test_who_leads_may_be_asked_of_a_command(tmp_path: Path, printed: str, leade
     braces = printed.replace("{", "{{").replace("}", "}}")
     status = f"[status]\ncommand = ['echo', '{braces}']\nleader_format = 'node-{{node}}'\n{path}"
     driver = driver_of(tmp_path, SMALLEST + status)
-    (said,) = asyncio.run(driver.status(place(tmp_path), None, digest=False))  # type: ignore[arg-type]
+    (said,) = asyncio.run(statuses_of(None, driver, place(tmp_path), (1, 2, 3), digest=False))
     assert (said.role, said.leader) == (role, int(printed.strip('"}')[-1]))
 
 
 def test_a_command_that_fails_tells_no_leader(tmp_path: Path) -> None:
     driver = driver_of(tmp_path, SMALLEST + "[status]\ncommand = ['sh', '-c', 'echo no quorum >&2; exit 3']\n")
     with pytest.raises(NoAnswer, match="sh exited with status 3: no quorum"):
-        asyncio.run(driver.status(place(tmp_path), None, digest=False))  # type: ignore[arg-type]
+        asyncio.run(statuses_of(None, driver, place(tmp_path), (1, 2, 3), digest=False))
 
 
 @pytest.mark.slow

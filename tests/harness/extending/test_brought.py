@@ -176,7 +176,7 @@ def test_a_read_that_failed_changed_nothing() -> None:
     client: Any = plugins.find(f"{BROUGHT}:Registers")
 
     async def call() -> OpType:
-        session = Session(client, [Endpoint(node=1, http="http://127.0.0.1:1")], Rng(1))
+        session = Session(client, [Endpoint(id=1, http="http://127.0.0.1:1")], Rng(1))
         try:
             return (await session.perform(Request("read", "x"))).type
         finally:

@@ -35,7 +35,7 @@ def impatient(monkeypatch):
 async def connected(kind, timeout=60):
     """The timeout is for the operation alone: a busy machine takes its time to connect."""
     timed = type(kind.__name__, (kind,), {"timeout": 60})
-    session = Session(timed, [Endpoint(node=1)], Rng(1))
+    session = Session(timed, [Endpoint(id=1)], Rng(1))
     await session.prepare(lambda client: None)
     timed.timeout = timeout
     return session

@@ -47,7 +47,7 @@ def test_it_keeps_what_it_acknowledged(system: str, faults: str, tmp_path: Path)
 @pytest.mark.parametrize("system", BUILT_IN)
 def test_a_requested_version_is_fetched_or_rejected_but_never_ignored(system):
     driver = by_name(system, "98.7.6", {})
-    assert "98.7.6" in f"{driver.unavailable()} {driver._packages}"
+    assert "98.7.6" in f"{driver.unavailable()} {driver.packages()}"
 
 
 def test_the_nodes_of_pysyncobj_import_the_requested_version():

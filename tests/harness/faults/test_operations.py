@@ -8,14 +8,17 @@ import pytest
 
 from seatrial.api import Client, Driver, Request, Rng, Status
 from seatrial.cli import run_arguments
-from seatrial.harness.cluster.driver import NoAnswer, NodePlace, driver_lacks
+from seatrial.harness.cluster.driver import NoAnswer, driver_lacks
+from seatrial.harness.cluster.driver_calls import statuses_of
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.faults.base import injected
 from seatrial.harness.faults.plan import build_fault
+from seatrial.harness.local.nodes import command_of
 from seatrial.harness.local.spawn import spawn_cluster
+from seatrial.harness.node import Address, Node
 from seatrial.harness.systems.etcd import find_binary
-from seatrial.harness.systems.toml_driver import TemplateDriver
-from seatrial.harness.systems.user_driver import UserDriver
+from seatrial.harness.systems.registry import by_name as system_named
+from seatrial.harness.systems.toml_driver import TomlDriver
 from seatrial.harness.trial.model import BadTrial, Trial
 from seatrial.harness.trial.run import plan_of
 from seatrial.harness.workloads.base import Endpoint
@@ -54,12 +57,12 @@ class Store(Driver):
 
 
 def place(node):
-    peers = {1: "127.0.0.1:7001", 2: "127.0.0.1:7002"}
-    return NodePlace(node=node, directory=Path(), listen={"peer": peers[node]}, peers=peers)
+    peers = {1: Address.of("127.0.0.1:7001"), 2: Address.of("127.0.0.1:7002")}
+    return Node(id=node, directory=Path(), ports={"peer": peers[node]}, peers=peers)
 
 
 def status_of(driver, *, digest=False):
-    (status,) = asyncio.run(UserDriver(driver).status(place(1), None, digest=digest))
+    (status,) = asyncio.run(statuses_of(None, driver, place(1), (1, 2), digest=digest))
     return status
 
 
@@ -101,8 +104,26 @@ def test_a_malformed_status_is_no_response(result):
         status_of(Reporting(options={"statuses": [result]}))
 
 
+def test_a_driver_may_use_names_that_were_free_in_earlier_releases():
+    class Older(Reporting):
+        def name(self, node):
+            return f"n{node.id}"
+
+        def command(self, node):
+            return ["store", self.name(node)]
+
+        def start(self, node):
+            return self.command(node)
+
+        async def leader(self, node):
+            return 2
+
+    driver = system_named(Older, None, {})
+    assert (driver.name, command_of(driver, place(1)).argv, status_of(driver).leader) == ("older", ("store", "n1"), 2)
+
+
 def test_a_fault_that_the_driver_cannot_perform_is_rejected_before_the_run():
-    assert "does not implement remove_member and add_member" in driver_lacks(UserDriver(Reporting()), "membership")
+    assert "does not implement remove_member and add_member" in driver_lacks(Reporting(), "membership")
     with pytest.raises(BadTrial, match="does not implement transfer_leadership"):
         plan_of(Trial(faults=("transfer-leadership",)))
     with pytest.raises(BadTrial, match="require real processes"):
@@ -113,11 +134,11 @@ def test_a_toml_driver_fills_in_tunables_and_runs_its_operations_at_the_leader(t
     command = ["sh", "-c", "echo {node} {other_node} {other_advertised_address} >> {here}/calls"]
     operations = "".join(f"{name} = {json.dumps(command)}\n" for name in ("transfer_leadership", "remove_member"))
     (file := tmp_path / "store.toml").write_text(f"{TOML}[operations]\n{operations}")
-    assert TemplateDriver(file).command(place(1)).argv[1] == "--segment=8"
-    driver = TemplateDriver(file, {"segment": "3"})
-    assert driver.command(place(1)).argv[1] == "--segment=3"
-    for operation in driver.operations:
-        asyncio.run(driver.operate(operation, [place(1), place(2)], None))
+    assert command_of(TomlDriver(file), place(1)).argv[1] == "--segment=8"
+    driver = TomlDriver(file, {"segment": "3"})
+    assert command_of(driver, place(1)).argv[1] == "--segment=3"
+    for operation in (driver.transfer_leadership, driver.remove_member):
+        asyncio.run(operation(place(1), place(2)))
     assert (tmp_path / "calls").read_text() == "1 2 127.0.0.1:7002\n2 1 127.0.0.1:7001\n"
 
 
@@ -135,7 +156,7 @@ def test_a_toml_driver_fills_in_tunables_and_runs_its_operations_at_the_leader(t
 def test_an_invalid_declaration_is_rejected(more, message, tmp_path):
     (file := tmp_path / "store.toml").write_text(f"{TOML}{more}\n")
     with pytest.raises(ValueError, match=message):
-        TemplateDriver(file)
+        system_named(str(file), None, {})
 
 
 @pytest.mark.slow
@@ -162,7 +183,7 @@ def test_a_client_records_the_node_that_served_one_operation():
                 self.served_by = int(key)
 
     async def run():
-        session = Session(Routing, [Endpoint(node=1), Endpoint(node=2)], Rng(1))
+        session = Session(Routing, [Endpoint(id=1), Endpoint(id=2)], Rng(1))
         try:
             assert [(await session.perform(Request(f="read", key=key))).node for key in ("2", "unknown")] == [2, None]
             with pytest.raises(BadExtension, match="served_by must be a node's id, not 3"):

@@ -18,7 +18,6 @@ import pytest
 
 from seatrial.env import Rng
 from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded, NodeExited
-from seatrial.harness.cluster.ports import split_address
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.faults.base import Effect, Fault, injected
 from seatrial.harness.faults.machine import (
@@ -393,7 +392,7 @@ def test_no_detached_process_survives_a_harness_that_is_killed(tmp_path):
 def test_the_proxy_of_a_dead_node_refuses_connections():
     async def run():
         async with spawn_cluster(spec_of(nodes=2, shape="single")) as cluster:
-            to_one, to_two = split_address(cluster.places[1].peers[1]), split_address(cluster.places[0].peers[2])
+            to_one, to_two = cluster.places[1].peers[1], cluster.places[0].peers[2]
             await cluster.kill(1)
             with pytest.raises(ConnectionRefusedError):
                 socket.create_connection(to_one, 30)
@@ -411,7 +410,7 @@ def test_a_restarted_node_finds_its_advertised_address_as_it_expects(driver):
             for _ in range(3):
                 await cluster.kill(1)
                 with pytest.raises(ConnectionRefusedError):
-                    socket.create_connection(split_address(cluster.places[1].peers[1]), 30)
+                    socket.create_connection(cluster.places[1].peers[1], 30)
                 await cluster.start(1)
             assert not cluster.unexpected_exits
 
@@ -489,7 +488,7 @@ def test_a_server_outside_the_node_is_noticed():
     async def run():
         async with spawn_cluster(spec_of(shape="single")) as cluster:
             await cluster.kill(1)
-            with socket.create_server(split_address(cluster.places[0].listen["peer"])):
+            with socket.create_server(cluster.places[0].address()):
                 assert cluster.still_serving(1)
 
     asyncio.run(run())

@@ -16,7 +16,6 @@ from pathlib import Path
 import pytest
 
 from seatrial.api import Address, Client, Failed, Node, Request, Rng
-from seatrial.harness.workloads.base import Endpoint
 from seatrial.harness.workloads.user_client import Session
 from seatrial.history import OpType
 
@@ -24,7 +23,7 @@ BUILT_IN = "seatrial.systems"
 
 
 def session_of(kind: type[Client], address: Address) -> Session:
-    return Session(kind, [Endpoint(node=1, at=Node(id=1, ports={"client": address}))], Rng(1), open_http=lambda: None)
+    return Session(kind, [Node(id=1, ports={"client": address})], Rng(1), open_http=lambda: None)
 
 
 @pytest.fixture

@@ -74,7 +74,7 @@ def test_a_companion_fails_separately_from_its_node_but_shares_its_network(envir
     async def scenario() -> list[int]:
         async with spawn_cluster(spec) as cluster:
             registry = cluster.companions["registry"]
-            assert cluster.driver.command(cluster.places[0]).environment["REGISTRY"] in registry.http_url(1)
+            assert cluster.command(1).environment["REGISTRY"] in registry.http_url(1)
             await until_hears(registry, 1, [1, 2])
             async with cluster.isolate(2):
                 await until_hears(registry, 1, [1])
@@ -193,7 +193,7 @@ class ReportsSources(Driver):
 def test_a_node_that_binds_its_source_address_appears_to_connect_from_its_advertised_address() -> None:
     async def scenario() -> None:
         async with spawn_cluster(ClusterSpec(system=f"{__file__}:ReportsSources", nodes=2)) as cluster:
-            sources, advertised = cluster.data_directory(1) / "sources", cluster.places[0].as_node().peer(2).host
+            sources, advertised = cluster.data_directory(1) / "sources", cluster.places[0].peer(2).host
             await until(lambda: sources.exists() and advertised in sources.read_text().split())
 
     asyncio.run(scenario())

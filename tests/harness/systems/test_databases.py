@@ -53,7 +53,7 @@ def run(system: str, scenario: Callable[[ProcessCluster], Awaitable[None]], node
 
 def client_of(cluster: ProcessCluster, workload: str = "bank") -> Any:
     client = cluster.driver.clients[workload].configured(timeout=WAIT_S)()
-    client.nodes = [place.as_node() for place in cluster.places]
+    client.nodes = cluster.places
     client.node = client.nodes[0]
     return client
 

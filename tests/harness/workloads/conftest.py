@@ -158,7 +158,7 @@ async def serving(store: FakeStore, nodes: int = 3) -> AsyncIterator[list[Endpoi
         config = uvicorn.Config(store.app(node), log_config=None, lifespan="off", ws="none")
         servers.append(QuietServer(config))
         tasks.append(asyncio.ensure_future(servers[-1].serve(sockets=[listener])))
-        endpoints.append(Endpoint(node=node, http=f"http://127.0.0.1:{listener.getsockname()[1]}"))
+        endpoints.append(Endpoint(id=node, http=f"http://127.0.0.1:{listener.getsockname()[1]}"))
     try:
         yield endpoints
     finally:

@@ -41,7 +41,7 @@ class Accounts(Client):
 @pytest.mark.parametrize(("atomic", "anomalies"), [(True, set()), (False, {"wrong-total"})])
 def test_the_total_changes_only_if_a_transfer_is_not_atomic(atomic: bool, anomalies: set[str]) -> None:
     client = Accounts.configured(atomic=atomic, balances={}, transfers=[])
-    workload, endpoints = UserWorkload(Bank(), client=client, rate=0), [Endpoint(node=1)]
+    workload, endpoints = UserWorkload(Bank(), client=client, rate=0), [Endpoint(id=1)]
 
     async def run() -> Evidence:
         recorder, stop = Recorder(RealClock(), lambda op: None), asyncio.Event()

@@ -117,7 +117,7 @@ def etcd(tmp_path: Path, lease: AddressLease) -> Iterator[list[Endpoint]]:
     command += ["--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer, "--initial-cluster", f"one={peer}"]
     process = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
     try:
-        yield [Endpoint(node=1, http=client)]
+        yield [Endpoint(id=1, http=client)]
     finally:
         process.kill()
         process.wait(timeout=10)

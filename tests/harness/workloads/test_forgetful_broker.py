@@ -22,7 +22,7 @@ def test_an_idempotent_append_survives_a_broker_that_forgot_its_producer() -> No
     async def scenario() -> None:
         async with spawn_cluster(ClusterSpec(nodes=1, links=False)) as cluster:
             at = cluster.addresses(1)
-            endpoints = [Endpoint(node=1, kafka=at.kafka, http=at.http, rack=at.rack)]
+            endpoints = [Endpoint(id=1, kafka=at.kafka, http=at.http, rack=at.rack)]
             workload = LogWorkload(replication=1)
             await workload.setup(endpoints, timeout=20)
             client = AppendClient(str(at.kafka), "append", idempotent=True)

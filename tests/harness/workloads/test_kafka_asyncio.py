@@ -187,7 +187,7 @@ def test_a_broker_that_never_answers_holds_nobody_up(silent_server: str) -> None
             id="member",
         ),
         pytest.param(
-            lambda at: create_topic([Endpoint(node=1, kafka=at)], "log", partitions=1, replication=1, timeout=60),
+            lambda at: create_topic([Endpoint(id=1, kafka=at)], "log", partitions=1, replication=1, timeout=60),
             id="create a topic",
         ),
     ],
@@ -241,7 +241,7 @@ def test_a_consumer_that_cannot_say_good_bye_hangs_up_all_the_same() -> None:
 
 def test_set_up_says_what_it_last_saw() -> None:
     async def scenario() -> None:
-        nobody = [Endpoint(node=1, kafka="127.0.0.1:1")]
+        nobody = [Endpoint(id=1, kafka="127.0.0.1:1")]
         with pytest.raises(SetupFailed, match=r"topic log was not ready within 1 s: .+"):
             await create_topic(nobody, "log", partitions=1, replication=1, timeout=1)
 
@@ -254,7 +254,7 @@ def test_an_append_that_nobody_answered_is_unknown_and_is_not_sent_again() -> No
     async def scenario() -> None:
         async with spawn_cluster(1) as cluster:
             at = cluster.addresses(1)
-            endpoints = [Endpoint(node=1, kafka=at.kafka, http=at.http, rack=at.rack)]
+            endpoints = [Endpoint(id=1, kafka=at.kafka, http=at.http, rack=at.rack)]
             workload = LogWorkload(replication=1, partitions=1, threads=False)
             await workload.setup(endpoints, timeout=20)
             servers = bootstrap(endpoints)
@@ -282,7 +282,7 @@ def test_a_whole_workload_across_a_leader_s_death_is_judged_valid() -> None:
         async with spawn_cluster(3) as cluster:
             leader = await cluster.wait_for_leader(10)
             places = {node: cluster.addresses(node) for node in cluster.nodes}
-            endpoints = [Endpoint(node=node, kafka=at.kafka, http=at.http, rack=at.rack) for node, at in places.items()]
+            endpoints = [Endpoint(id=node, kafka=at.kafka, http=at.http, rack=at.rack) for node, at in places.items()]
             workload = LogWorkload(threads=False, rate=150.0)
             await workload.setup(endpoints, timeout=20)
             record, stop = Recorder(RealClock()), asyncio.Event()

@@ -27,7 +27,7 @@ def mock_cluster() -> Iterator[list[Endpoint]]:
     """Three brokers inside librdkafka; they live as long as the client that asked for them."""
     owner = Producer({"test.mock.num.brokers": 3, "bootstrap.servers": "unused", "log_level": 0})
     brokers = owner.list_topics(timeout=10).brokers.values()
-    yield [Endpoint(node=broker.id, kafka=f"{broker.host}:{broker.port}") for broker in brokers]
+    yield [Endpoint(id=broker.id, kafka=f"{broker.host}:{broker.port}") for broker in brokers]
     owner.purge()
 
 
@@ -190,11 +190,11 @@ def test_the_workload_on_a_sound_cluster_is_valid_and_blocks_no_loop(mock_cluste
 @pytest.mark.slow
 def test_set_up_that_nobody_answers_says_so_in_time() -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:
-        endpoint = Endpoint(node=1, kafka=f"127.0.0.1:{silent.getsockname()[1]}")
+        endpoint = Endpoint(id=1, kafka=f"127.0.0.1:{silent.getsockname()[1]}")
         with pytest.raises(SetupFailed, match=r"topic log was not ready within 0.5 s: .*[a-z]"):
             asyncio.run(LogWorkload().setup([endpoint], timeout=0.5))
 
 
 def test_set_up_without_any_kafka_address_is_refused_at_once() -> None:
     with pytest.raises(Unsupported, match="no node of this system has a Kafka address"):
-        asyncio.run(LogWorkload().setup([Endpoint(node=1, http="http://127.0.0.1:1")], timeout=5.0))
+        asyncio.run(LogWorkload().setup([Endpoint(id=1, http="http://127.0.0.1:1")], timeout=5.0))

@@ -112,7 +112,7 @@ def test_a_read_that_failed_is_fail_because_it_had_no_effect(store: Any, serve: 
 def test_a_write_that_was_never_sent_is_fail() -> None:
     async def scenario() -> Completion:
         # Port 1 on loopback: nobody listens, the connection is refused.
-        nodes = NodeChoice([Endpoint(node=1, http="http://127.0.0.1:1")], Rng(1))
+        nodes = NodeChoice([Endpoint(id=1, http="http://127.0.0.1:1")], Rng(1))
         client = KvClient(nodes, Rng(2), session=False)
         try:
             return await client.perform(WRITE)
@@ -217,7 +217,7 @@ def test_a_store_that_denies_writes_which_it_made_is_found_invalid(store: Any, s
 
 def test_set_up_without_any_http_address_is_refused_at_once() -> None:
     with pytest.raises(Unsupported, match="no node of this system has an HTTP address"):
-        asyncio.run(KvWorkload().setup([Endpoint(node=1, kafka="127.0.0.1:9092")], timeout=5.0))
+        asyncio.run(KvWorkload().setup([Endpoint(id=1, kafka="127.0.0.1:9092")], timeout=5.0))
 
 
 @pytest.mark.parametrize(("path", "is_told"), [("/readyz", False), ("/health?full=1", True), ("/health", False)])
@@ -247,7 +247,7 @@ def test_a_node_that_refuses_reads_is_not_ready(store: Any, serve: Any) -> None:
 
 def test_set_up_says_what_each_node_answered_last() -> None:
     with pytest.raises(SetupFailed, match="node 1: ConnectError"):
-        asyncio.run(KvWorkload().setup([Endpoint(node=1, http="http://127.0.0.1:1")], timeout=0.05))
+        asyncio.run(KvWorkload().setup([Endpoint(id=1, http="http://127.0.0.1:1")], timeout=0.05))
 
 
 @pytest.mark.parametrize(("known", "sent"), [(False, 1), (True, 3)])

@@ -19,7 +19,6 @@ from liars import Exchange, Liar, LyingBroker, etcd_api, lying_http, lying_zooke
 
 from seatrial.checkers.base import Evidence, Validity, run_checkers
 from seatrial.env import RealClock, Rng
-from seatrial.harness.cluster.driver import NodeAddresses
 from seatrial.harness.node import Address, Node
 from seatrial.harness.systems.registry import by_name
 from seatrial.harness.workloads.base import Completion, Endpoint, Request, Workload
@@ -87,7 +86,7 @@ def test_registers(api: Callable[[Liar], Exchange], sessions: bool, open_http: C
         # The simulator's client speaks to our own server alone, and keeps its connections: none may answer twice.
         liar = Liar(SEED, without="twice" if open_http is LeanHttp else "")
         async with lying_http(liar, api(liar)) as url:
-            endpoints = [Endpoint(node=node, http=url, sessions=sessions) for node in (1, 2)]
+            endpoints = [Endpoint(id=node, http=url, sessions=sessions) for node in (1, 2)]
             workload = KvWorkload(clients=40, rate=0.0, open_http=open_http)
             await workload.setup(endpoints, timeout=20.0)
             record = await worked(workload, endpoints, liar)
@@ -103,7 +102,7 @@ def test_registers_in_zookeeper() -> None:
     async def scenario() -> None:
         liar = Liar(SEED, without="twice")  # TCP does not, and its library ends its thread over it
         async with lying_zookeeper(liar) as address:
-            endpoints = [Endpoint(node=node, at=Node(id=node, ports={"client": Address(*address)})) for node in (1, 2)]
+            endpoints = [Node(id=node, ports={"client": Address(*address)}) for node in (1, 2)]
             client = by_name("zookeeper", None, {}).clients["kv"]
             workload = KvWorkload(client=client, clients=40, rate=0.0)
             await workload.setup(endpoints, timeout=20.0)
@@ -122,7 +121,7 @@ def test_messages_of_rabbitmq() -> None:
     async def scenario() -> None:
         liar = Liar(SEED, without="twice")
         async with lying_rabbitmq(liar) as address:
-            endpoints = [Endpoint(node=node, at=Node(id=node, ports={"client": Address(*address)})) for node in (1, 2)]
+            endpoints = [Node(id=node, ports={"client": Address(*address)}) for node in (1, 2)]
             workload = UserWorkload(Queue(), client=by_name("rabbitmq", None, {}).clients["queue"], rate=0.0)
             await workload.setup(endpoints, timeout=20.0)
             record = await worked(workload, endpoints, liar)
@@ -139,7 +138,7 @@ def test_a_get_that_rabbitmq_rejects_cannot_excuse_a_lost_message(operation: str
     async def scenario() -> None:
         async with lying_rabbitmq(Liar(SEED)) as address:
             workload = UserWorkload(Queue(), client=by_name("rabbitmq", None, {}).clients["queue"])
-            session = workload.client([Endpoint(node=1, at=Node(id=1, ports={"client": Address(*address)}))], 0, Rng(1))
+            session = workload.client([Node(id=1, ports={"client": Address(*address)})], 0, Rng(1))
             with monkeypatch.context() as patch:
                 patch.setitem(ANSWERS, Basic.Get, Channel.Close(541, "INTERNAL_ERROR", 60, 70))
                 assert (await session.perform(Request(operation, "main"))).type is OpType.FAIL
@@ -153,7 +152,7 @@ def test_transactions_of_etcd_that_are_watched() -> None:
     async def scenario() -> None:
         liar = Liar(SEED)
         async with lying_http(liar, etcd_api(liar)) as url:
-            endpoints = [Endpoint(node=node, http=url) for node in (1, 2)]
+            endpoints = [Endpoint(id=node, http=url) for node in (1, 2)]
             record = await worked(WatchWorkload(writers=40, watchers=0, rate=0.0), endpoints, liar)
         assert_honest(record.history, liar)
 
@@ -168,7 +167,7 @@ def test_appends(threads: bool) -> None:
         liar = Liar(SEED)
         broker = LyingBroker(liar)
         async with broker.listening() as address:
-            endpoints = [Endpoint(node=1, kafka=address)]
+            endpoints = [Endpoint(id=1, kafka=address)]
             workload = LogWorkload(appenders=40, pollers=0, rate=0.0, threads=threads)
             record = await worked(workload, endpoints, liar)
         liar.done = broker.values()
@@ -236,8 +235,8 @@ class Nodes:
     def open_http(self) -> Any:
         return open_client(120.0)
 
-    def addresses(self, node: int) -> NodeAddresses:
-        return NodeAddresses(node=node, kafka=self._address)
+    def addresses(self, node: int) -> Node:
+        return Node(id=node, kafka=self._address)
 
 
 async def changed(change: Callable[[int, int], Awaitable[object]]) -> None:

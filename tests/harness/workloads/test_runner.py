@@ -15,7 +15,7 @@ from seatrial.harness.workloads.runner import run_final, run_workload
 from seatrial.history import Op, OpType
 from seatrial.sim import simulate
 
-NODES = (Endpoint(node=1), Endpoint(node=2))
+NODES = (Endpoint(id=1), Endpoint(id=2))
 
 
 class ScriptedClient:

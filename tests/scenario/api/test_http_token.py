@@ -10,8 +10,11 @@ import httpx
 import pytest
 
 from seatrial.cli import run_arguments
+from seatrial.harness.node import Address, Node
 from seatrial.harness.systems.own_server import OwnDriver
 from seatrial.scenario import ScenarioCluster
+
+NODE = Node(id=1, ports=dict.fromkeys(OwnDriver.ports, Address("127.0.0.1", 1)))
 
 
 @pytest.mark.slow
@@ -42,9 +45,13 @@ def test_a_run_with_http_users_keeps_its_credentials_private(tmp_path: Path) -> 
 
 
 def test_the_api_is_open_by_default_and_users_alone_get_a_token_for_the_nodes(tmp_path: Path) -> None:
-    assert OwnDriver().http_headers == {}
+    assert OwnDriver().client_view(NODE).http_headers == {}
+    (tmp_path / "users.toml").write_text('alice = "hers"')
     options = {"users_file": tmp_path / "users.toml", "http_users": "true"}
-    assert OwnDriver(options=options).http_headers != OwnDriver(options=options).http_headers
+    assert (
+        OwnDriver(options=options).client_view(NODE).http_headers
+        != OwnDriver(options=options).client_view(NODE).http_headers
+    )
 
 
 @pytest.mark.parametrize(
@@ -59,4 +66,4 @@ def test_the_api_is_open_by_default_and_users_alone_get_a_token_for_the_nodes(tm
 )
 def test_unusable_credentials_are_rejected(options: dict[str, str], message: str) -> None:
     with pytest.raises(ValueError, match=message):
-        OwnDriver(options=options).prepare()
+        OwnDriver(options=options).prepare_host()

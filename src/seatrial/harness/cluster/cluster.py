@@ -111,7 +111,7 @@ class Cluster(NodeGroup):
 
     def exits_of(self, node: int) -> int:
         """Return how often the node has exited by itself."""
-        return sum(exited.who == f"node {node}" for exited in self.unexpected_exits)
+        return sum(exited.node == node for exited in self.unexpected_exits)
 
     def excuse_exits(self, node: int, since: int) -> None:
         """Attribute the node's recent exits to a fault, so that they are not reported as crashes.

@@ -1,189 +1,22 @@
 """The driver interface, which describes how to start a system, where it listens and how to query its state.
 
-Invariant: a driver only describes and queries. It starts no process and keeps no file open, so that all faults work on
-all systems.
+Invariant: a driver only describes and queries. It starts no node and keeps no file open, so that all faults work on
+all systems. The harness calls its methods through `driver_calls`.
 """
 
 from __future__ import annotations
 
 import asyncio
-import re
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, replace
 from enum import StrEnum
-from pathlib import Path
-from typing import Any, Final, Protocol
+from functools import cached_property
+from typing import Any, Final, Literal
 
-import httpx
+import msgspec
 
-from seatrial.harness.cluster.ports import split_address
-from seatrial.harness.cluster.status import NodeStatus
-from seatrial.harness.node import Address, KafkaLogin, Node
-from seatrial.inputs.suggestions import unknown_name_message
-
-
-class LinkStyle(StrEnum):
-    """The way in which proxies can be placed between a system's nodes."""
-
-    PER_LINK = "per_link"  # each node has its own peer addresses: one proxy per directed link
-    PER_DESTINATION = "per_destination"  # one advertised address and proxy per node; callers are identified by pid
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class NodePlace:
-    """One node's directory and addresses, each as "host:port".
-
-    Attributes:
-        listen: The listen address of each service. It always includes "peer", which the other nodes connect to.
-        peers: The address at which this node reaches each node's peer port, including its own.
-        advertised: The peer address that the others use for a node that joins a running cluster. It is "" for the
-            initial nodes.
-        others: The same as `peers` for each further port between nodes (`Driver.linked_ports`).
-        clients: The client address of each service, if it differs from the listen address (`ClusterSpec.clients`).
-    """
-
-    node: int
-    directory: Path
-    listen: Mapping[str, str]
-    peers: Mapping[int, str]
-    advertised: str = ""
-    others: Mapping[str, Mapping[int, str]] = field(default_factory=dict)
-    clients: Mapping[str, str] = field(default_factory=dict)
-
-    def as_node(
-        self, *, http: str | None = None, kafka: str | None = None, endpoints: Mapping[str, str] | None = None
-    ) -> Node:
-        """Return the node in the form that user drivers and clients receive."""
-        return Node(
-            id=self.node,
-            ports={name: Address.of(address) for name, address in self.listen.items()},
-            peers={node: Address.of(address) for node, address in self.peers.items()},
-            reached={
-                port: {node: Address.of(address) for node, address in by_node.items()}
-                for port, by_node in self.others.items()
-            },
-            endpoints=endpoints or {},
-            directory=self.directory,
-            http=http,
-            kafka=kafka,
-        )
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Command:
-    """The command that starts a node.
-
-    The process gets the harness's environment plus `environment`. Inherited variables that could configure the system
-    by accident, such as `ETCD_*`, are removed.
-    """
-
-    argv: tuple[str, ...]
-    environment: Mapping[str, str] = field(default_factory=dict)
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class NodeAddresses:
-    """The addresses at which clients reach one node. A protocol that the system does not support is None.
-
-    Attributes:
-        ready: A URL that returns 200 when the node is ready, if the system has one.
-        sessions: Whether the system deduplicates writes by Seatrial-Client-Id and Seatrial-Sequence. Clients retry
-            writes only if this is set, because a server that ignores the headers would apply them twice.
-    """
-
-    node: int
-    kafka: str | None = None  # "host:port"
-    kafka_login: KafkaLogin = field(default_factory=KafkaLogin)
-    http: str | None = None  # "http://host:port"
-    http_headers: Mapping[str, str] = field(default_factory=dict, repr=False)  # credentials for `http`
-    ready: str | None = None
-    sessions: bool = False
-    rack: str | None = None
-    peer: str = ""  # the node's own peer address, bypassing all proxies
-    endpoints: Mapping[str, str] = field(default_factory=dict)  # for any protocol, under the system's own names
-    clients: Mapping[str, str] = field(default_factory=dict)  # as in `NodePlace`
-    at: Node | None = None  # The node with all of its ports, if the environment provides them.
-
-
-class NoAnswer(Exception):
-    """The node did not respond, or its response is unintelligible. The message briefly says which."""
-
-
-class NotReady(NoAnswer):
-    """The node responded that it is not ready yet. It may be waiting for other nodes."""
-
-
-class Driver(Protocol):
-    """A system under test."""
-
-    @property
-    def name(self) -> str: ...
-
-    @property
-    def version(self) -> str | None: ...
-
-    @property
-    def link_style(self) -> LinkStyle: ...
-
-    @property
-    def ports(self) -> Mapping[str, int]:
-        """The port of each service. "peer" is required."""
-
-    @property
-    def linked_ports(self) -> tuple[str, ...]:
-        """The names of the ports between nodes. Network faults act on all of them."""
-
-    @property
-    def clients(self) -> Mapping[str, type]:
-        """The client class that the system provides for each workload name. The first workload is the default."""
-
-    @property
-    def failover_time(self) -> float | None:
-        """The seconds until an unresponsive leader is replaced, or None if that takes less than two seconds."""
-
-    @property
-    def start_timeout(self) -> float | None:
-        """Seconds for a node to become ready after its start. None uses the cluster spec's timeout."""
-
-    @property
-    def group(self) -> str:
-        """The default Raft group for `wait_for_leader`."""
-
-    @property
-    def gives_digests(self) -> bool:
-        """Whether nodes report a digest of their state, by which replicas can be compared."""
-
-    @property
-    def status_is_atomic(self) -> bool:
-        """Whether a status is an atomic snapshot of the node's leader, term and indexes."""
-
-    @property
-    def tells_leader(self) -> bool:
-        """Whether the nodes report their leader."""
-
-    @property
-    def test_hooks(self) -> bool:
-        """Whether the nodes support message filters, as `seatrial serve --test-hooks` does."""
-
-    def unavailable(self) -> str | None:
-        """Return why this host cannot run the system and what to install, or None. It must be fast and offline."""
-
-    def prepare(self) -> None:
-        """Download or locate what is needed before the first start. This may take seconds. Raises Unavailable."""
-
-    def command(self, place: NodePlace) -> Command: ...
-
-    def addresses(self, place: NodePlace) -> NodeAddresses: ...
-
-    async def check_ready(self, place: NodePlace, http: httpx.AsyncClient) -> None:
-        """Check that the node accepts connections. Raises NoAnswer if not, or NotReady if it reports being unready."""
-
-    async def status(self, place: NodePlace, http: httpx.AsyncClient, *, digest: bool) -> tuple[NodeStatus, ...]:
-        """Return the node's status for each of its groups. Raises NoAnswer.
-
-        `digest` also requests the digest of its state, which may be expensive.
-        """
-
+from seatrial.harness.node import Address, Node
+from seatrial.inputs import plugins
 
 # The optional operations of a driver, by the capability that they provide.
 OPERATIONS: Final = {
@@ -195,112 +28,317 @@ DRIVER_NEEDS: Final = ("leaders", "maintenance", *OPERATIONS)  # The capabilitie
 LOG_EVENTS: Final = ("snapshot-transfer", "snapshot-installed")
 
 
+class LinkStyle(StrEnum):
+    """The way in which proxies can be placed between a system's nodes."""
+
+    PER_LINK = "per_link"  # each node has its own peer addresses: one proxy per directed link
+    PER_DESTINATION = "per_destination"  # one advertised address and proxy per node; callers are identified by pid
+
+
+class NoAnswer(Exception):
+    """The node did not respond, or its response is unintelligible. The message briefly says which."""
+
+
+class NotReady(NoAnswer):
+    """The node responded that it is not ready yet. It may be waiting for other nodes."""
+
+
+class Companion(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """A service of which one member runs beside each node. All members start before the first node.
+
+    Attributes:
+        system: The service's driver: the name of a built-in system, a TOML file, or a subclass of `Driver`.
+        version: The version to run. None uses the driver's default.
+        options: The options of the service's driver.
+    """
+
+    system: Any
+    version: str | None = None
+    options: dict[str, Any] = {}
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Status:
+    """One node's view of its cluster. A field that the system does not report is None.
+
+    Attributes:
+        leader: The id of the leader, as this node sees it.
+        role: The node's role if it does not lead, such as "candidate". The default is "follower".
+        term: The election term or epoch. It must never decrease, even across a restart.
+        applied: The position up to which this replica has applied the log. Idle replicas must converge on it.
+        digest: A hash of this replica's state at `applied`. Implement `Driver.digest` instead if it is expensive.
+        group: The name of the replication group, if a node belongs to several.
+        commit_index, last_index: The last committed and the last stored position of the log.
+    """
+
+    leader: int | None = None
+    role: str | None = None
+    term: int | None = None
+    applied: int | None = None
+    digest: str | None = None
+    group: str | None = None
+    commit_index: int | None = None
+    last_index: int | None = None
+
+
+class Driver:
+    """The base class that describes how to start and query a system. Only `start` is required.
+
+    A node is the process that `start` describes and all of its descendants, including those that daemonize.
+    """
+
+    # Port name -> port number. Nodes communicate over the port `peer`.
+    ports: Mapping[str, int] = {"peer": 7000}
+    # per_link: each node gets its own list of peer addresses. per_destination: all nodes get the same addresses.
+    links: Literal["per_link", "per_destination"] = "per_link"
+    unprivileged: bool = False  # run the nodes as the user `nobody` if the harness is root
+
+    client_ports: Sequence[str] = ()  # the `ports` that only clients use
+    start_timeout: float | None = None  # seconds for a node to become ready; None means 20
+    # The names of other programs of the node whose exit also counts as a crash.
+    critical_processes: Sequence[str] = ()
+    # The seconds until the system replaces an unresponsive leader. Generated faults last up to three times as long.
+    # With None, they last less than 2 s.
+    failover_time: float | None = None
+    # True if a restarted node may need all its peers, and not only a majority, to become ready.
+    restart_needs_all_nodes: bool = False
+    # True if the system has no leader. `status` then reports only the state of each replica.
+    leaderless: bool = False
+    companions: Mapping[str, Companion] = {}  # name -> a service that runs beside each node; its ports are NAME_PORT
+    clients: Mapping[str, type] = {}  # workload -> its client; the first is the default workload
+
+    # True if a running replica may discard entries that it has applied, as in asynchronous replication.
+    rolls_back: bool = False
+    # True if a node keeps running after an I/O error, but only recovers when it is restarted.
+    restart_after_disk_errors: bool = False
+    # True if a node stalls while it waits for a deadline that it computed from a skewed clock.
+    restart_after_clock_faults: bool = False
+    # True if a starting node connects to its own advertised address as soon as it listens, and does not retry.
+    connects_to_itself: bool = False
+    # Option -> the values from which each seed picks one, unless the user sets the option. None leaves it unset.
+    tunables: Mapping[str, Sequence[object]] = {}
+    # "snapshot-transfer" and "snapshot-installed" -> a regular expression for the line that the receiving node logs.
+    log_events: Mapping[str, str] = {}
+
+    # `maintenance` names the operations that `maintain` supports, for the fault `maintenance` and `seatrial explore`.
+    # `explore_options` are the default options under `seatrial explore`.
+    maintenance: Sequence[str] = ()
+    explore_options: Mapping[str, Any] = {}
+
+    program: str = ""  # the name or path of the program under test, for reports
+    version_command: Sequence[str] = ()  # a command that prints the program's version
+    default_workloads: Sequence[str] = ()  # for a run that names none; empty means the first of `clients`
+    status_is_atomic: bool = False  # True if a status is one snapshot of the node's leader, term and indexes.
+    test_hooks: bool = False  # True if the nodes filter messages on request, as `seatrial serve --test-hooks` does.
+
+    # The harness fills these in: the drivers of `companions`, and the variables that make `packages` available.
+    companion_drivers: Mapping[str, Driver] = {}
+    package_environment: Mapping[str, str] = {}
+
+    def __init__(self, version: str | None = None, options: Mapping[str, Any] | None = None) -> None:
+        self.version = version
+        self.options = dict(options or {})
+
+    @cached_property
+    def name(self) -> str:
+        """The system's name in reports. The default is derived from the name of the class."""
+        return plugins.kebab(type(self).__name__)
+
+    @cached_property
+    def group(self) -> str:
+        """The replication group that `cluster.leader()` refers to. The default is the system's name."""
+        return self.name
+
+    def implements(self, method: str) -> bool:
+        """Return whether the driver provides an optional method, such as "digest"."""
+        return getattr(type(self), method) is not getattr(Driver, method)
+
+    @property
+    def tells_leader(self) -> bool:
+        """Whether the nodes report their leader."""
+        return (self.implements("leader") or self.implements("status")) and not self.leaderless
+
+    @property
+    def gives_digests(self) -> bool:
+        """Whether the nodes report a digest of their state, by which replicas can be compared."""
+        return self.implements("digest")
+
+    @property
+    def companion_ports(self) -> dict[str, int]:
+        """The ports of the companions, under the names that the nodes know them by."""
+        services = self.companion_drivers.items()
+        return {companion_port(name, port): number for name, other in services for port, number in other.ports.items()}
+
+    @property
+    def linked_ports(self) -> tuple[str, ...]:
+        """The names of the ports between nodes, including those of companions. Network faults act on all of them."""
+        services = self.companion_drivers.items()
+        beside = [companion_port(name, port) for name, other in services for port in other.linked_ports]
+        return (*(port for port in self.ports if port not in self.client_ports), *beside)
+
+    def take_option(self, name: str, choices: Collection[str]) -> str:
+        """Remove an option from `options` and return its value. The default is the first choice.
+
+        Args:
+            name: The option's name.
+            choices: The valid values.
+
+        Raises:
+            ValueError: The value is not one of the choices.
+        """
+        given = self.options.pop(name, next(iter(choices)))
+        value = str(given).lower()
+        if value not in choices:
+            raise ValueError(f"{name}={given} is not valid; choose from {', '.join(choices)}")
+        return value
+
+    def unavailable(self) -> str | None:
+        """Return why this host cannot run the system and what to install, or None if it can."""
+        return None
+
+    def packages(self) -> Mapping[str, Any]:
+        """Return the packages that the system requires, keyed by package manager: pip, debian, conda, maven or go.
+
+        An example is `{"debian": {"redis-server": "redis-server"}}`, which maps a package to its program. The format is
+        that of the `[packages]` table in a known bug's TOML file. Missing packages are installed into the cache before
+        the first start, and added to the nodes' PATH and CLASSPATH.
+        """
+        return {}
+
+    def prepare_host(self) -> None:
+        """Download or locate what `packages` cannot describe. Called in a thread before a cluster starts."""
+
+    def configure(self, node: Node) -> None:
+        """Write the node's files below `node.directory`. Called before its first start and after a wipe."""
+
+    def start(self, node: Node) -> Sequence[object]:
+        """Build the command that starts a node. A subclass must implement this.
+
+        Args:
+            node: The node, with its id, directory and addresses.
+
+        Returns:
+            The program and its arguments.
+        """
+        raise TypeError(f"{type(self).__name__} has no method start")
+
+    def environment(self, node: Node) -> Mapping[str, str]:
+        """Return environment variables to set in addition to the harness's own."""
+        return {}
+
+    def http(self, node: Node) -> str | None:
+        """Return the node's HTTP endpoint as "http://host:port". The default is the port `http`, if there is one."""
+        return f"http://{node.address('http')}" if "http" in self.ports else None
+
+    def kafka(self, node: Node) -> str | None:
+        """Return the node's Kafka endpoint as "host:port". The default is the port `kafka`, if there is one."""
+        return str(node.address("kafka")) if "kafka" in self.ports else None
+
+    def client_view(self, node: Node) -> Node:
+        """Return the node with everything that clients need. The default fills in `http` and `kafka`."""
+        return replace(node, http=self.http(node), kafka=self.kafka(node))
+
+    async def ready(self, node: Node) -> None:
+        """Check whether a node accepts clients.
+
+        Args:
+            node: The node, with its id, directory and addresses.
+
+        Raises:
+            Exception: Any exception means that the node is not ready yet.
+        """
+        for port in self.ports:
+            await accepts(node.address(port))
+
+    async def form(self, nodes: Sequence[Node]) -> None:
+        """Form the cluster, if that requires a command. Called once, when all nodes are ready."""
+
+    async def maintain(self, operation: str, node: Node) -> None:
+        """Run one of the `maintenance` operations, such as a snapshot or a compaction. It must not change any value.
+
+        Args:
+            operation: One of the names in `maintenance`.
+            node: The node, with its id, directory and addresses.
+        """
+        raise TypeError(f"{type(self).__name__} lists the maintenance operation {operation} but has no method maintain")
+
+    async def leader(self, node: Node) -> int | None:
+        """Ask a node which node leads.
+
+        Args:
+            node: The node, with its id, directory and addresses.
+
+        Returns:
+            The leader's id, or None if the node knows of no leader.
+
+        Raises:
+            Exception: Any exception means that the node cannot report its leader.
+        """
+        status = await self.status(node)
+        return (status if isinstance(status, Status) else status[0]).leader
+
+    async def status(self, node: Node) -> Status | Sequence[Status]:
+        """Return the node's status, or one for each of its groups.
+
+        Implement this instead of `leader` to report more. Raise any exception if the node does not respond.
+        """
+        raise NotImplementedError
+
+    async def digest(self, node: Node) -> str:
+        """Read this node's own replica and return a hash of its state. It is called after the final reads."""
+        raise NotImplementedError
+
+    async def send_invalid_requests(self, node: Node) -> None:
+        """Send requests that the system must reject, for the fault `invalid-requests`. Raise if one is not rejected."""
+        raise NotImplementedError
+
+    async def transfer_leadership(self, leader: Node, successor: Node) -> None:
+        """Make the leader transfer its leadership, to `successor` if the system offers a choice."""
+        raise NotImplementedError
+
+    async def remove_member(self, node: Node, leader: Node) -> None:
+        """Remove a node from the cluster, for the fault `replace-node`.
+
+        If this method raises an exception, the harness calls it again.
+        """
+        raise NotImplementedError
+
+    async def add_member(self, node: Node, leader: Node) -> None:
+        """Add a previously removed node back to the cluster. The harness then starts it with an empty directory.
+
+        If this method raises an exception, the harness calls it again.
+        """
+        raise NotImplementedError
+
+    def documented(self, anomaly: str, faults: Collection[str]) -> str | None:
+        """Return the statement in the system's manual that permits an anomaly, or None if there is no such statement.
+
+        `anomaly` is the anomaly's name, and `faults` holds the kinds of faults that were injected. The result may also
+        depend on `self.options`.
+        """
+        return None
+
+
 def driver_lacks(driver: Driver, need: str) -> str | None:
     """Return why the driver lacks one of `DRIVER_NEEDS`, or None if it provides it."""
     if need == "maintenance":
-        return None if maintenance_of(driver) else f"the driver of {driver.name} has no maintenance operation"
-    if missing := [name for name in OPERATIONS.get(need, ()) if name not in getattr(driver, "operations", ())]:
+        return None if driver.maintenance else f"the driver of {driver.name} has no maintenance operation"
+    if missing := [name for name in OPERATIONS.get(need, ()) if not driver.implements(name)]:
         return f"the driver of {driver.name} does not implement {' and '.join(missing)}"
     if driver.tells_leader or need == "invalid-requests":
         return None
     return f"the driver of {driver.name} does not report its leader (the method `status`, or [status] in a TOML file)"
 
 
-def maintenance_of(driver: Driver) -> tuple[str, ...]:
-    """Return the names of the driver's maintenance operations, such as "defragment".
-
-    These operations leave the stored values intact.
-    """
-    return tuple(getattr(driver, "maintenance", ()))
-
-
-def tunables_of(driver: Driver) -> Mapping[str, Sequence[object]]:
-    """Return the options that may vary between runs, each with its candidate values.
-
-    The run's seed picks one value per option. A value of None leaves the option unset.
-    """
-    return getattr(driver, "tunables", {})
-
-
-def log_pattern(driver: Driver, event: str) -> str:
-    """Return the regular expression for the lines that report one of `LOG_EVENTS`, or "" if there is none."""
-    return str(getattr(driver, "log_events", {}).get(event, ""))
-
-
-def check_declarations(tunables: Mapping[str, Any], log_events: Mapping[str, Any]) -> None:
-    """Validate the tunables and log events of a user's driver. Raises ValueError."""
-    for name, values in tunables.items():
-        is_list = isinstance(values, list | tuple)
-        if not (is_list and values and all(isinstance(one, str | int | float | None) for one in values)):
-            raise ValueError(f"the tunable {name} must be a list of numbers or strings, not {values!r}")
-    for event, pattern in log_events.items():
-        if event not in LOG_EVENTS:
-            raise ValueError(unknown_name_message("log event", event, LOG_EVENTS))
-        try:
-            re.compile(pattern)
-        except (re.error, TypeError) as error:
-            raise ValueError(
-                f"the pattern of the log event {event} is not a valid regular expression ({error})"
-            ) from error
-
-
-async def get_json(http: httpx.AsyncClient, url: str, body: object = None) -> object:
-    """Return the JSON at a URL. Raises NoAnswer on any failure."""
-    return await _json_of(http, "GET", url, body)
-
-
-async def post_json(http: httpx.AsyncClient, url: str, body: object) -> object:
-    """Post JSON and return the JSON response. Raises NoAnswer on any failure."""
-    return await _json_of(http, "POST", url, body)
-
-
-async def post(http: httpx.AsyncClient, url: str) -> None:
-    """Send a POST request without a body. Raises NoAnswer unless the status is 2xx."""
+async def accepts(address: Address) -> None:
+    """Check that an address accepts a connection. Raises NoAnswer if it does not."""
     try:
-        response = await http.post(url)
-    except httpx.HTTPError as error:
-        raise NoAnswer(f"no response from {url}: {str(error) or type(error).__name__}") from error
-    if not response.is_success:
-        raise NoAnswer(f"HTTP status {response.status_code} from {url}")
-
-
-async def _json_of(http: httpx.AsyncClient, method: str, url: str, body: object) -> object:
-    try:
-        response = await http.request(method, url, json=body) if body is not None else await http.get(url)
-        if response.status_code != 200:
-            raise NoAnswer(f"HTTP status {response.status_code} from {url}")
-        return response.json()
-    except httpx.HTTPError as error:
-        raise NoAnswer(f"no response from {url}: {str(error) or type(error).__name__}") from error
-    except ValueError as error:
-        raise NoAnswer(f"the response from {url} is not JSON: {error}") from error
-
-
-async def accepts(address: str) -> None:
-    """Check that "host:port" accepts a connection. Raises NoAnswer if it does not."""
-    host, port = split_address(address)
-    try:
-        _, writer = await asyncio.open_connection(host, port)
+        _, writer = await asyncio.open_connection(*address)
     except OSError as error:
         raise NoAnswer(f"{address} does not accept connections: {error.strerror or error}") from error
     writer.close()
 
 
-def client_ports(driver: Driver) -> list[str]:
-    """Return the names of the ports that only clients use."""
-    return [name for name in driver.ports if name not in (*driver.linked_ports, *companion_ports(driver))]
-
-
-def companions_of(driver: Driver) -> Mapping[str, Driver]:
-    """Return the drivers of the system's companion services by name (see `systems.companions`)."""
-    return getattr(driver, "companions", {})
-
-
 def companion_port(service: str, port: str) -> str:
     """Return the name under which a node lists a port of its companion, an auxiliary service that runs beside it."""
     return f"{service}_{port}"
-
-
-def companion_ports(driver: Driver) -> list[str]:
-    """Return the port names of the system's companions, the auxiliary services that run beside each node."""
-    return [companion_port(name, port) for name, other in companions_of(driver).items() for port in other.ports]

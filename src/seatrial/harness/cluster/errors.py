@@ -35,6 +35,7 @@ class NodeExited(ClusterError):
     """A process exited although the harness did not stop it.
 
     Attributes:
+        node: The node's id, or None if the process is a companion or a part of the harness.
         log_tail: The end of the process's log.
         summary: A one-line description that ends with the last line of the log.
         how: A description of how the process ended. The default describes its exit status.
@@ -44,6 +45,7 @@ class NodeExited(ClusterError):
         fault: The fault that the exit is attributed to, if the process exited shortly after that fault had ended.
     """
 
+    node: int | None
     cause: str | None = None
     fault: str | None = None
     incarnation = 0
@@ -51,6 +53,8 @@ class NodeExited(ClusterError):
 
     def __init__(self, who: str, exit_status: int, log_tail: str, *, how: str | None = None) -> None:
         self.who = who
+        number = who.removeprefix("node ")  # Stored runs have only the name.
+        self.node = int(number) if number.isdecimal() else None
         self.exit_status = exit_status
         self.log_tail = log_tail
         self.how = how or self.describe_status(exit_status)

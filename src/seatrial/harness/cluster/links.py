@@ -22,7 +22,7 @@ from typing import Any, NamedTuple
 
 from seatrial.harness.cluster.connectivity import Cuts, Link
 from seatrial.harness.cluster.driver import LinkStyle
-from seatrial.harness.cluster.errors import ClusterError, Unavailable
+from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.proxy.client import ProxyClient, ProxyError
 from seatrial.inputs.cancellation import run_shielded
 from seatrial.inputs.wording import plural
@@ -58,15 +58,10 @@ class LinkFault:
     evidence: dict[str, int] = field(default_factory=dict)
     by_link: dict[str, dict[str, int]] = field(default_factory=dict)
 
-    observed: bool = True
-
     @property
-    def bit(self) -> bool | None:
-        """Whether the fault took effect on any byte or connection.
-
-        The value is None with an external Toxiproxy server, which does not count effects.
-        """
-        return any(self.evidence.get(name) for name in PROOF) if self.observed else None
+    def bit(self) -> bool:
+        """Whether the fault took effect on any byte or connection."""
+        return any(self.evidence.get(name) for name in PROOF)
 
 
 def places_of(style: LinkStyle, link: Link, newcomers: Sequence[int] = ()) -> tuple[Place, Place]:
@@ -147,7 +142,6 @@ class Links:
         style: LinkStyle,
         nodes: Sequence[int],
         *,
-        ours: bool,
         ports: Sequence[str] = ("peer",),
         client_ports: Sequence[str] = (),
         companion_ports: Sequence[str] = (),
@@ -156,7 +150,6 @@ class Links:
         self._style = style
         self._nodes = tuple(nodes)
         self._suffixes = [suffix_of(port) for port in ports]
-        self._ours = ours
         self._client_ports = tuple(client_ports)
         self._number = 0
         self._companion_ports = tuple(companion_ports)
@@ -182,15 +175,10 @@ class Links:
         names = [name for name in self._followed if name.partition(".")[0].endswith(f"-{node}")]
         names = [name for name in names if name.partition(".")[2] not in self._companion_ports]
         names += [client_proxy(node, port) for port in self._client_ports if node not in self._newcomers]
-        if self._ours:
-            await _all(self._client.set_refusing(name, down) for name in names)
-        else:
-            await _all(self._client.update(name, enabled=not down) for name in names)
+        await _all(self._client.set_refusing(name, down) for name in names)
 
     async def add_node(self, node: int, proxies: Sequence[Mapping[str, Any]]) -> None:
         """Add a node that joined later, with the proxies to and from it."""
-        if not self._ours:
-            raise Unavailable("adding a node requires the built-in proxy, because Toxiproxy cannot identify callers")
         self._followed += [str(proxy["name"]) for proxy in proxies]
         await _all([self._client.populate(proxies), self._client.set_callers(self._callers), self.follow()])
         self._nodes = (*self._nodes, node)
@@ -208,11 +196,8 @@ class Links:
         for link in links:
             if link not in known:
                 raise ValueError(f"there is no link {link}; the cluster has nodes {list(self._nodes)}")
-        if kind == "hold" and not self._ours:
-            # A real Toxiproxy has no `hold`. Its closest toxic drops the bytes and closes the connections afterwards.
-            kind, attributes = "timeout", {"timeout": 0}
         self._number += 1
-        fault = LinkFault(kind, tuple(links), observed=self._ours)
+        fault = LinkFault(kind, tuple(links))
         severs = kind in SEVERING
         placed = [
             (link, place, f"{kind}-{self._number}-{link[0]}-{link[1]}-{place.stream}")
@@ -235,12 +220,11 @@ class Links:
 
     async def follow(self) -> None:
         """Start logging when messages between nodes are sent and delivered, on connections opened from now on."""
-        if self._ours:
-            await _all([self._client.follow(self._followed)])
+        await _all([self._client.follow(self._followed)])
 
     async def sent_messages(self) -> list[Message]:
         """Return the messages between nodes that the proxy has recorded since the last call."""
-        if not self._followed or not self._ours:
+        if not self._followed:
             return []
         try:
             self._last_segment, segments = await self._client.segments(since=self._last_segment)
@@ -289,12 +273,6 @@ class Links:
             count(fault, link, counters.get("toxics", {}).get(name, {}))
 
         await _all(undo(*one) for one in added)
-
-    async def delete(self) -> None:
-        """Delete the proxies from an external server, which keeps running."""
-        names = [name + suffix for name in proxy_names(self._style, self._nodes) for suffix in self._suffixes]
-        names += [client_proxy(node, port) for node in self._nodes for port in self._client_ports]
-        await _all(map(self._client.delete, names))
 
     async def clean(self) -> None:
         """Remove all faults from all links."""

@@ -11,8 +11,8 @@ from collections.abc import Awaitable, Iterable
 from dataclasses import dataclass
 from typing import Literal, TypeVar
 
-from seatrial.harness.cluster.driver import NodeAddresses
 from seatrial.harness.cluster.errors import NodeExited
+from seatrial.harness.node import Node
 
 T = TypeVar("T")
 TERMINATE_TIMEOUT_S = 10.0
@@ -60,7 +60,7 @@ class NodeGroup(ABC):
         """Return the kernel's state of the node's process, such as "running", "sleeping", "stopped" or "gone"."""
 
     @abstractmethod
-    def addresses(self, node: int) -> NodeAddresses:
+    def addresses(self, node: int) -> Node:
         """Return the node's client addresses."""
 
     @abstractmethod

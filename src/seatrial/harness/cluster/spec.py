@@ -31,7 +31,6 @@ class ClusterSpec:
         clients: Whether clients also reach the nodes through proxies.
         well_known: Whether those proxies listen on 127.0.0.1 at the system's usual ports. If these are taken, multiples
             of 10,000 are added. A reused directory gets the same ports as before.
-        toxiproxy: The URL of a running Toxiproxy server to use instead of the built-in proxy.
         directory: The run directory. None creates a temporary one, which is removed at the end.
     """
 
@@ -44,7 +43,6 @@ class ClusterSpec:
     needs: Collection[str] = ()
     clients: bool = False
     well_known: bool = False
-    toxiproxy: str | None = None
     seed: int = 0
     directory: Path | None = None
     start_timeout: float = 20.0  # seconds for a node to respond after its start
@@ -57,9 +55,3 @@ class ClusterSpec:
         for need in self.needs:
             if need not in NEEDS:
                 raise ValueError(unknown_name_message("need", need, NEEDS))
-        if self.toxiproxy is not None and self.environment == "netns":
-            raise ValueError(
-                "toxiproxy cannot be combined with environment netns, whose packets do not pass through a proxy"
-            )
-        if self.toxiproxy is not None and not self.links:
-            raise ValueError("toxiproxy cannot be combined with links=False; omit one of them")

@@ -6,12 +6,12 @@ from collections.abc import Awaitable, Callable
 from dataclasses import replace
 
 from seatrial.harness.cluster.driver import NoAnswer
+from seatrial.harness.cluster.driver_calls import ask
 from seatrial.harness.explore.conversation import Conversation, Refused
 from seatrial.harness.explore.registers import Abilities, Registers
 from seatrial.harness.explore.subject import Subject
 from seatrial.harness.local.cluster import ProcessCluster
 from seatrial.harness.local.nodes import http_client
-from seatrial.harness.systems.user_driver import UserDriver
 from seatrial.harness.trial.phases import endpoints_of
 from seatrial.harness.workloads.base import Request
 from seatrial.harness.workloads.detect_protocol import find_dialect, with_http
@@ -24,10 +24,9 @@ async def set_up(cluster: ProcessCluster, talk: Conversation, timeout: float, *,
 
     Set `recovering` after a crash, when the cluster may already be formed. Raises Refused or SetupFailed.
     """
-    driver = cluster.driver
 
     async def form() -> bool:
-        if not isinstance(driver, UserDriver) or await _attempt(talk, driver.form(cluster.places)):
+        if not cluster.driver.implements("form") or await _attempt(talk, cluster.form()):
             return True
         # After a crash, `form` may fail because it already succeeded before the crash. If the node serves a read, treat
         # the cluster as formed.
@@ -36,11 +35,6 @@ async def set_up(cluster: ProcessCluster, talk: Conversation, timeout: float, *,
 
     await talk.until(form, timeout)
     await talk.workload.setup(talk.endpoints, timeout=timeout)
-
-
-def maintenance_of(cluster: ProcessCluster) -> tuple[str, ...]:
-    """Return the names of the driver's maintenance operations."""
-    return tuple(getattr(cluster.driver, "maintenance", ()))
 
 
 async def maintain(
@@ -57,11 +51,11 @@ async def maintain(
     The retries also stop if `excused()` returns True, which means that a failure is expected. Raises Refused after
     `timeout` seconds.
     """
-    call, place = cluster.driver.maintain, cluster.places[node - 1]  # type: ignore[attr-defined]
+    place = cluster.places[node - 1]
     async with http_client(timeout) as http:
 
         async def attempt() -> bool:
-            return await _attempt(talk, call(operation, place, http)) or await excused()
+            return await _attempt(talk, ask(http, cluster.driver.maintain, operation, place)) or await excused()
 
         try:
             await talk.until(attempt, timeout)

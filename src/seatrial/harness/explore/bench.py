@@ -61,12 +61,12 @@ class Bench(ABC):
     def _configure(self, node: int) -> dict[str, bytes]:
         """Return the files that the driver writes before the first start of a node."""
         directory = self.cluster.data_directory(node)
-        self.cluster.driver.command(self.cluster.places[node - 1])
+        self.cluster.command(node)
         return {str(path.relative_to(directory)): path.read_bytes() for path in directory.rglob("*") if path.is_file()}
 
     def command_line(self, node: int) -> list[str]:
         """Return a node's command with the full path of its program, and $DATA in place of its directory."""
-        command = self.cluster.driver.command(self.cluster.places[node - 1])
+        command = self.cluster.command(node)
         program = shutil.which(command.argv[0], path=command.environment.get("PATH")) or command.argv[0]
         return [word.replace(str(self.cluster.data_directory(node)), "$DATA") for word in (program, *command.argv[1:])]
 

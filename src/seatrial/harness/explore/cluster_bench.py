@@ -197,7 +197,7 @@ class _Trial:
             if await self._fired():  # The node may stop or reject requests until it is restarted.
                 return
             if exited := self._bench.unexpected_exit():
-                self._suspect = int(exited.who.removeprefix("node "))
+                self._suspect = exited.node or self._suspect
             self.symptoms.append(symptom_of(self._stage, error, exited))
         finally:
             await cancellation.cancel_or_abandon([task])
@@ -256,7 +256,7 @@ class _Trial:
         await self._kill(behind)
         await self._enter(LAG, self._roles())
         await self._write(self.subject.operations - 4 * share)
-        for operation in actions.maintenance_of(self._cluster):
+        for operation in self._cluster.driver.maintenance:
             for node in self._cluster.running():
                 await actions.maintain(self._cluster, self._talk, operation, node, self._timeout, excused=self._fired)
             await self._write(NEW_WRITES)
@@ -364,7 +364,7 @@ class _Trial:
         self._armed.clear()
         exits = self._cluster.unexpected_exits
         # Ignore the victim's own exit, because a node may legitimately stop after an I/O error.
-        exits[:] = [exited for exited in exits if exited.who != f"node {victim}"]
+        exits[:] = [exited for exited in exits if exited.node != victim]
         self._suspect = victim
         record = await self._finish(victim)
         self.logs.append((f"node {victim} until {self._fault.describe()}", record.log))

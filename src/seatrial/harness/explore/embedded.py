@@ -15,9 +15,9 @@ import sys
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.explore import embedded_host
 from seatrial.harness.node import Node
-from seatrial.harness.systems.user_driver import Driver
 from seatrial.harness.workloads.user_client import Client
 from seatrial.inputs import plugins
 
@@ -59,7 +59,7 @@ class EmbeddedDriver(Driver):
 
     def __init__(self, store: type, options: Mapping[str, str]) -> None:
         super().__init__(None, options)
-        self._store = store
+        self._store, self.name = store, plugins.kebab(store.__name__)
         self.maintenance = tuple(getattr(store, "maintenance", ()))
         for method in ("read", "write", *self.maintenance):
             if not callable(getattr(store, method, None)):

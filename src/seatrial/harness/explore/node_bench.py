@@ -231,7 +231,7 @@ class _Run:
         await self.conversation.read_everything(self.timeout)
         self._stage = NO_WRITES
         share = self._subject.operations // 3
-        maintenance = [(f"maintenance: {name}", name, WRITES_AFTER) for name in actions.maintenance_of(self._cluster)]
+        maintenance = [(f"maintenance: {name}", name, WRITES_AFTER) for name in self._cluster.driver.maintenance]
         plan = [(STEADY, "", share), *maintenance] * 2 + [(STEADY, "", self._subject.operations - 2 * share)]
         for phase, operation, count in plan:
             await self.recording.set_phase(phase)
@@ -277,7 +277,7 @@ class _Run:
         if self._record.symptoms and await self.fired():
             # If the node skipped data that it could not read, a snapshot makes that loss permanent. So run the
             # maintenance operations.
-            for operation in actions.maintenance_of(self._cluster):
+            for operation in self._cluster.driver.maintenance:
                 await self._maintain(operation)
                 await asyncio.sleep(SETTLE_S)
 

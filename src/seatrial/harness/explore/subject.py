@@ -12,7 +12,6 @@ from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.explore.embedded import EmbeddedClient, EmbeddedDriver
 from seatrial.harness.explore.registers import Abilities, Registers
 from seatrial.harness.systems import registry as systems
-from seatrial.harness.systems import user_driver
 from seatrial.harness.workloads import registry as workloads
 from seatrial.harness.workloads.base import Workload
 from seatrial.harness.workloads.user_client import Client
@@ -45,7 +44,7 @@ class Subject(msgspec.Struct, frozen=True, kw_only=True):
         return _shared_driver(self.system, self.version, self.options)[0]
 
     def new_driver(self) -> Driver:
-        """Return a driver for one cluster. A driver remembers which nodes it has configured."""
+        """Return a driver for one cluster. A driver may keep state about its nodes."""
         return _with_defaults(self.system, self.version, self.options)[0]
 
     def effective_options(self) -> dict[str, Any]:
@@ -106,12 +105,11 @@ def _with_defaults(
 ) -> tuple[Driver, dict[str, Any]]:
     if plugins.is_reference(system):
         found = plugins.find(system)
-        if isinstance(found, type) and not issubclass(found, user_driver.Driver):
+        if isinstance(found, type) and not issubclass(found, Driver):
             if version is not None:
                 raise ValueError(f"the embedded store {found.__name__} has no version to choose; omit --system-version")
-            embedded = EmbeddedDriver(found, dict(options))
-            return user_driver.UserDriver(embedded, plugins.kebab(found.__name__)), dict(options)
-    merged = {**getattr(systems.by_name(system, version, dict(options)), "explore_options", {}), **dict(options)}
+            return EmbeddedDriver(found, dict(options)), dict(options)
+    merged = {**systems.by_name(system, version, dict(options)).explore_options, **dict(options)}
     return systems.by_name(system, version, merged), merged
 
 

@@ -278,9 +278,9 @@ async def _restart_for_recovery(fault: Fault, cluster: Cluster, injection: Injec
     """
     had_errors = fault.may_exit and fault.needs in ("disks", "calls") and injection.bit
     groups: list[tuple[int, ...]] = []
-    if had_errors and getattr(cluster.driver, "restart_after_disk_errors", False):
+    if had_errors and cluster.driver.restart_after_disk_errors:
         groups = [injection.targets]
-    elif injection.evidence.get("deadlines_distorted") and getattr(cluster.driver, "restart_after_clock_faults", False):
+    elif injection.evidence.get("deadlines_distorted") and cluster.driver.restart_after_clock_faults:
         groups = [(node,) for node in injection.targets]
     for group in groups:
         nodes = [node for node in group if node in cluster.running()]

@@ -210,7 +210,6 @@ class Flapping(NetworkFault):
             flapping.cancel()
             await asyncio.wait([flapping])
             cluster.links.cuts.remove(total.links)
-            total.observed = all(cut.observed for cut in cuts)
             total.evidence = dict(sum((Counter(cut.evidence) for cut in cuts), Counter({"cuts": len(cuts)})))
         if not flapping.cancelled():
             flapping.result()  # it failed, so raise its error

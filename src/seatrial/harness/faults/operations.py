@@ -13,7 +13,7 @@ from typing import Any, ClassVar
 
 from seatrial.env import Rng
 from seatrial.harness.cluster.cluster import Cluster
-from seatrial.harness.cluster.driver import NoAnswer, maintenance_of
+from seatrial.harness.cluster.driver import NoAnswer
 from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded
 from seatrial.harness.faults.base import LEADER_TIMEOUT_S, Effect, Fault, Period, node_names, start_again
 from seatrial.harness.faults.targets import Target
@@ -71,13 +71,13 @@ class Maintenance(Fault):
         return {"every_ms": rng.choice((100, 500, 2000))}
 
     def unavailable(self, cluster: Cluster) -> str | None:
-        known = maintenance_of(cluster.driver)
+        known = cluster.driver.maintenance
         if known and self.operation and self.operation not in known:
             return unknown_name_message(f"maintenance operation of {cluster.driver.name}", self.operation, known)
         return super().unavailable(cluster)
 
     async def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
-        operations = (self.operation,) if self.operation else maintenance_of(cluster.driver)
+        operations = (self.operation,) if self.operation else cluster.driver.maintenance
         effect = Effect(description=f"{', '.join(operations)} on {node_names(nodes)}")
 
         async def maintain() -> None:

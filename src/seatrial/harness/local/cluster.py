@@ -9,13 +9,15 @@ import asyncio
 import signal
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, suppress
+from operator import methodcaller
 from pathlib import Path
 from typing import Any
 
 import httpx
 
 from seatrial.harness.cluster.cluster import Cluster
-from seatrial.harness.cluster.driver import Driver, NodePlace, companion_ports
+from seatrial.harness.cluster.driver import Driver
+from seatrial.harness.cluster.driver_calls import ask, statuses_of
 from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded, NodeExited
 from seatrial.harness.cluster.links import Links, Message
 from seatrial.harness.cluster.message_filters import FilterFault, NodeFilters, filtered
@@ -29,6 +31,7 @@ from seatrial.harness.local.netns.client import Network
 from seatrial.harness.local.nodes import ANSWER_S, Nodes, http_client
 from seatrial.harness.local.process import NodeProcess
 from seatrial.harness.local.process_tree import family
+from seatrial.harness.node import Node
 from seatrial.harness.rundir import RunDirectory
 from seatrial.inputs import cancellation
 from seatrial.inputs.cancellation import run_shielded
@@ -39,7 +42,7 @@ LATE_EXIT_S = 10.0  # PostgreSQL, for example, exits about 4 s after its disk wa
 class ProcessCluster(Nodes, Cluster):
     """A cluster of processes, with the proxies between them."""
 
-    def __init__(self, spec: ClusterSpec, driver: Driver, run: RunDirectory, places: Mapping[int, NodePlace]) -> None:
+    def __init__(self, spec: ClusterSpec, driver: Driver, run: RunDirectory, places: Mapping[int, Node]) -> None:
         Nodes.__init__(self, driver, run, places, start_timeout=spec.start_timeout)
         Cluster.__init__(self)
         self.spec = spec
@@ -55,7 +58,7 @@ class ProcessCluster(Nodes, Cluster):
         self.machines = self._local
         self.record_files = self._local.record_files
         # Allocates the addresses and links of a node that is added later. It is None if the cluster has no links.
-        self.make_place: Callable[[int], Awaitable[NodePlace]] | None = None
+        self.make_place: Callable[[int], Awaitable[Node]] | None = None
         self._proxies: Links | None = None
         self._network: Network | None = None
         self._filters: list[NodeFilters] = []  # filters of the active faults
@@ -122,9 +125,8 @@ class ProcessCluster(Nodes, Cluster):
     async def _start(self, node: int, timeout: float | None) -> None:
         await self._proxies_updated(node)
         was_refusing = node in self._refusing
-        # Toxiproxy does not notice that the node is back. The built-in proxy does, but only some milliseconds later.
-        opens_first = self.spec.toxiproxy is not None or getattr(self.driver, "connects_to_itself", False)
-        if was_refusing and opens_first:
+        # The proxy notices by itself that the node is back, but only some milliseconds later.
+        if was_refusing and self.driver.connects_to_itself:
             await self._set_down(node, down=False)
         await super().start(node, timeout)
         if was_refusing and self.node_state(node).state != "down":
@@ -165,8 +167,8 @@ class ProcessCluster(Nodes, Cluster):
         if self._network is not None and state.state == "down":
             return False
         pids = family(self._pid(node))
-        listen, foreign = self._node(node).place.listen, companion_ports(self.driver)
-        return has_foreign_listener([address for port, address in listen.items() if port not in foreign], pids)
+        listen, foreign = self._node(node).place.ports, self.driver.companion_ports
+        return has_foreign_listener([str(address) for port, address in listen.items() if port not in foreign], pids)
 
     def log_files(self, node: int, pattern: str = "") -> Sequence[Path]:
         if pattern:
@@ -174,14 +176,16 @@ class ProcessCluster(Nodes, Cluster):
         return [self.run.node(node) / name for name in ("stdout.log", "stderr.log")]
 
     async def maintain(self, operation: str, node: int) -> None:
-        driver: Any = self.driver  # The method is optional in a driver.
         async with self.open_http() as http:
-            await driver.maintain(operation, self._node(node).place, http)
+            await ask(http, self.driver.maintain, operation, self._node(node).place)
 
     async def operate(self, operation: str, *nodes: int) -> None:
-        driver: Any = self.driver
         async with self.open_http() as http:
-            await driver.operate(operation, [self._node(node).place for node in nodes], http)
+            await ask(http, methodcaller(operation, *(self._node(node).place for node in nodes)), self.driver)
+
+    async def form(self) -> None:
+        """Make one attempt to join the started nodes into a cluster. Raises NoAnswer."""
+        await ask(self._http, self.driver.form, self.places)
 
     async def sent_messages(self) -> list[Message]:
         return [] if self._proxies is None else await self._proxies.sent_messages()
@@ -210,10 +214,10 @@ class ProcessCluster(Nodes, Cluster):
         return place.advertised
 
     async def _ask(self, node: int, *, digest: bool) -> tuple[NodeStatus, ...]:
-        return await self.driver.status(self._node(node).place, self._http, digest=digest)
+        return await statuses_of(self._http, self.driver, self._node(node).place, self.nodes, digest=digest)
 
     def _can_serve(self, node: int) -> bool:
-        if getattr(self.driver, "restart_needs_all_nodes", False) and len(self.running()) < len(self.nodes):
+        if self.driver.restart_needs_all_nodes and len(self.running()) < len(self.nodes):
             return False
         return node in (self.connected_majority() or ())
 

@@ -22,7 +22,7 @@ class CompanionCluster(ProcessCluster):
     def __init__(self, name: str, driver: Driver, main: ProcessCluster) -> None:
         run = RunDirectory(main.run.root / "companions" / name)
         places = {
-            host.node: replace(member_place(name, driver, host), directory=run.node(host.node) / "data")
+            host.id: replace(member_place(name, driver, host), directory=run.node(host.id) / "data")
             for host in main.places
         }
         super().__init__(replace(main.spec, needs=()), driver, run, places)

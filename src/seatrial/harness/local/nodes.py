@@ -14,21 +14,23 @@ import signal
 import ssl
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import replace
 from functools import cache
 from pathlib import Path
-from typing import Literal, TypeVar
+from typing import Literal, NamedTuple, TypeVar
 
 import httpx
 
-from seatrial.harness.cluster.driver import Driver, NoAnswer, NodeAddresses, NodePlace, NotReady
-from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded, NodeExited, StartTimedOut
+from seatrial.harness.cluster.driver import Driver, NoAnswer, NotReady
+from seatrial.harness.cluster.driver_calls import ask
+from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded, NodeExited, StartTimedOut, Unavailable
 from seatrial.harness.cluster.file_corruption import ConfigurationFiles
 from seatrial.harness.cluster.node_group import TERMINATE_TIMEOUT_S, ExitReport, NodeGroup, NodeState
 from seatrial.harness.local.node_tree import NodeTree, spawn_tree
 from seatrial.harness.local.process import NodeProcess, Processes
+from seatrial.harness.node import Node
 from seatrial.harness.rundir import RunDirectory
-from seatrial.inputs import cancellation
+from seatrial.harness.systems.unprivileged import as_nobody
+from seatrial.inputs import cancellation, plugins
 
 T = TypeVar("T")
 EXIT_POLL_S = 0.05
@@ -54,12 +56,20 @@ def http_client(timeout: float, headers: Mapping[str, str] | None = None) -> htt
     return httpx.AsyncClient(verify=_certificates(), trust_env=False, timeout=timeout, headers=headers)
 
 
+class Command(NamedTuple):
+    """The command that starts a node, and the variables that it gets in addition to `clean_environment`."""
+
+    argv: tuple[str, ...]
+    environment: Mapping[str, str]
+
+
 class _Node:
     """One node's directory, addresses and current process."""
 
-    def __init__(self, place: NodePlace) -> None:
+    def __init__(self, place: Node) -> None:
         self.place = place
         self.process: NodeTree | None = None
+        self.configured = False
         self.starting = False
         self.overdue: str | None = None  # The error message, if this incarnation did not become ready in time.
         self.incarnation = 0
@@ -68,9 +78,7 @@ class _Node:
 class Nodes(NodeGroup):
     """The processes of the nodes. `nodes` holds their sorted IDs. All are initially down."""
 
-    def __init__(
-        self, driver: Driver, run: RunDirectory, places: Mapping[int, NodePlace], *, start_timeout: float
-    ) -> None:
+    def __init__(self, driver: Driver, run: RunDirectory, places: Mapping[int, Node], *, start_timeout: float) -> None:
         self.driver = driver
         self.run = run
         self.nodes = tuple(sorted(places))
@@ -78,11 +86,10 @@ class Nodes(NodeGroup):
         self.unexpected_exits: list[NodeExited] = []
         self.processes = Processes(self._process_ended)
         self.configuration = ConfigurationFiles()
-        self.http_headers: Mapping[str, str] = getattr(self.driver, "http_headers", {})  # optional in a driver
+        self.http_headers = driver.client_view(places[self.nodes[0]]).http_headers
         self._http = http_client(ANSWER_S, self.http_headers)
         self._ready_http = http_client(READY_TIMEOUT_S, self.http_headers)
         self._start_timeout = start_timeout
-        self._critical: Sequence[str] = getattr(driver, "critical_processes", ())  # Optional in a driver.
         self._nodes = {node: _Node(place) for node, place in sorted(places.items())}
 
     async def close(self) -> None:
@@ -96,7 +103,7 @@ class Nodes(NodeGroup):
     def _process_ended(self, process: NodeProcess) -> None:
         this = next((this for this in self._nodes.values() if this.process is process), None)
         if this is not None:
-            self._went_down(this.place.node)
+            self._went_down(this.place.id)
         if process.end_requested:
             return
         exited = process.exit_error()
@@ -104,10 +111,10 @@ class Nodes(NodeGroup):
             exited.cause = f"a part of the harness failed: {exited.summary}"
         else:
             exited.incarnation, exited.starting = this.incarnation, this.starting
-            exited.cause = self._harness_cause(this.place.node, exited, process)
+            exited.cause = self._harness_cause(this.place.id, exited, process)
         self.unexpected_exits.append(exited)
         if this is not None:
-            self._exited(this.place.node, exited)
+            self._exited(this.place.id, exited)
 
     async def unless_exited(self, work: Awaitable[T]) -> T:
         """Return the result of `work`, or cancel it and raise NodeExited as soon as any process exits unexpectedly."""
@@ -192,24 +199,25 @@ class Nodes(NodeGroup):
         process = self._node(node).process
         return process.state() if process is not None else "gone"
 
-    def addresses(self, node: int) -> NodeAddresses:
+    def addresses(self, node: int) -> Node:
         """Return the node's client addresses."""
-        place = self._node(node).place
-        found = self.driver.addresses(place)
-        return replace(
-            found,
-            clients=place.clients,
-            http_headers=self.http_headers,
-            at=place.as_node(http=found.http, kafka=found.kafka, endpoints=found.endpoints),
-        )
+        return self.driver.client_view(self._node(node).place)
+
+    def command(self, node: int) -> Command:
+        """Return the node's command. Configure the node first if it is new or was wiped. Raises Unavailable."""
+        this = self._node(node)
+        with self.configuration.recording(this.place.directory):
+            command = command_of(self.driver, this.place, configure=not this.configured)
+        this.configured = True
+        return command
 
     @property
-    def places(self) -> list[NodePlace]:
+    def places(self) -> list[Node]:
         return [node.place for node in self._nodes.values()]
 
-    def _add_place(self, place: NodePlace) -> None:
-        self._nodes[place.node] = _Node(place)
-        self.nodes = (*self.nodes, place.node)
+    def _add_place(self, place: Node) -> None:
+        self._nodes[place.id] = _Node(place)
+        self.nodes = (*self.nodes, place.id)
 
     def data_directory(self, node: int) -> Path:
         """Return the directory in which the node stores its data."""
@@ -231,10 +239,8 @@ class Nodes(NodeGroup):
         this = self._node(node)
         if this.process is not None and this.process.alive:
             raise ClusterError(f"node {node} is already {self.node_state(node).describe()}")
-        with self.configuration.recording(this.place.directory):
-            command = self.driver.command(this.place)
+        command = self.command(node)
         logs = self.run.node(node)
-        this.place.directory.mkdir(parents=True, exist_ok=True)
         await self._configured(node)
         with suppress(OSError):  # A failure is harmless, because only the report reads this file.
             self.run.command_line(node).write_text(shlex.join(map(str, command.argv)) + "\n", errors="replace")
@@ -257,7 +263,7 @@ class Nodes(NodeGroup):
 
     async def _check_ready(self, this: _Node, process: NodeTree, timeout: float) -> None:
         """Ask the driver once whether the node is ready. Raises NoAnswer, or NodeExited as soon as the node exits."""
-        asking = asyncio.ensure_future(one_try(self.driver.check_ready(this.place, self._ready_http), "ready", timeout))
+        asking = asyncio.ensure_future(one_try(ask(self._ready_http, self.driver.ready, this.place), "ready", timeout))
         exiting = asyncio.ensure_future(process.wait())
         try:
             await asyncio.wait([asking, exiting], return_when=asyncio.FIRST_COMPLETED)
@@ -267,7 +273,7 @@ class Nodes(NodeGroup):
         finally:
             await cancellation.cancel_or_abandon([asking, exiting])
         process.check_alive()
-        if missing := process.watch_critical(self._critical):
+        if missing := process.watch_critical(self.driver.critical_processes):
             names = ", ".join(sorted({member.name for member in process.members()}))
             raise NoAnswer(f"the critical process {missing[0]!r} is not running; the node's processes are: {names}")
 
@@ -279,11 +285,11 @@ class Nodes(NodeGroup):
             try:
                 return await self._check_ready(this, process, timeout)
             except NoAnswer as error:
-                if isinstance(error, NotReady) and not self._can_serve(this.place.node):
-                    process.watch_critical(self._critical)
+                if isinstance(error, NotReady) and not self._can_serve(this.place.id):
+                    process.watch_critical(self.driver.critical_processes)
                     return None
                 if loop.time() >= deadline:
-                    node = this.place.node
+                    node = this.place.id
                     tail = "".join(f"\n  | {line}" for line in process.log_tail().splitlines())
                     late = StartTimedOut(
                         f"response from node {node} after its start", timeout, {node: f"{error}{tail}"}
@@ -368,6 +374,23 @@ class Nodes(NodeGroup):
         if process is None or process.alive or process.end_requested:
             return seen
         return f"{seen}; the end of its log:\n{process.log_tail()}"
+
+
+def command_of(driver: Driver, node: Node, *, configure: bool = True) -> Command:
+    """Ask the driver for a node's command, after it has written the node's files if necessary. Raises Unavailable."""
+    try:
+        if configure or not node.directory.exists():
+            node.directory.mkdir(parents=True, exist_ok=True)
+            driver.configure(node)
+        words = driver.start(node)
+        if isinstance(words, str) or not words:
+            raise TypeError("the driver's `start` must return a list: the program, followed by its arguments")
+        if driver.unprivileged:
+            words = as_nobody(words, node.directory)
+        environment = {name: str(value) for name, value in driver.environment(node).items()}
+    except Exception as error:
+        raise Unavailable(f"node {node.id} cannot be started: {plugins.where(error)}") from error
+    return Command(tuple(map(str, words)), {**driver.package_environment, **environment})
 
 
 async def _exits_within(process: NodeTree, seconds: float) -> bool:

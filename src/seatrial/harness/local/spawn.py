@@ -15,15 +15,7 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
-from seatrial.harness.cluster.driver import (
-    Driver,
-    LinkStyle,
-    NoAnswer,
-    NodePlace,
-    client_ports,
-    companion_ports,
-    companions_of,
-)
+from seatrial.harness.cluster.driver import Driver, LinkStyle, NoAnswer
 from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded, Unavailable
 from seatrial.harness.cluster.links import Links, client_proxy, proxy_names, suffix_of
 from seatrial.harness.cluster.ports import AddressLease, claim_for_clients, lease_addresses, split_address
@@ -35,10 +27,10 @@ from seatrial.harness.local.netns.client import unavailable as without_namespace
 from seatrial.harness.local.nodes import clean_environment, one_try
 from seatrial.harness.local.process import NodeProcess
 from seatrial.harness.local.temp_dirs import TemporaryWorkspace, sweep
+from seatrial.harness.node import Address, Node
 from seatrial.harness.proxy.client import ProxyClient, ProxyError
 from seatrial.harness.rundir import RunDirectory
 from seatrial.harness.systems import installer, registry
-from seatrial.harness.systems.user_driver import UserDriver
 from seatrial.inputs.cancellation import run_shielded
 
 # The last byte of each address in the cluster's subnet: i for node i, 100 + i for its peer proxies, 150 + i for its
@@ -72,13 +64,9 @@ async def spawn_cluster(
     driver = driver or registry.by_name(spec.system, spec.version, spec.options)
     if sys.platform != "linux":
         raise Unavailable(f"clusters of real processes require Linux, and this is {sys.platform}")
-    reason = registry.unavailable(driver)
-    if reason is None and spec.environment == "netns":
-        reason = await asyncio.to_thread(without_namespaces)
-    if reason is not None:
+    if spec.environment == "netns" and (reason := await asyncio.to_thread(without_namespaces)):
         raise Unavailable(reason)
-    for each in (driver, *companions_of(driver).values()):
-        await installer.interruptibly(each.prepare)
+    await installer.interruptibly(partial(registry.prepare, driver))
     async with AsyncExitStack() as stack:
         lease = lease_addresses()
         stack.callback(lease.close)
@@ -97,15 +85,10 @@ async def spawn_cluster(
         if spec.environment == "netns":
             await _network(cluster, lease)
         elif spec.clients or (spec.links and spec.nodes > 1):
-            links = await _links(cluster, lease)
-            cluster.attach(links)
-            if spec.toxiproxy is not None:  # an external Toxiproxy outlives the harness
-                stack.push_async_callback(lambda: run_shielded(links.delete()))
-        if spec.environment == "netns":
-            cluster.make_place = partial(_newcomer_in_network, cluster, lease)
-        elif spec.links:
+            cluster.attach(await _links(cluster, lease))
+        if spec.links or spec.environment == "netns":
             cluster.make_place = partial(_newcomer, cluster, lease)
-        for name in companions_of(driver):
+        for name in driver.companion_drivers:
             await _start_companion(cluster, name, stack)
         if boot:
             await _boot(cluster)
@@ -114,13 +97,13 @@ async def spawn_cluster(
 
 async def _boot(cluster: ProcessCluster) -> None:
     await cluster.unless_exited(cluster.start_all())
-    if isinstance(cluster.driver, UserDriver):
-        await cluster.unless_exited(_formed(cluster, cluster.driver))
+    if cluster.driver.implements("form"):
+        await cluster.unless_exited(_formed(cluster))
 
 
 async def _start_companion(main: ProcessCluster, name: str, stack: AsyncExitStack) -> None:
     """Start every member of a companion service, and wait until they agree on a leader if they have one."""
-    companion = main.companions[name] = CompanionCluster(name, companions_of(main.driver)[name], main)
+    companion = main.companions[name] = CompanionCluster(name, main.driver.companion_drivers[name], main)
     stack.push_async_callback(lambda: run_shielded(companion.close()))
     try:
         await _boot(companion)
@@ -129,36 +112,34 @@ async def _start_companion(main: ProcessCluster, name: str, stack: AsyncExitStac
         raise ClusterError(f"the companion {name} did not start: {error}") from error
 
 
-async def _formed(cluster: ProcessCluster, driver: UserDriver) -> None:
+async def _formed(cluster: ProcessCluster) -> None:
     """Call the driver's `form` method, which joins the started nodes into a cluster, and retry until it succeeds.
 
     Raises DeadlineExceeded if it does not succeed within the start timeout.
     """
     loop = asyncio.get_running_loop()
-    timeout = max(cluster.spec.start_timeout, driver.start_timeout or 0)
+    timeout = max(cluster.spec.start_timeout, cluster.driver.start_timeout or 0)
     deadline = loop.time() + timeout
     while True:
         try:
-            return await one_try(driver.form(cluster.places), "form", timeout)
+            return await one_try(cluster.form(), "form", timeout)
         except NoAnswer as error:
             if loop.time() >= deadline:
                 raise DeadlineExceeded("joined cluster", timeout, {0: str(error)}) from error
         await asyncio.sleep(0.1)
 
 
-def node_places(spec: ClusterSpec, driver: Driver, run: RunDirectory, lease: AddressLease) -> dict[int, NodePlace]:
+def node_places(spec: ClusterSpec, driver: Driver, run: RunDirectory, lease: AddressLease) -> dict[int, Node]:
     """Return the data directory, listen addresses and peer addresses of every node.
 
     If the cluster uses proxies, the peer addresses are those of the proxies.
     """
     nodes = range(1, spec.nodes + 1)
     return {
-        node: NodePlace(
-            node=node,
-            directory=run.node(node) / "data",
-            listen={service: lease.address(node, port) for service, port in driver.ports.items()},
+        node: replace(
+            _place(driver, run, lease, node),
             peers={peer: _peer_address(spec, driver, lease, node, peer) for peer in nodes},
-            others={
+            reached={
                 port: {peer: _peer_address(spec, driver, lease, node, peer, port) for peer in nodes}
                 for port in driver.linked_ports
                 if port != "peer"
@@ -168,15 +149,21 @@ def node_places(spec: ClusterSpec, driver: Driver, run: RunDirectory, lease: Add
     }
 
 
+def _place(driver: Driver, run: RunDirectory, lease: AddressLease, node: int) -> Node:
+    ports = {**driver.ports, **driver.companion_ports}
+    listen = {name: Address.of(lease.address(node, port)) for name, port in ports.items()}
+    return Node(id=node, directory=run.node(node) / "data", ports=listen)
+
+
 def _with_client_addresses(
     spec: ClusterSpec,
-    places: Mapping[int, NodePlace],
+    places: Mapping[int, Node],
     driver: Driver,
     run: RunDirectory,
     lease: AddressLease,
     stack: AsyncExitStack,
-) -> dict[int, NodePlace]:
-    ports = {name: driver.ports[name] for name in client_ports(driver)}
+) -> dict[int, Node]:
+    ports = {name: port for name, port in driver.ports.items() if name in driver.client_ports}
     if not spec.well_known:
         return {
             node: replace(
@@ -194,18 +181,18 @@ def _with_client_addresses(
 
 def _peer_address(
     spec: ClusterSpec, driver: Driver, lease: AddressLease, node: int, peer: int, name: str = "peer"
-) -> str:
+) -> Address:
     """Return the address at which a node reaches this port of a peer."""
-    port = driver.ports[name]
+    port = {**driver.ports, **driver.companion_ports}[name]
     if not spec.links or spec.nodes == 1 or spec.environment == "netns":
-        return lease.address(peer, port)
-    if driver.link_style is LinkStyle.PER_DESTINATION:
-        return lease.address(PROXY_SLOT + peer, port)
+        return Address.of(lease.address(peer, port))
+    if driver.links == "per_destination":
+        return Address.of(lease.address(PROXY_SLOT + peer, port))
     if node == peer:
-        return lease.address(node, port)
+        return Address.of(lease.address(node, port))
     # Give each port its own range, so that a system's adjacent ports do not collide.
     first = port if name == "peer" else FURTHER_PORTS + 100 * driver.linked_ports.index(name)
-    return lease.address(PROXY_SLOT + node, first + peer)
+    return Address.of(lease.address(PROXY_SLOT + node, first + peer))
 
 
 async def _network(cluster: ProcessCluster, lease: AddressLease) -> None:
@@ -213,29 +200,18 @@ async def _network(cluster: ProcessCluster, lease: AddressLease) -> None:
     network = Network(cluster.processes, cluster.run.root / "network", cluster.spec.seed)
     cluster.attach_network(network)
     for place in cluster.places:
-        await network.add_node(place.node, place.listen)
+        await network.add_node(place)
     if cluster.spec.clients:
         network.clients = await _links(cluster, lease)
 
 
-async def _newcomer_in_network(cluster: ProcessCluster, lease: AddressLease, node: int) -> NodePlace:
-    """Allocate a joining node's addresses and directory, and create its network namespace."""
-    network = cluster.network
-    assert network is not None
-    ports = cluster.driver.ports
-    listen = {service: lease.address(node, port) for service, port in ports.items()}
-    await network.add_node(node, listen)
-    return NodePlace(
-        node=node,
-        directory=cluster.run.node(node) / "data",
-        listen=listen,
-        peers={other: lease.address(other, ports["peer"]) for other in (*cluster.nodes, node)},
-        advertised=listen["peer"],
-    )
-
-
-async def _newcomer(cluster: ProcessCluster, lease: AddressLease, node: int) -> NodePlace:
-    """Allocate a joining node's addresses and directory, and create proxies for its links to all other nodes."""
+async def _newcomer(cluster: ProcessCluster, lease: AddressLease, node: int) -> Node:
+    """Allocate a joining node's addresses and directory, and create its network namespace or its proxies."""
+    place = _place(cluster.driver, cluster.run, lease, node)
+    upstream = {other.id: other.address() for other in (*cluster.places, place)}
+    if cluster.network is not None:
+        await cluster.network.add_node(place)
+        return replace(place, peers=upstream, advertised=str(place.address()))
     links = cluster.proxies
     if links is None:  # the cluster had no links so far
         links = await _links(cluster, lease)
@@ -243,36 +219,27 @@ async def _newcomer(cluster: ProcessCluster, lease: AddressLease, node: int) -> 
             await links.set_caller(other, [cluster.node_state(other).pid])
         cluster.attach(links)
     ports, slot = cluster.driver.ports, PROXY_SLOT + node
-    upstream = {other: lease.address(other, ports["peer"]) for other in (*cluster.nodes, node)}
     advertised = lease.address(slot, ports["peer"])
     peers = {other: lease.address(slot, ports["peer"] + other) for other in cluster.nodes}
     proxies = {f"to-{node}": (advertised, node)} | {f"{node}-{to}": (peers[to], to) for to in cluster.nodes}
     await links.add_node(
         node,
         [
-            {"name": name, "listen": listen, "upstream": upstream[to], "enabled": True}
+            {"name": name, "listen": listen, "upstream": str(upstream[to]), "enabled": True}
             for name, (listen, to) in proxies.items()
         ],
     )
-    return NodePlace(
-        node=node,
-        directory=cluster.run.node(node) / "data",
-        listen={service: lease.address(node, port) for service, port in ports.items()},
-        peers=peers,
-        advertised=advertised,
-    )
+    return replace(place, peers={other: Address.of(at) for other, at in peers.items()}, advertised=advertised)
 
 
 async def _proxy_url(cluster: ProcessCluster, lease: AddressLease) -> str:
-    """Return the URL of the configured Toxiproxy, or start the built-in proxy and return its URL."""
-    if cluster.spec.toxiproxy is not None:
-        return cluster.spec.toxiproxy
+    """Start the proxy and return its URL."""
     address = lease.address(API_SLOT, API_PORT)
     logs = cluster.run.root / "proxy"
     logs.mkdir(parents=True, exist_ok=True)
     argv = [sys.executable, "-m", "seatrial.harness.proxy", "--listen", address]
     argv += ["--seed", str(cluster.spec.seed), "--parent-pid", str(os.getpid())]
-    if cluster.driver.link_style is LinkStyle.PER_DESTINATION:
+    if cluster.driver.links == "per_destination":
         # Some systems, such as Galera, take the source address of a connection for the address of the peer.
         for node in cluster.nodes:
             own, advertised = (lease.address(slot, cluster.driver.ports["peer"]) for slot in (node, PROXY_SLOT + node))
@@ -299,35 +266,26 @@ async def _until_proxy_answers(url: str, process: NodeProcess) -> None:
 
 
 async def _links(cluster: ProcessCluster, lease: AddressLease) -> Links:
-    """Create the proxies that carry the traffic between nodes and, if requested, between clients and nodes.
-
-    Raises Unavailable if an external Toxiproxy lacks a feature that this system needs.
-    """
+    """Create the proxies that carry the traffic between nodes and, if requested, between clients and nodes."""
     client = ProxyClient(await _proxy_url(cluster, lease))
-    style = cluster.driver.link_style
-    ours = (await client.version()).ours
-    if style is LinkStyle.PER_DESTINATION and not ours:
-        raise Unavailable(
-            f"each node of {cluster.driver.name} advertises one address to all peers, and Toxiproxy cannot "
-            "identify callers; omit toxiproxy to use the built-in proxy"
-        )
+    style, places = LinkStyle(cluster.driver.links), {place.id: place for place in cluster.places}
     ports = cluster.driver.linked_ports if cluster.network is None else ()
     proxies = [
         {
             "name": name + suffix_of(port),
-            "listen": _peer_address(cluster.spec, cluster.driver, lease, source or target, target, port),
-            "upstream": lease.address(target, cluster.driver.ports[port]),
+            "listen": str(places[source or target].peer(target, port)),
+            "upstream": str(places[target].address(port)),
             "enabled": True,
         }
         for name, (source, target) in proxy_names(style, cluster.nodes).items()
         for port in ports
     ]
-    for_clients = client_ports(cluster.driver) if cluster.spec.clients else []
+    for_clients = list(cluster.places[0].clients)
     proxies += [
         {
-            "name": client_proxy(place.node, port),
+            "name": client_proxy(place.id, port),
             "listen": place.clients[port],
-            "upstream": place.listen[port],
+            "upstream": str(place.address(port)),
             "enabled": True,
         }
         for place in cluster.places
@@ -337,9 +295,7 @@ async def _links(cluster: ProcessCluster, lease: AddressLease) -> Links:
         await client.populate(proxies)
     except ProxyError as error:
         raise ClusterError(f"the proxies cannot be created: {error}") from error
-    beside = companion_ports(cluster.driver)
-    links = Links(
-        client, style, cluster.nodes, ports=ports, ours=ours, client_ports=for_clients, companion_ports=beside
-    )
+    beside = list(cluster.driver.companion_ports)
+    links = Links(client, style, cluster.nodes, ports=ports, client_ports=for_clients, companion_ports=beside)
     await links.follow()
     return links

@@ -1,22 +1,25 @@
 """An asyncio client for the Toxiproxy API. It works with both the built-in proxy and a real Toxiproxy.
 
 Every request has a deadline, and a rejected request raises `ProxyError` with the server's message. To cut a link, the
-client uses the built-in proxy's `hold` toxic, or on a real Toxiproxy a `timeout` toxic of 0 ms. The client needs only
-the standard library, because programs that must start quickly import it.
+client uses the built-in proxy's `hold` toxic, or on a real Toxiproxy a `timeout` toxic of 0 ms.
 """
 
 from __future__ import annotations
 
 import asyncio
 import json
+import ssl
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any
 from urllib.parse import quote
 
+import httpx
+
 from seatrial.inputs.addresses import parse_address
 
 REQUEST_TIMEOUT_SECONDS = 30.0  # responses take milliseconds, except on an overloaded host
+_UNUSED_TLS = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
 
 
 class ProxyError(Exception):
@@ -46,7 +49,7 @@ class ProxyClient:
         """Create a client for `host:port`, with or without `http://`. `timeout` is in seconds per request."""
         self.address = address.removeprefix("http://").rstrip("/")
         try:
-            self._host, self._port = parse_address(self.address, strict=False)
+            parse_address(self.address, strict=False)
         except ValueError:
             raise ValueError(f"address of a proxy server must be host:port, not {address!r}") from None
         self._timeout = timeout
@@ -234,27 +237,18 @@ class ProxyClient:
             raise ProxyError(message, status=status, definite=False) from None
 
     async def _exchange(self, method: str, path: str, body: object) -> tuple[int, bytes]:
-        content = b"" if body is None else json.dumps(body).encode()
-        head = (
-            f"{method} {path} HTTP/1.1\r\nHost: {self.address}\r\nUser-Agent: seatrial\r\nConnection: close\r\n"
-            f"Content-Type: application/json\r\nContent-Length: {len(content)}\r\n\r\n"
-        )
-        sent = False
         try:
-            async with asyncio.timeout(self._timeout):
-                reader, writer = await asyncio.open_connection(self._host, self._port)
-                try:
-                    sent = True
-                    writer.write(head.encode() + content)
-                    status, answer = await _read_answer(reader)
-                finally:
-                    writer.close()
+            # The transport is used directly and without TLS, because creating a full client takes milliseconds.
+            async with asyncio.timeout(self._timeout), httpx.AsyncHTTPTransport(verify=_UNUSED_TLS) as transport:
+                sent = httpx.Request(method, f"http://{self.address}{path}", json=body)
+                response = await transport.handle_async_request(sent)
+                status, answer = response.status_code, await response.aread()
         except TimeoutError:
             message = f"{method} {path}: no response from {self.address} within {self._timeout} s"
-            raise ProxyError(message, status=None, definite=not sent) from None
-        except (OSError, EOFError, ValueError) as error:
+            raise ProxyError(message, status=None, definite=False) from None
+        except httpx.HTTPError as error:
             message = f"{method} {path}: cannot reach {self.address}: {error}"
-            raise ProxyError(message, status=None, definite=not sent) from error
+            raise ProxyError(message, status=None, definite=isinstance(error, httpx.ConnectError)) from error
         if status >= 400:
             raise ProxyError(f"{method} {path}: {status} {_reason(answer)}", status=status, definite=status < 500)
         return status, answer
@@ -270,29 +264,3 @@ def _reason(answer: bytes) -> str:
         return str(json.loads(answer)["error"])
     except (ValueError, KeyError, TypeError):
         return answer.decode(errors="replace").strip()
-
-
-async def _read_answer(reader: asyncio.StreamReader) -> tuple[int, bytes]:
-    """Read (status, body) of one HTTP/1.1 response on a connection that closes after it."""
-    status_line = await reader.readline()
-    try:
-        status = int(status_line.split()[1])
-    except (IndexError, ValueError):
-        raise ValueError(f"not an HTTP response: {status_line[:80]!r}") from None
-    headers: dict[str, str] = {}
-    while line := (await reader.readline()).strip():
-        name, _, value = line.decode("latin-1").partition(":")
-        headers[name.lower()] = value.strip()
-    if headers.get("transfer-encoding", "").lower() == "chunked":
-        return status, await _read_chunked(reader)
-    if "content-length" in headers:
-        return status, await reader.readexactly(int(headers["content-length"]))
-    return status, b"" if status == 204 else await reader.read()
-
-
-async def _read_chunked(reader: asyncio.StreamReader) -> bytes:
-    chunks = []
-    while size := int((await reader.readline()).split(b";")[0], 16):
-        chunks.append(await reader.readexactly(size))
-        await reader.readline()
-    return b"".join(chunks)

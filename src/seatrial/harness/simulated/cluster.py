@@ -17,12 +17,14 @@ import msgspec
 
 from seatrial.env import Clock, Rng
 from seatrial.harness.cluster.cluster import Cluster
-from seatrial.harness.cluster.driver import Driver, NoAnswer, NodeAddresses
+from seatrial.harness.cluster.driver import Driver, NoAnswer
+from seatrial.harness.cluster.driver_calls import node_status
 from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded, NodeExited, StartTimedOut
 from seatrial.harness.cluster.links import Message, message_of
 from seatrial.harness.cluster.message_filters import FilterFault
 from seatrial.harness.cluster.node_group import TERMINATE_TIMEOUT_S, ExitReport, NodeState
 from seatrial.harness.cluster.status import NodeStatus
+from seatrial.harness.node import Node
 from seatrial.harness.proxy.traffic_log import Segments
 from seatrial.harness.simulated.hosts import TrialHosts, TrialServer
 from seatrial.harness.simulated.links import SimulatedLinks
@@ -114,9 +116,9 @@ class SimulatedCluster(Cluster):
     def process_state(self, node: int) -> str:
         return {"running": "running", "paused": "stopped", "down": "gone"}[self.node_state(node).state]
 
-    def addresses(self, node: int) -> NodeAddresses:
-        return NodeAddresses(
-            node=node,
+    def addresses(self, node: int) -> Node:
+        return Node(
+            id=node,
             kafka=self._hosts.kafka_address(node),
             http=self._hosts.http_address(node),
             sessions=True,
@@ -229,8 +231,7 @@ class SimulatedCluster(Cluster):
         server = self._server(node)
         if server.node is None or not server.serving:
             raise NoAnswer("the node is still starting")
-        incarnation = server.host.incarnation
-        return tuple(status_of(node, group, incarnation) for group in server.node.groups_info())
+        return tuple(node_status(self.driver, node, status_of(group)) for group in server.node.groups_info())
 
     async def _as_node(self, node: int, function: Callable[[Any], T]) -> T:
         """Run a function on the node. Raises ClusterError if the node is down, the call fails or it times out."""

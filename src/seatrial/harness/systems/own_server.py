@@ -6,14 +6,13 @@ The server is treated like any other binary: it is started from a command line a
 from __future__ import annotations
 
 import sys
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from typing import Any
 
-import httpx
-
-from seatrial.harness.cluster.driver import Command, LinkStyle, NoAnswer, NodeAddresses, NodePlace, get_json, post
-from seatrial.harness.cluster.errors import Unavailable
-from seatrial.harness.cluster.status import NodeStatus
+from seatrial.harness.cluster.driver import Driver, NoAnswer, Status
+from seatrial.harness.cluster.driver_calls import fetch, fetch_json
+from seatrial.harness.node import Node
 from seatrial.harness.systems import certificates
 from seatrial.harness.systems.own_server_auth import OwnClients, is_on
 from seatrial.inputs.suggestions import unknown_name_message
@@ -64,19 +63,15 @@ FLAGS = (
 )
 
 
-class OwnDriver:
+class OwnDriver(Driver):
     """Seatrial's own Kafka-compatible server (the default)."""
 
     name = "own"
-    link_style = LinkStyle.PER_LINK
     ports: Mapping[str, int] = {"peer": 7400, "kafka": 9092, "http": 8080}
     group = "metadata"
     status_is_atomic = True
-    tells_leader = True
-    linked_ports = ("peer",)
-    start_timeout = None
-    failover_time = None  # the default faults are long enough
-    clients: Mapping[str, type] = {}
+    client_ports = ("kafka", "http")
+    default_workloads = ("log", "kv")
     gives_digests = True
     maintenance = ("snapshot",)
     explore_options: Mapping[str, Any] = {"segment_bytes": 16_384}
@@ -84,81 +79,72 @@ class OwnDriver:
     def __init__(self, version: str | None = None, options: Mapping[str, Any] | None = None) -> None:
         if version is not None:
             raise ValueError("--system own does not take a version: it always runs the installed server")
-        self.version: str | None = None
-        others = dict(options or {})
+        super().__init__(version, options)
         # Also accept Kafka's spelling of option names, with dots or hyphens.
-        others = {name.replace(".", "_").replace("-", "_"): value for name, value in others.items()}
+        others = {name.replace(".", "_").replace("-", "_"): value for name, value in self.options.items()}
         self._clients = OwnClients(others)
         # Pass the journal in an environment variable. An earlier release of the server, as used in a rolling upgrade,
         # would reject an unknown flag.
         journal = others.get("test_journal")
         self._environment = {"SEATRIAL_TEST_JOURNAL": str(journal)} if journal else {}
         self._flags = _flags({name: value for name, value in others.items() if name != "test_journal"})
-        self.test_hooks = is_on((options or {}).get("test_hooks", False))
+        self.test_hooks = is_on(self.options.get("test_hooks", False))
 
     def unavailable(self) -> str | None:
         return certificates.why_none() if self._clients.makes_certificates else None
 
-    def prepare(self) -> None:
-        reason = self.unavailable()
-        if reason is not None:
-            raise Unavailable(reason)
+    def prepare_host(self) -> None:
         self._clients.read_users()
 
-    def command(self, place: NodePlace) -> Command:
-        peers = {**place.peers, place.node: place.listen["peer"]}
-        argv = [
+    def start(self, node: Node) -> Sequence[object]:
+        peers = {**node.peers, node.id: node.address("peer")}
+        return [
             *(sys.executable, "-m", "seatrial.server"),
-            *("--node-id", str(place.node)),
+            *("--node-id", str(node.id)),
             *("--peers", ",".join(f"{peer}@{address}" for peer, address in sorted(peers.items()))),
-            *("--raft-addr", place.listen["peer"]),
-            *("--kafka-addr", place.listen["kafka"]),
-            *(("--advertise-kafka", place.clients["kafka"]) if place.clients else ()),
-            *("--http-addr", place.listen["http"]),
-            *("--rack", rack_of(place.node)),
-            *("--data-dir", str(place.directory)),
-            *(("--join", "wait", "--advertise-raft", place.advertised) if place.advertised else ()),
-            *self._clients.flags(place),
+            *("--raft-addr", node.address("peer")),
+            *("--kafka-addr", node.address("kafka")),
+            *(("--advertise-kafka", node.clients["kafka"]) if node.clients else ()),
+            *("--http-addr", node.address("http")),
+            *("--rack", rack_of(node.id)),
+            *("--data-dir", str(node.directory)),
+            *(("--join", "wait", "--advertise-raft", node.advertised) if node.advertised else ()),
+            *self._clients.flags(node),
             *self._flags,
         ]
+
+    def environment(self, node: Node) -> Mapping[str, str]:
         token = self._clients.http_token  # not a flag, because other users of the host can read command lines
-        secret = {"SEATRIAL_HTTP_TOKEN": token} if token else {}
-        return Command(argv=tuple(argv), environment=self._environment | secret)
+        return self._environment | ({"SEATRIAL_HTTP_TOKEN": token} if token else {})
 
-    @property
-    def http_headers(self) -> Mapping[str, str]:
-        """The headers that authenticate the harness at the nodes' HTTP API."""
-        return {"Authorization": f"Bearer {token}"} if (token := self._clients.http_token) else {}
-
-    def addresses(self, place: NodePlace) -> NodeAddresses:
-        return NodeAddresses(
-            node=place.node,
-            kafka=place.clients.get("kafka", place.listen["kafka"]),
-            kafka_login=self._clients.login(place),
-            http=f"http://{place.listen['http']}",
+    def client_view(self, node: Node) -> Node:
+        return replace(
+            node,
+            kafka=node.clients.get("kafka", self.kafka(node)),
+            kafka_login=self._clients.login(node),
+            http=self.http(node),
+            http_headers={"Authorization": f"Bearer {token}"} if (token := self._clients.http_token) else {},
             sessions=True,
-            rack=rack_of(place.node),
-            peer=place.listen["peer"],
+            rack=rack_of(node.id),
         )
 
-    async def check_ready(self, place: NodePlace, http: httpx.AsyncClient) -> None:
-        await get_json(http, f"http://{place.listen['http']}/api/v1/raft/info")
+    async def ready(self, node: Node) -> None:
+        await fetch_json("GET", f"{self.http(node)}/api/v1/raft/info")
 
-    async def maintain(self, operation: str, place: NodePlace, http: httpx.AsyncClient) -> None:
+    async def maintain(self, operation: str, node: Node) -> None:
         """Make the node take a snapshot of each of its Raft groups.
 
         This also truncates the Raft logs, except for the logs of Kafka partitions, which store the records.
         """
-        for status in await self.status(place, http, digest=False):
-            url = f"http://{place.listen['http']}/api/v1/raft/groups/{status.group}/snapshot"
-            await post(http, url if "/" in status.group else f"{url}?keep=0")
+        for status in await self.status(node):
+            url = f"{self.http(node)}/api/v1/raft/groups/{status.group}/snapshot"
+            await fetch("POST", url if "/" in str(status.group) else f"{url}?keep=0")
 
-    async def status(self, place: NodePlace, http: httpx.AsyncClient, *, digest: bool) -> tuple[NodeStatus, ...]:
-        info = await get_json(http, f"http://{place.listen['http']}/api/v1/raft/info")
+    async def status(self, node: Node) -> Sequence[Status]:
+        info = await fetch_json("GET", f"{self.http(node)}/api/v1/raft/info")
         try:
-            assert isinstance(info, dict)
-            return tuple(status_of(place.node, group) for group in info["groups"])
-        except (AssertionError, KeyError, TypeError) as error:
+            return [status_of(group) for group in info["groups"]]
+        except (KeyError, TypeError) as error:
             raise NoAnswer(f"the response from /api/v1/raft/info has an unexpected format: {error!r}") from error
 
 
@@ -167,19 +153,17 @@ def rack_of(node: int) -> str:
     return f"rack-{node}"
 
 
-def status_of(node: int, group: Mapping[str, Any], incarnation: int | None = None) -> NodeStatus:
+def status_of(group: Mapping[str, Any]) -> Status:
     """Convert one group of `GET /api/v1/raft/info`. Raises KeyError or TypeError if it is malformed."""
-    return NodeStatus(
-        node=node,
+    return Status(
         group=group["group"],
         role=group["role"],
         term=group["term"],
         leader=group.get("leader_id") or None,
         commit_index=group["commit_index"],
-        last_applied=group["last_applied"],
+        applied=group["last_applied"],
         last_index=group.get("last_index"),
         digest=group.get("digest"),
-        incarnation=incarnation,
     )
 
 

@@ -12,9 +12,8 @@ from functools import cached_property
 from pathlib import Path
 from typing import Any, Final
 
-from seatrial.harness.cluster.driver import NodePlace
 from seatrial.harness.cluster.ports import split_address
-from seatrial.harness.node import KafkaLogin
+from seatrial.harness.node import KafkaLogin, Node
 from seatrial.harness.systems import certificates
 from seatrial.inputs.files import toml_of
 
@@ -59,13 +58,13 @@ class OwnClients:
                 "option acls needs users_file, or tls=mutual, so that clients have an identity to authorize"
             )
 
-    def flags(self, place: NodePlace) -> list[str]:
+    def flags(self, node: Node) -> list[str]:
         """Return a node's additional flags. Its certificate is issued for the address that clients use."""
         flags = []
         if self.makes_certificates:
-            directory = _tls_directory(place)
-            hosts = {split_address(place.clients.get("kafka", place.listen["kafka"]))[0], "127.0.0.1", "localhost"}
-            made, key = certificates.certificate_for(directory, f"node-{place.node}", sorted(hosts))
+            directory = _tls_directory(node)
+            hosts = {split_address(node.clients.get("kafka", str(node.address("kafka"))))[0], "127.0.0.1", "localhost"}
+            made, key = certificates.certificate_for(directory, f"node-{node.id}", sorted(hosts))
             flags += ["--kafka-tls-cert", str(made), "--kafka-tls-key", str(key)]
             if self.is_mutual:
                 if not (directory / f"{CLIENT}.crt").exists():  # kept across node restarts
@@ -75,11 +74,11 @@ class OwnClients:
             flags += ["--super-users", self._user[0] or f"CN={CLIENT}"]
         return flags
 
-    def login(self, place: NodePlace) -> KafkaLogin:
+    def login(self, node: Node) -> KafkaLogin:
         """Return the credentials of the harness's clients. Raises ValueError."""
         authority, certificate, key = "", "", ""
         if self.makes_certificates:
-            directory = _tls_directory(place)
+            directory = _tls_directory(node)
             authority = str(certificates.authority_file(directory))
             if self.is_mutual:
                 certificate, key = (str(directory / f"{CLIENT}.{kind}") for kind in ("crt", "key"))
@@ -141,6 +140,6 @@ class OwnClients:
         )
 
 
-def _tls_directory(place: NodePlace) -> Path:
+def _tls_directory(node: Node) -> Path:
     """Return the cluster's `tls` directory, which is next to its `nodes` directory."""
-    return place.directory.absolute().parents[2] / "tls"
+    return node.directory.absolute().parents[2] / "tls"

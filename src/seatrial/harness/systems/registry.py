@@ -3,27 +3,25 @@
 from __future__ import annotations
 
 import inspect
+import re
 import shlex
 import sys
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from seatrial.harness.cluster.driver import Driver, companions_of
+from seatrial.harness.cluster.driver import LOG_EVENTS, Driver, LinkStyle
+from seatrial.harness.cluster.errors import Unavailable
 from seatrial.harness.systems import companions, installer
 from seatrial.harness.systems.etcd import EtcdDriver
 from seatrial.harness.systems.own_server import OwnDriver
-from seatrial.harness.systems.toml_driver import TemplateDriver
-from seatrial.harness.systems.user_driver import Driver as BroughtDriver
-from seatrial.harness.systems.user_driver import UserDriver
+from seatrial.harness.systems.toml_driver import TomlDriver
 from seatrial.inputs import plugins
+from seatrial.inputs.structs import parse_struct
 from seatrial.inputs.suggestions import unknown_name_message
 
-DRIVERS: Mapping[str, Callable[[str | None, Mapping[str, Any]], Driver]] = {
-    "own": OwnDriver,
-    "etcd": EtcdDriver,
-}
+DRIVERS: Mapping[str, type[Driver]] = {"own": OwnDriver, "etcd": EtcdDriver}
 
 
 @dataclass(frozen=True, slots=True)
@@ -113,40 +111,102 @@ def by_name(system: str, version: str | None, options: Mapping[str, Any]) -> Dri
 
 def unavailable(driver: Driver) -> str | None:
     """Return why this host cannot run the system or one of its companions, or None."""
-    return next(filter(None, (each.unavailable() for each in (driver, *companions_of(driver).values()))), None)
+    drivers = (driver, *driver.companion_drivers.values())
+    return next(filter(None, (each.unavailable() or installer.unavailable(_packages(each)) for each in drivers)), None)
+
+
+def prepare(driver: Driver) -> None:
+    """Install what the system and its companions need. This may take minutes. Raises Unavailable."""
+    if (reason := unavailable(driver)) is not None:
+        raise Unavailable(reason)
+    for each in (driver, *driver.companion_drivers.values()):
+        try:
+            each.package_environment = installer.environment(_packages(each), installer.announce)
+        except installer.CannotInstall as error:
+            raise Unavailable(f"{each.name} cannot be installed: {error}") from error
+        each.prepare_host()
+
+
+def _packages(driver: Driver) -> installer.Packages:
+    return parse_struct(dict(driver.packages()), installer.Packages)
 
 
 def _create(system: object, version: str | None, options: Mapping[str, Any]) -> Driver:
-    if isinstance(system, type) and issubclass(system, BroughtDriver):
-        return UserDriver(system(version, options))
+    driver = _instance(system, version, options)
+    if not all(isinstance(name, str) for name in (driver.name, driver.group)):
+        driver = _without_own_names(driver)
+    try:
+        _check_declarations(driver)
+    except ValueError as error:
+        raise ValueError(f"{system if isinstance(system, str) else driver.name}: {error}") from error
+    return driver
+
+
+def _without_own_names(driver: Driver) -> Driver:
+    """Wrap a driver that uses `name` or `group` for its own purposes, as earlier releases allowed."""
+    bases = [base for base in type(driver).__mro__ if base not in Driver.__mro__]
+    # Of `status` and `leader`, only the more derived one counts.
+    hidden = next(({"status", "leader"} - {n} for b in bases for n in ("status", "leader") if n in vars(b)), set())
+    own = {name for each in (driver, *bases) for name in vars(each) if name in vars(Driver) and name[0] != "_"}
+    members = {name: getattr(driver, name) for name in own - hidden - {"name", "group"}}
+    wrapper: Driver = type(type(driver).__name__, (Driver,), members)(driver.version)
+    return wrapper
+
+
+def _check_declarations(driver: Driver) -> None:
+    if "peer" not in driver.ports:
+        raise ValueError("ports needs `peer`, the port over which the nodes communicate")
+    if isinstance(driver.critical_processes, str):
+        raise ValueError("critical_processes must be a list of names, not a string")
+    LinkStyle(driver.links)
+    for name, values in driver.tunables.items():
+        is_list = isinstance(values, list | tuple)
+        if not (is_list and values and all(isinstance(one, str | int | float | None) for one in values)):
+            raise ValueError(f"the tunable {name} must be a list of numbers or strings, not {values!r}")
+    for event, pattern in driver.log_events.items():
+        if event not in LOG_EVENTS:
+            raise ValueError(unknown_name_message("log event", event, LOG_EVENTS))
+        try:
+            re.compile(pattern)
+        except (re.error, TypeError) as error:
+            raise ValueError(
+                f"the pattern of the log event {event} is not a valid regular expression ({error})"
+            ) from error
+
+
+def _instance(system: object, version: str | None, options: Mapping[str, Any]) -> Driver:
+    if isinstance(system, type) and issubclass(system, Driver):
+        return system(version, options)
     if not isinstance(system, str):
         raise ValueError(f"expected the name of a system or a subclass of seatrial.api.Driver, got {system!r}")
     if system in DRIVERS:
         return DRIVERS[system](version, options)
     if system in BUILT_IN:
-        return UserDriver(_built_in(system)(version, options), system)
+        driver = _built_in(system)(version, options)
+        driver.name = system
+        return driver
     if plugins.is_reference(system):
-        return UserDriver(_brought(system)(version, options))
+        return _driver_class(system)(version, options)
     if system.endswith(".toml"):
         if version is not None:
             raise ValueError(f"a system from a file does not accept a version; set it in {system}")
-        return TemplateDriver(Path(system), options)
+        return TomlDriver(Path(system), options)
     known = sorted((*DRIVERS, *BUILT_IN))
     raise ValueError(unknown_name_message("system", system, known, more=", or FILE.toml or FILE.py:NAME for your own"))
 
 
-def _brought(reference: str) -> type[BroughtDriver]:
+def _driver_class(reference: str) -> type[Driver]:
     found = plugins.find(reference)
-    if not (isinstance(found, type) and issubclass(found, BroughtDriver)):
+    if not (isinstance(found, type) and issubclass(found, Driver)):
         raise ValueError(f"{reference} is not a system: extend seatrial.api.Driver")
     return found
 
 
-def _built_in(name: str, *, fetch: bool = True) -> type[BroughtDriver]:
+def _built_in(name: str, *, fetch: bool = True) -> type[Driver]:
     """Import a built-in driver, and fetch its client library if that is missing. Raises BadExtension."""
     reference, libraries = f"seatrial.systems.{BUILT_IN[name].driver}", BUILT_IN[name].libraries
     try:
-        return _brought(reference)
+        return _driver_class(reference)
     except plugins.BadExtension as error:
         if not (libraries and isinstance(error.__cause__, ImportError)):
             raise
@@ -158,14 +218,14 @@ def _built_in(name: str, *, fetch: bool = True) -> type[BroughtDriver]:
     if place is None:
         raise plugins.BadExtension(f"{missing}; `seatrial run` can also install the library for you")
     sys.path.append(str(place))
-    return _brought(reference)
+    return _driver_class(reference)
 
 
 def systems() -> tuple[SystemEntry, ...]:
     """Return the rows of `seatrial list systems`."""
     entries = [_entry(name) for name in sorted((*DRIVERS, *BUILT_IN))]
     own = SystemEntry("FILE.py:NAME", "Any other system, by a class that extends seatrial.api.Driver.", None)
-    return (*entries, SystemEntry("FILE.toml", _summary(TemplateDriver), None), own)
+    return (*entries, SystemEntry("FILE.toml", _summary(TomlDriver), None), own)
 
 
 def _entry(name: str) -> SystemEntry:

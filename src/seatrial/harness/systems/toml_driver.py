@@ -11,11 +11,13 @@ node.py` are looked up beside the file. Each node runs in its own directory.
                "--http", "{http_address}", "--cluster", "{peers}"]
     links = "per_link"            # each node gets its own list of peers; "per_destination": all get the same
     first_command = ["mystore", "--create", "--data", "{data_dir}"]   # optional: used for a node's first start
+    version_command = ["mystore", "--version"]  # optional: its output appears in the summary and the report
     install = "apt-get install mystore"         # shown if the program is missing
     start_timeout = "60s"         # optional: the time for a node to become ready (20s)
     failover_time = "8s"          # optional: until a silent leader is replaced; generated faults scale with it
     rolls_back = true             # optional: a running replica may discard entries that it has applied
     critical_processes = ["mystore-worker"]     # optional: the exit of these programs is a crash of the node too
+    client_ports = ["http"]       # optional, like the other attributes of a Driver, such as leaderless and [packages]
 
     [ports]                       # the nodes communicate over `peer`
     peer = 7000
@@ -65,7 +67,7 @@ node.py` are looked up beside the file. Each node runs in its own directory.
     nats = "nats://{client_address}"
     sessions = true               # only if a write repeated with the same Seatrial-Client-Id is applied once
 
-An error in the file is reported with the file name, the key and the expected value.
+All errors in the file are reported together, each with its key and the expected value.
 """
 
 from __future__ import annotations
@@ -75,77 +77,63 @@ import json
 import shutil
 import subprocess
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-import httpx
+from msgspec import structs
 
-from seatrial.harness.cluster.driver import (
-    Command,
-    LinkStyle,
-    NoAnswer,
-    NodeAddresses,
-    NodePlace,
-    NotReady,
-    accepts,
-    get_json,
-    post,
-)
-from seatrial.harness.cluster.errors import Unavailable
-from seatrial.harness.cluster.status import UP, NodeStatus
-from seatrial.harness.systems.toml_schema import declared_companions, load
+from seatrial.harness.cluster.driver import Driver, NoAnswer, NotReady, Status, accepts
+from seatrial.harness.cluster.driver_calls import fetch, fetch_json, request
+from seatrial.harness.node import Address, Node
+from seatrial.harness.systems.toml_schema import Operations, load
 from seatrial.inputs.durations import seconds
 from seatrial.inputs.files import text_of
+from seatrial.inputs.plugins import file_of
 from seatrial.inputs.suggestions import unknown_name_message
 
 
-class TemplateDriver:
+class TomlDriver(Driver):
     """Any other system, described by a TOML file: command template, ports, health and status URLs."""
 
-    status_is_atomic = False  # Nothing is known about how the system builds its status.
-    gives_digests = False
-    test_hooks = False
-    clients: Mapping[str, type] = {}
-
     def __init__(self, file: Path, options: Mapping[str, Any] | None = None) -> None:
+        super().__init__(None, options)
         self._file = file
-        self._description = load(file)
-        self.tunables: Mapping[str, Sequence[object]] = self._description.get("tunables", {})
-        for name in options or ():
+        self._system, problems = load(file)
+        if problems:
+            raise ValueError(f"{file}: " + "\n  ".join(problems))
+        system = self._system
+        for key, value in structs.asdict(system).items():
+            if key in vars(Driver) and not callable(vars(Driver)[key]):
+                setattr(self, key, value)
+        self.start_timeout = seconds(str(system.start_timeout)) or None
+        self.failover_time = seconds(str(system.failover_time)) or None
+        self.maintenance = tuple(system.maintenance)
+        here = {"here": str(self._here())}
+        self.program = self._program(system.command[0], here)
+        self.version_command = tuple(self._command(system.version_command, here)) if system.version_command else ()
+        self.companions = {
+            name: structs.replace(one, system=str(file.parent / one.system)) if file_of(str(one.system)) else one
+            for name, one in system.companions.items()
+        }
+        if system.links == "per_link":  # Only the ports whose proxies a node is told of can be between nodes.
+            written = repr(system) + "".join(map(self._content, system.files.values()))
+            self.client_ports = [port for port in self.ports if port != "peer" and f"{{{port}_peers}}" not in written]
+        for name in self.options:
             if not self.tunables:
                 raise ValueError(f"a system from a file does not accept options; add them to the command in {file}")
             if name not in self.tunables:
                 raise ValueError(f"{file}: {unknown_name_message('tunable', name, self.tunables)}")
-        self._options = {name: (options or {}).get(name, values[0]) for name, values in self.tunables.items()}
-        self.log_events: Mapping[str, str] = self._description.get("log_events", {})
-        self.operations = tuple(self._description.get("operations", ()))
-        self.rolls_back: bool = self._description.get("rolls_back", False)
-        self.name: str = self._description["name"]
-        self.version: str | None = None
-        self.link_style = LinkStyle(self._description.get("links", LinkStyle.PER_LINK))
-        self.ports: Mapping[str, int] = self._description["ports"]
-        self.group = self.name
-        self.tells_leader = "status" in self._description
-        self.maintenance = tuple(self._description.get("maintenance", ()))
-        self.declared_companions = declared_companions(file, self._description)
-        self.linked_ports = self._linked_ports()
-        self.start_timeout = seconds(self._description.get("start_timeout", "0s")) or None
-        self.failover_time = seconds(self._description.get("failover_time", "0s")) or None
-        self.critical_processes = tuple(self._description.get("critical_processes", ()))
 
-    def _linked_ports(self) -> tuple[str, ...]:
-        """Return the names of the ports that nodes use to reach each other.
+    def implements(self, method: str) -> bool:
+        if method in Operations.__struct_fields__:
+            return bool(structs.asdict(self._system.operations)[method])
+        return self._system.status is not None if method == "status" else super().implements(method)
 
-        With `links = "per_link"`, these are `peer` and every port whose `{PORT_peers}` placeholder is used. With
-        `links = "per_destination"`, all ports are included.
-        """
-        others = [port for port in self.ports if port != "peer"]
-        if self.link_style is LinkStyle.PER_LINK:
-            written = repr(self._description) + "".join(map(self._content, self._description.get("files", {}).values()))
-            others = [port for port in others if f"{{{port}_peers}}" in written]
-        return ("peer", *others)
+    def packages(self) -> Mapping[str, Any]:
+        return self._system.packages
 
-    def _content(self, file: str | Mapping[str, str]) -> str:
+    def _content(self, file: str | Mapping[Any, str]) -> str:
         """Return the text of a `[files]` entry, with its placeholders unfilled."""
         if isinstance(file, str):
             return file
@@ -155,34 +143,25 @@ class TemplateDriver:
             raise ValueError(f"{self._file}: cannot read the template {file['template']}: {error}") from error
 
     def unavailable(self) -> str | None:
-        program = self._program(self._description["command"][0], {"here": str(self._here())})
-        if shutil.which(program) is not None:
+        program = self.program
+        if self._system.packages or shutil.which(program) is not None:
             return None
         if Path(program).is_file():
             return f"{program} is not executable: chmod +x {program}"
-        install = self._description.get("install")
+        install = self._system.install
         return f"there is no program {program!r} here" + (f": {install}" if install else f"; {self._file} names it")
 
-    def prepare(self) -> None:
-        reason = self.unavailable()
-        if reason is not None:
-            raise Unavailable(reason)
+    def start(self, node: Node) -> Sequence[object]:
+        words = self._words(node)
+        is_first = not any(node.directory.iterdir())
+        for name, file in self._system.files.items() if is_first else ():
+            path = node.directory / name
+            path.parent.mkdir(parents=True, exist_ok=True)
+            path.write_text(self._fill(self._content(file), words))
+        return list(self._command((is_first and self._system.first_command) or self._system.command, words))
 
-    def command(self, place: NodePlace) -> Command:
-        words = self._words(place)
-        is_first = not place.directory.exists() or not any(place.directory.iterdir())
-        if is_first:
-            for name, file in self._description.get("files", {}).items():
-                path = place.directory / name
-                path.parent.mkdir(parents=True, exist_ok=True)
-                path.write_text(self._fill(self._content(file), words))
-        named = "first_command" if is_first and "first_command" in self._description else "command"
-        return Command(
-            argv=tuple(self._command(self._description[named], words)),
-            environment={
-                name: self._fill(str(value), words) for name, value in self._description.get("environment", {}).items()
-            },
-        )
+    def environment(self, node: Node) -> Mapping[str, str]:
+        return {name: self._fill(str(value), self._words(node)) for name, value in self._system.environment.items()}
 
     def _command(self, template: Sequence[str], words: Mapping[str, str]) -> Iterator[str]:
         yield self._program(template[0], words)
@@ -213,123 +192,89 @@ class TemplateDriver:
     def _here(self) -> Path:
         return self._file.resolve().parent
 
-    def addresses(self, place: NodePlace) -> NodeAddresses:
-        words = self._words(place)
-        endpoints = self._description.get("endpoints", {})
-        http, kafka = endpoints.get("http"), endpoints.get("kafka")
-        health = self._description.get("health")
-        return NodeAddresses(
-            node=place.node,
-            kafka=self._fill(kafka, words) if kafka else None,
-            http=self._fill(http, words) if http else None,
-            ready=self._fill(health["url"], words) if health else None,
-            sessions=endpoints.get("sessions", False),
-            peer=place.listen["peer"],
-            endpoints={name: self._fill(text, words) for name, text in endpoints.items() if name != "sessions"},
+    def client_view(self, node: Node) -> Node:
+        words, given, health = self._words(node), self._system.endpoints, self._system.health
+        endpoints = {name: self._fill(text, words) for name, text in given.items() if isinstance(text, str)}
+        return replace(
+            node,
+            http=endpoints.get("http"),
+            kafka=endpoints.get("kafka"),
+            endpoints=endpoints,
+            ready=self._fill(health.url, words) if health else None,
+            sessions=bool(given.get("sessions")),
         )
 
-    async def check_ready(self, place: NodePlace, http: httpx.AsyncClient) -> None:
-        health = self._description.get("health")
-        if health is None:
-            await accepts(place.listen["peer"])
+    async def ready(self, node: Node) -> None:
+        if self._system.health is None:
+            await accepts(node.address())
             return
-        url = self._fill(health["url"], self._words(place))
-        try:
-            answer = await http.get(url)
-        except httpx.HTTPError as error:
-            raise NoAnswer(f"no response from {url}: {str(error) or type(error).__name__}") from error
-        if answer.status_code != 200:
-            raise NotReady(f"HTTP status {answer.status_code} from {url}")
+        response = await request("GET", url := self._fill(self._system.health.url, self._words(node)))
+        if response.status_code != 200:
+            raise NotReady(f"HTTP status {response.status_code} from {url}")
 
-    async def maintain(self, operation: str, place: NodePlace, http: httpx.AsyncClient) -> None:
-        await post(http, self._fill(self._description["maintenance"][operation], self._words(place)))
+    async def maintain(self, operation: str, node: Node) -> None:
+        await self._perform(self._system.maintenance[operation], node)
 
-    async def operate(self, operation: str, places: Sequence[NodePlace], http: httpx.AsyncClient) -> None:
-        leader, other = places if operation == "transfer_leadership" else reversed(places)
-        words = self._words(leader) | {f"other_{name}": value for name, value in self._words(other).items()}
-        words["other_advertised_address"] = leader.peers[other.node]
-        how = self._description["operations"][operation]
-        if isinstance(how, str):
-            await post(http, self._fill(how, words))
+    async def send_invalid_requests(self, node: Node) -> None:
+        await self._perform(self._system.operations.send_invalid_requests, node)
+
+    async def transfer_leadership(self, leader: Node, successor: Node) -> None:
+        await self._perform(self._system.operations.transfer_leadership, leader, successor)
+
+    async def remove_member(self, node: Node, leader: Node) -> None:
+        await self._perform(self._system.operations.remove_member, leader, node)
+
+    async def add_member(self, node: Node, leader: Node) -> None:
+        await self._perform(self._system.operations.add_member, leader, node)
+
+    async def _perform(self, action: str | Sequence[str], node: Node, other: Node | None = None) -> None:
+        words = self._words(node)
+        if other is not None:
+            words |= {f"other_{name}": value for name, value in self._words(other).items()}
+            words["other_advertised_address"] = str(node.peers[other.id])
+        if isinstance(action, str):
+            await fetch("POST", self._fill(action, words))
         else:
-            await output_of(tuple(self._command(how, words)))
+            await output_of(tuple(self._command(action, words)))
 
-    async def status(self, place: NodePlace, http: httpx.AsyncClient, *, digest: bool) -> tuple[NodeStatus, ...]:
-        how = self._description.get("status")
-        if how is None:
-            await self.check_ready(place, http)
-            return (NodeStatus(node=place.node, group=self.group, role=UP),)
-        words = self._words(place)
-        if "command" in how:
-            answer = await output_of(tuple(self._command(how["command"], words)))
+    async def status(self, node: Node) -> Status:
+        how, words = self._system.status, self._words(node)
+        assert how is not None
+        if how.command:
+            answer = await output_of(tuple(self._command(how.command, words)))
         else:
-            answer = await get_json(http, self._fill(how["url"], words))
-        leader = self._node_named(find(answer, how["leader"]) if "leader" in how else answer, place)
-
-        def figure(name: str) -> int | None:
-            return _integer(find(answer, how[name])) if name in how else None
-
-        return (
-            NodeStatus(
-                node=place.node,
-                group=self.group,
-                role="leader" if leader == place.node else "follower",
-                leader=leader,
-                term=figure("term"),
-                commit_index=figure("commit_index"),
-                last_applied=figure("last_applied"),
-                digest=str(find(answer, how["digest"]))
-                if "digest" in how and (digest or not self.rolls_back)
-                else None,
-            ),
+            answer = await fetch_json("GET", self._fill(how.url, words))
+        term, committed, applied = (
+            _integer(find(answer, path)) if path else None for path in (how.term, how.commit_index, how.last_applied)
         )
-
-    def _node_named(self, name: object, place: NodePlace) -> int | None:
-        """Return the id of the node that the system calls `name`.
-
-        An unknown name gives None, which means "no leader".
-        """
-        written = self._description["status"].get("leader_format", "{node}")
-        for peer in sorted(place.peers):
-            if self._fill(written, {"node": str(peer), "peer_address": place.peers[peer]}) == str(name):
-                return peer
-        return None
-
-    def _peers(self, place: NodePlace, port: str, reached: Mapping[int, str]) -> str:
-        """Return the text for a placeholder such as `{peers}`: the list of the nodes' addresses on `port`.
-
-        The TOML file's `[peers]` table sets the format. `reached` maps each node ID to the address at which this node
-        reaches it.
-        """
-        style = self._description.get("peers", {})
-        peers = {**reached}
-        if self.link_style is LinkStyle.PER_LINK:
-            peers[place.node] = place.listen[port]
-        if not style.get("include_self", True):
-            del peers[place.node]
-        form = style.get("format", "{node}@{address}")
-        return str(style.get("separator", ",")).join(
-            self._fill(form, {"node": str(peer), "address": address}) for peer, address in sorted(peers.items())
-        )
-
-    def _words(self, place: NodePlace) -> dict[str, str]:
-        words = {
-            **{
-                name: str(value).lower() if isinstance(value, bool) else str(value)
-                for name, value in self._options.items()
-            },
-            "node": str(place.node),
-            "data_dir": str(place.directory),
-            "here": str(self._here()),
-            "advertised_address": place.peers[place.node],
-            "peers": self._peers(place, "peer", place.peers),
+        name = str(find(answer, how.leader) if how.leader else answer)
+        names = {
+            self._fill(how.leader_format, {"node": str(peer), "peer_address": str(address)}): peer
+            for peer, address in node.peers.items()
         }
-        for port, reached in place.others.items():
-            words[f"{port}_advertised_address"] = reached[place.node]
-            words[f"{port}_peers"] = self._peers(place, port, reached)
-        for service, address in place.listen.items():
-            host, _, port = address.rpartition(":")
-            words |= {f"{service}_address": address, f"{service}_host": host, f"{service}_port": port}
+        digest = str(find(answer, how.digest)) if how.digest else None
+        return Status(leader=names.get(name), term=term, commit_index=committed, applied=applied, digest=digest)
+
+    def _peers(self, node: Node, port: str, reached: Mapping[int, Address]) -> str:
+        """Return the text of a placeholder such as `{peers}`, which lists the addresses in `reached`."""
+        style = self._system.peers
+        peers = {**reached, node.id: node.address(port)} if self.links == "per_link" else reached
+        return style.separator.join(
+            self._fill(style.format, {"node": str(peer), "address": str(address)})
+            for peer, address in sorted(peers.items())
+            if style.include_self or peer != node.id
+        )
+
+    def _words(self, node: Node) -> dict[str, str]:
+        options = {name: self.options.get(name, values[0]) for name, values in self.tunables.items()}
+        words = {name: str(value).lower() if isinstance(value, bool) else str(value) for name, value in options.items()}
+        words |= {"node": str(node.id), "data_dir": str(node.directory), "here": str(self._here())}
+        for port, reached in {"peer": node.peers, **node.reached}.items():
+            prefix = "" if port == "peer" else f"{port}_"
+            words[f"{prefix}advertised_address"] = str(reached[node.id])
+            words[f"{prefix}peers"] = self._peers(node, port, reached)
+        for port, address in node.ports.items():
+            words |= {f"{port}_address": str(address), f"{port}_host": address.host, f"{port}_port": str(address.port)}
         return words
 
     def _fill(self, template: str, words: Mapping[str, str]) -> str:

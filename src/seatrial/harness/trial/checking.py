@@ -19,7 +19,7 @@ from seatrial.checkers.catch_up import CatchUp
 from seatrial.checkers.raft_invariants import RaftInvariants
 from seatrial.checkers.registry import by_model
 from seatrial.checkers.replica_equality import ReplicaEquality
-from seatrial.harness.cluster.driver import Driver, log_pattern
+from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.cluster.errors import NodeExited
 from seatrial.harness.rundir import RunDirectory
 from seatrial.harness.trial.cross_check import discount_harness_outages, find_contradictions, find_failed_undos
@@ -64,7 +64,7 @@ def judge(
     versions = {"seatrial": __version__, "python": platform.python_version(), "host": _host()}
     versions = ({driver.name: driver.version} if driver.version else {}) | versions
     verdict = document(trial=trial, run=run, verdicts=verdicts, evidence=evidence, started=started)
-    if pattern := log_pattern(driver, "snapshot-installed"):
+    if pattern := driver.log_events.get("snapshot-installed"):
         verdict["reached"]["snapshots_installed"] = count_log_lines(run, evidence.nodes, pattern)
     return verdict | {"versions": versions, "documented": _documented(driver, verdicts, evidence)}
 
@@ -86,25 +86,24 @@ def cluster_checkers(trial: Trial, driver: Driver | None, statuses: Sequence[Sta
         checkers += [ReplicaEquality()] if has_indexes and has_digests else []
         # The built-in server needs no CatchUp. Its statuses always include digests, so ReplicaEquality covers it.
         if (has_indexes or has_digests) and trial.nodes > 1 and trial.system != "own":
-            checkers.append(CatchUp(rolls_back=getattr(driver, "rolls_back", False)))
+            checkers.append(CatchUp(rolls_back=driver.rolls_back))
     return [*checkers, Availability(gap_max_s=trial.unavailability_max_s)]
 
 
 def status_checkers(driver: Driver) -> list[Checker]:
     """Return the checkers of node statuses that can also run while a trial is in progress."""
-    rolls_back = getattr(driver, "rolls_back", False)
+    rolls_back = driver.rolls_back
     return [RaftInvariants(atomic=driver.status_is_atomic, rolls_back=rolls_back)] if driver.tells_leader else []
 
 
 def _documented(driver: Driver, verdicts: Sequence[Verdict], evidence: Evidence) -> list[dict[str, Json]]:
     """Return the statements in the system's documentation that allow the anomalies that were found."""
-    explain = getattr(driver, "documented", None)
     faults = {event.fault for event in evidence.faults if event.type == "inject"}
     names = dict.fromkeys(one.name for v in verdicts if v.validity is Validity.INVALID for one in v.anomalies)
     statements: dict[str, list[str]] = {}
     for name in names:
         try:
-            statement = explain(name, faults) if explain else None
+            statement = driver.documented(name, faults)
         except Exception as error:  # A mistake in a user's driver must not lose the verdict.
             statement = f"the driver's method `documented` failed: {plugins.where(error)}"
         if statement:

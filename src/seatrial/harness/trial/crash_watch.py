@@ -117,4 +117,4 @@ class CrashWatch:
 
     def _node_of(self, exited: NodeExited) -> int:
         """Return the id of the node, or 0 for a process of the harness."""
-        return next((node for node in self._cluster.nodes if exited.who == f"node {node}"), 0)
+        return exited.node or 0

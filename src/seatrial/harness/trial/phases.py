@@ -10,19 +10,18 @@ import asyncio
 import traceback
 from collections.abc import Awaitable, Callable, Coroutine, Iterator, Sequence
 from contextlib import AsyncExitStack, ExitStack, contextmanager, suppress
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol
 
 from seatrial.env import Clock, Rng
 from seatrial.harness.cluster.cluster import Cluster
-from seatrial.harness.cluster.driver import NodeAddresses
 from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded, NodeExited
 from seatrial.harness.cluster.status import disagreement
 from seatrial.harness.faults.nemesis import run_plan
 from seatrial.harness.faults.plan import FaultPlan, parse_kinds
 from seatrial.harness.faults.registry import by_name
-from seatrial.harness.node import Address
+from seatrial.harness.node import through_client_proxies
 from seatrial.harness.rundir import CannotRecord, RecordWriter, RunDirectory
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.status_poller import StatusPoll
@@ -132,39 +131,7 @@ async def prepare(cluster: Cluster, workloads: Sequence[Workload], audience: Aud
 
 def endpoints_of(cluster: Cluster) -> list[Endpoint]:
     """Return the endpoint at which clients reach each node."""
-    places = {node: _for_clients(cluster.addresses(node)) for node in cluster.nodes}
-    return [
-        Endpoint(
-            node=node,
-            kafka=at.kafka,
-            kafka_login=at.kafka_login,
-            http=at.http,
-            http_headers=at.http_headers,
-            ready=at.ready,
-            sessions=at.sessions,
-            rack=at.rack,
-            at=at.at,
-        )
-        for node, at in places.items()
-    ]
-
-
-def _for_clients(found: NodeAddresses) -> NodeAddresses:
-    """Return a node's addresses as clients should use them: a port that has a proxy gets the proxy's address."""
-    if not found.clients or found.at is None:
-        return found
-    listen = {name: str(address) for name, address in found.at.ports.items()}
-
-    def reached(url: str | None) -> str | None:
-        for port, address in found.clients.items():
-            url = url and url.replace(listen[port], address)
-        return url
-
-    endpoints = {name: reached(url) or "" for name, url in found.endpoints.items()}
-    ports = {**found.at.ports, **{port: Address.of(address) for port, address in found.clients.items()}}
-    http, kafka = reached(found.http), reached(found.kafka)
-    at = replace(found.at, ports=ports, http=http, kafka=kafka, endpoints=endpoints)
-    return replace(found, http=http, kafka=kafka, endpoints=endpoints, at=at)
+    return [through_client_proxies(cluster.addresses(node)) for node in cluster.nodes]
 
 
 async def carry_out(

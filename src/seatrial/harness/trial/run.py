@@ -16,7 +16,7 @@ from seatrial.checkers.base import Evidence, Verdict
 from seatrial.checkers.registry import by_model
 from seatrial.env import RealClock
 from seatrial.harness.cluster.cluster import NO_LOGS, NO_OPERATIONS, NO_PACKETS, Cluster
-from seatrial.harness.cluster.driver import DRIVER_NEEDS, client_ports, companions_of, driver_lacks
+from seatrial.harness.cluster.driver import DRIVER_NEEDS, driver_lacks
 from seatrial.harness.cluster.errors import ClusterError, NodeExited
 from seatrial.harness.cluster.machine_faults import NEEDS, simulation_lacks
 from seatrial.harness.cluster.spec import ClusterSpec
@@ -156,7 +156,7 @@ def lacks(trial: Trial, need: str) -> str | None:
     """
     if need == "clients" and trial.environment == "sim":
         return "clients reach simulated nodes directly: run it on processes (--env local)"
-    if need == "clients" and not client_ports(systems.by_name(trial.system, trial.version, trial.options)):
+    if need == "clients" and not systems.by_name(trial.system, trial.version, trial.options).client_ports:
         return f"{trial.system} has no port that clients alone use"
     if need in DRIVER_NEEDS:
         if trial.environment == "sim" and need != "leaders":
@@ -166,7 +166,7 @@ def lacks(trial: Trial, need: str) -> str | None:
         return NO_LOGS if trial.environment == "sim" else None
     if need == "packets":
         return None if trial.environment == "netns" else NO_PACKETS
-    if need == "companions" and not companions_of(systems.by_name(trial.system, trial.version, trial.options)):
+    if need == "companions" and not systems.by_name(trial.system, trial.version, trial.options).companions:
         return f"{trial.system} has no companion service"
     if need not in NEEDS:
         return None

@@ -7,7 +7,7 @@ import math
 from msgspec.structs import replace
 
 from seatrial.env import Rng
-from seatrial.harness.cluster.driver import Driver, log_pattern, tunables_of
+from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.faults.episodes import FAILOVERS, Setting, generate_episodes, required_us
 from seatrial.harness.faults.plan import SECOND_US, STEADY, FaultPlan, generate, parse_kinds, wide_pace
 from seatrial.harness.trial.model import Trial, option_text
@@ -39,7 +39,7 @@ def generated_plan(trial: Trial, *, tells_leader: bool, snapshot_transfer: str =
 
 def plan_for(trial: Trial, driver: Driver) -> FaultPlan:
     """Return the generated plan of a trial on this driver's system. Raises ValueError."""
-    snapshot_transfer = log_pattern(driver, "snapshot-transfer")
+    snapshot_transfer = driver.log_events.get("snapshot-transfer", "")
     return generated_plan(trial, tells_leader=driver.tells_leader, snapshot_transfer=snapshot_transfer)
 
 
@@ -91,6 +91,6 @@ def tuned(trial: Trial, driver: Driver) -> Trial:
     if trial.planner != 2:
         return trial
     rng = Rng(trial.seed).child("tunables")
-    picked = {name: rng.child(name).choice(values) for name, values in tunables_of(driver).items()}
+    picked = {name: rng.child(name).choice(values) for name, values in driver.tunables.items()}
     tunables = {name: str(option_text(value)) for name, value in picked.items() if value is not None}
     return replace(trial, tunables={name: value for name, value in tunables.items() if name not in trial.options})

@@ -5,33 +5,16 @@ Invariant: clients use third-party libraries. A trial never imports the built-in
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Sequence
+from dataclasses import dataclass
 from typing import Protocol
 
 from seatrial.checkers.base import Checker
 from seatrial.env import Rng
-from seatrial.harness.node import KafkaLogin, Node
+from seatrial.harness.node import Node
 from seatrial.history import Json, OpType
 
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Endpoint:
-    """The addresses at which clients reach one node. A protocol that the system does not support is None."""
-
-    node: int
-    kafka: str | None = None  # "host:port"
-    kafka_login: KafkaLogin = field(default_factory=KafkaLogin)
-    http: str | None = None  # "http://host:port" of the built-in HTTP API or etcd's JSON gateway
-    http_headers: Mapping[str, str] = field(default_factory=dict, repr=False, compare=False)  # credentials for `http`
-    ready: str | None = None  # URL that returns 200 when the node is ready; None uses the protocol's own check
-    sessions: bool = False  # the node deduplicates writes by client ID and sequence number
-    rack: str | None = None
-    at: Node | None = None  # The node with all of its ports, if the environment provides them.
-
-    def as_node(self) -> Node:
-        """Return this endpoint as the `Node` object that is passed to user-defined clients."""
-        return self.at or Node(id=self.node, http=self.http, kafka=self.kafka)
+Endpoint = Node  # a node as clients see it
 
 
 @dataclass(frozen=True, slots=True)

@@ -39,7 +39,7 @@ class EtcdLists(Client):
 
     async def require_etcd(self) -> None:
         """Raise Unsupported if the node is not etcd."""
-        at = Endpoint(node=self.node.id, http=self.node.http)
+        at = Endpoint(id=self.node.id, http=self.node.http)
         if self.node.http is None or await find_dialect([at], timeout=self.timeout) is not Dialect.ETCD:
             raise Unsupported(
                 "the workload txn has a built-in client only for etcd; provide your own with --client FILE.py:NAME"

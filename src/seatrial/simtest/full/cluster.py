@@ -79,7 +79,7 @@ class Cluster:
     def endpoints(self) -> list[Endpoint]:
         """Return the client endpoints of all nodes."""
         return [
-            Endpoint(node=n, kafka=f"{host_name(n)}:{KAFKA_PORT}", http=f"http://{host_name(n)}:{HTTP_PORT}")
+            Endpoint(id=n, kafka=f"{host_name(n)}:{KAFKA_PORT}", http=f"http://{host_name(n)}:{HTTP_PORT}")
             for n in self.nodes
         ]
 

@@ -22,6 +22,7 @@ from seatrial.harness.cluster.ports import split_address
 from seatrial.harness.local.netns.daemon import DESCRIPTORS_MAX, MESSAGE_BYTES
 from seatrial.harness.local.nodes import clean_environment
 from seatrial.harness.local.process import Processes
+from seatrial.harness.node import Node
 from seatrial.inputs.cancellation import run_shielded
 
 NAME: Final = "the network"
@@ -74,15 +75,14 @@ class Network:
         """Return the descriptors of the node's network namespace and of the user namespace that owns it."""
         return self._namespaces[node]
 
-    async def add_node(self, node: int, listen: Mapping[str, str]) -> None:
-        """Create a namespace for a node that will listen on these addresses. Raises ClusterError."""
-        hosts = {split_address(address)[0] for address in listen.values()}
+    async def add_node(self, node: Node) -> None:
+        """Create a namespace for a node and its ports. Raises ClusterError."""
         with contextlib.ExitStack() as stack:
-            entrances = [stack.enter_context(_bound_socket(address)) for address in listen.values()]
+            entrances = [stack.enter_context(_bound_socket(str(address))) for address in node.ports.values()]
             _, given = await self._ask(
-                {"add": node, "address": hosts.pop()}, [entrance.fileno() for entrance in entrances]
+                {"add": node.id, "address": node.address().host}, [entrance.fileno() for entrance in entrances]
             )
-        self._namespaces[node] = given
+        self._namespaces[node.id] = given
 
     # -- links
 
