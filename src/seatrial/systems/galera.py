@@ -289,4 +289,10 @@ class Galera(Driver):
     def documented(self, anomaly: str, faults: Collection[str]) -> str | None:
         if anomaly == "wrong-total" and self.isolation.startswith("read-"):
             return "below REPEATABLE READ, a transaction can overwrite a row that changed after it was read"
+        settings = {name.removeprefix("loose_"): str(value).lower() for name, value in self.options.items()}
+        if anomaly == "nonlinearizable" and settings.get("wsrep_sync_wait") == "0":
+            return "with wsrep_sync_wait=0, a read does not wait until its node has applied earlier commits"
+        is_overwrite = anomaly in ("lost-update", "G-single", "wrong-total")
+        if is_overwrite and settings.get("innodb_snapshot_isolation") in ("off", "false", "0"):
+            return "without innodb_snapshot_isolation, a transaction can overwrite a row that changed after it was read"
         return None

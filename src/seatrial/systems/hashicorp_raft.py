@@ -10,6 +10,7 @@ from typing import Any
 import httpx
 
 from seatrial.api import Driver, Node, Status
+from seatrial.systems.documented import POWER, lost_in
 
 SOURCE = Path(__file__).with_name("hashicorp-raft")
 
@@ -68,7 +69,7 @@ class HashicorpRaft(Driver):
         await request("POST", leader, f"admin/add/{node.id}")
 
     def documented(self, anomaly: str, faults: Collection[str]) -> str | None:
-        if str(self.options.get("sync")).lower() == "false" and any("power" in fault for fault in faults):
+        if str(self.options.get("sync")).lower() == "false" and lost_in(POWER, anomaly, faults):
             return "raft-boltdb documents NoSync as unsafe: the log is not synced after a write"
         return None
 

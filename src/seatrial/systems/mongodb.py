@@ -14,6 +14,7 @@ from pymongo import AsyncMongoClient
 from pymongo.errors import OperationFailure, PyMongoError
 
 from seatrial.api import Client, Driver, Failed, Node, Status
+from seatrial.systems.documented import FAILOVERS, lost_in
 
 ELECTION = {"electionTimeoutMillis": 1500, "heartbeatIntervalMillis": 300, "catchUpTimeoutMillis": 500}
 # The header has the message length, the request and response ids, the opcode, the flags and the section kind.
@@ -157,6 +158,7 @@ class MongoDb(Driver):
     restart_after_clock_faults = True  # A primary stops serving its oplog until a skewed deadline has passed.
     connects_to_itself = True  # A member that cannot find itself in the configuration considers itself removed.
     maintenance = ("fsync",)
+    members = 3  # the size of the replica set, which `start` updates
     tunables = {"replBatchLimitOperations": (None, 5)}
 
     def __init__(self, version: str | None = None, options: Mapping[str, Any] | None = None) -> None:
@@ -178,6 +180,7 @@ class MongoDb(Driver):
         return {"conda": {f"mongodb={self.version}" if self.version else "mongodb": "mongod"}}
 
     def start(self, node: Node) -> list[object]:
+        self.members = len(node.peers)
         host, port = node.address("peer")
         parameters = {**PARAMETERS, **self.options}
         return [
@@ -220,7 +223,8 @@ class MongoDb(Driver):
         await command(leader, "replSetStepDown", 2, secondaryCatchUpPeriodSecs=1)
 
     def documented(self, anomaly: str, faults: Collection[str]) -> str | None:
-        if self.w != "majority" and anomaly in ("lost-write", "nonlinearizable", "incompatible-order"):
+        is_majority = self.w == "majority" or 2 * int(self.w) > self.members
+        if not is_majority and lost_in(FAILOVERS, anomaly, faults):
             return "a write that a majority has not acknowledged is rolled back if the primary steps down"
         if self.read_concern != "linearizable" and anomaly == "nonlinearizable":
             return f"a read with the read concern {self.read_concern} may return stale data"

@@ -15,10 +15,9 @@ from nats.js.api import StorageType
 from nats.js.errors import BadRequestError, NotFoundError
 
 from seatrial.api import Client, Driver, Node, NotReady, Status
+from seatrial.systems.documented import POWER, RESTARTS, lost_in
 
 NO_MESSAGE = 10037  # JetStream's error code for a subject without a message
-# Under these faults, a leader can miss the election of its successor.
-HIDE_AN_ELECTION = {"partition", "isolate", "cut", "bridge", "flapping", "timeout", "reset", "pause"}
 
 
 async def connected(node: Node) -> Any:
@@ -142,12 +141,10 @@ class Nats(Driver):
                     raise AssertionError(f"a message with a wrong {header} was accepted")
 
     def documented(self, anomaly: str, faults: Collection[str]) -> str | None:
-        if self.options.get("storage") == "memory" and {"kill", "kill-all"} & set(faults):
+        if self.options.get("storage") == "memory" and lost_in(RESTARTS, anomaly, faults):
             return "a stream in memory storage is lost when all of its replicas restart"
-        if self.options.get("sync_interval") != "always" and any("power" in fault for fault in faults):
+        if self.options.get("sync_interval") != "always" and lost_in(POWER, anomaly, faults):
             return "JetStream acknowledges a write before it is synced, unless sync_interval is always"
-        if anomaly == "nonlinearizable" and HIDE_AN_ELECTION & set(faults):
-            return "JetStream does not guarantee read-your-writes; a deposed leader serves reads until it steps down"
         return None
 
     async def maintain(self, operation: str, node: Node) -> None:

@@ -11,7 +11,8 @@ from typing import Any
 import httpx
 
 from seatrial.api import Companion, Node, NotReady
-from seatrial.systems.postgres import ENTER, LOSSES, SETTINGS, Postgres
+from seatrial.systems.documented import FAILOVERS, lost_in
+from seatrial.systems.postgres import ENTER, SETTINGS, Postgres
 
 VERSION = "3.1.2"  # The last release that accepts a leader lease (`ttl`) under 20 s, which keeps runs short.
 # Patroni silently ignores unknown PostgreSQL settings, so the start script checks their names first.
@@ -111,8 +112,12 @@ class Patroni(Postgres):
         await request(leader, "POST", "/switchover", json={"leader": f"n{leader.id}"})
 
     def documented(self, anomaly: str, faults: Collection[str]) -> str | None:
-        if anomaly in LOSSES and self.synchronous == "off":
+        if lost_in(FAILOVERS, anomaly, faults) and self.synchronous == "off":
             return "in asynchronous mode, Patroni may lose committed transactions to ensure availability"
-        if anomaly in LOSSES and self.synchronous == "on":
+        if lost_in(FAILOVERS, anomaly, faults) and self.synchronous == "on":
             return "without synchronous_mode_strict, a primary commits alone when no standby is available"
+        if anomaly == "nonlinearizable" and "pause" in faults:
+            return "without a watchdog, a paused primary serves clients until Patroni runs again and demotes it"
+        if anomaly == "incompatible-order" and lost_in(FAILOVERS, anomaly, faults):
+            return "even in synchronous mode, a transaction can become visible before it is replicated, and be lost"
         return super().documented(anomaly, faults)

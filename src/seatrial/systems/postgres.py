@@ -13,6 +13,7 @@ import psycopg
 from psycopg.conninfo import conninfo_to_dict
 
 from seatrial.api import Client, Driver, Failed, Node, Status
+from seatrial.systems.documented import CRASHES, POWER, lost_in
 
 PRIMARY = 1
 GUARANTEES = {  # The consistency level that PostgreSQL documents for each isolation level.
@@ -53,7 +54,6 @@ AWAIT_FLUSH = """
 SELECT pg_sleep_for(3 * current_setting('wal_writer_delay')::interval)
 WHERE current_setting('synchronous_commit') = 'off'
 """
-LOSSES = ("lost-write", "nonlinearizable", "incompatible-order")  # The anomalies that a lost commit causes.
 # Debian's wrappers in /usr/bin may select another version, so all programs are taken from the directory of initdb.
 ENTER = 'set -e; cd "$1"; PATH=$(dirname "$(readlink -f "$(command -v "$2")")"):$PATH; shift 2'
 # The data directory gets its name only when it is complete, so a node that is killed during set-up starts over.
@@ -275,7 +275,7 @@ class Postgres(Driver):
     def documented(self, anomaly: str, faults: Collection[str]) -> str | None:
         if anomaly == "wrong-total" and GUARANTEES[self.isolation] == "read-committed":
             return "at READ COMMITTED, a transaction can overwrite a row that changed after it was read"
-        for name in ("synchronous_commit", "fsync") if anomaly in LOSSES and faults else ():
-            if str(self.options.get(name)).lower() in ("off", "false"):
+        for name, causes in (("synchronous_commit", CRASHES), ("fsync", POWER)):
+            if str(self.options.get(name)).lower() in ("off", "false") and lost_in(causes, anomaly, faults):
                 return f"with {name}=off, a crash can lose transactions that were reported as committed"
         return None

@@ -20,6 +20,7 @@ from pysyncobj import SyncObj, SyncObjConf
 from pysyncobj.batteries import ReplDict
 
 from seatrial.api import Client, Driver, Node, Status
+from seatrial.systems.documented import RESTARTS, lost_in
 
 
 class Registers(Client):
@@ -77,7 +78,7 @@ class Dict(Driver):
         await command(node, operation)
 
     def documented(self, anomaly: str, faults: Collection[str]) -> str | None:
-        if str(self.options.get("journal")).lower() == "false" and "kill" in faults:
+        if str(self.options.get("journal")).lower() == "false" and lost_in(RESTARTS, anomaly, faults):
             return "without journalFile, PySyncObj keeps its log only in memory, so a restarted node forgets entries"
         return None
 

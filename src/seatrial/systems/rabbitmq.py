@@ -12,6 +12,7 @@ import aio_pika
 from aio_pika.exceptions import PublishError
 
 from seatrial.api import Address, Client, Driver, Failed, Node, NotReady, Status
+from seatrial.systems.documented import POWER, lost_in
 
 ERLANG = (
     *("asn1", "base", "crypto", "eldap", "inets", "mnesia", "os-mon", "parsetools", "public-key", "runtime-tools"),
@@ -213,7 +214,7 @@ class RabbitMq(Driver):
         return Status(leader=int(leader.split("@n")[1].rstrip("}")) if "@n" in leader else None, applied=int(applied))
 
     def documented(self, anomaly: str, faults: Collection[str]) -> str | None:
-        if self.options.get("wal_sync_method") == "none" and any("power" in fault for fault in faults):
+        if self.options.get("wal_sync_method") == "none" and lost_in(POWER, anomaly, faults):
             return "with wal_sync_method=none, Ra confirms entries that it has not synced"
         return None
 

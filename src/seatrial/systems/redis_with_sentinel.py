@@ -12,6 +12,7 @@ from redis.asyncio import Redis as Connection
 from redis.asyncio import Sentinel
 
 from seatrial.api import Address, Client, Driver, Node, Status
+from seatrial.systems.documented import FAILOVERS, lost_in
 
 OPTIONS = {
     "appendfsync": "everysec",  # Redis's own default
@@ -177,6 +178,6 @@ class Redis(Driver):
             await sentinel.execute_command("SENTINEL FAILOVER", "main")
 
     def documented(self, anomaly: str, faults: Collection[str]) -> str | None:
-        if faults and anomaly not in ("process-crashed", "replica-stuck", "unavailable"):
+        if lost_in(FAILOVERS, anomaly, faults):
             return "Redis replicates asynchronously, so acknowledged writes can be lost in a failover or a crash"
         return None

@@ -13,6 +13,7 @@ from kazoo import exceptions
 from kazoo.client import KazooClient
 
 from seatrial.api import Client, Driver, Failed, Node, Status
+from seatrial.systems.documented import POWER, lost_in
 
 JAVA = ("java", "-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Dorg.slf4j.simpleLogger.showDateTime=true")
 REFUSED = (  # A server returns these errors before it proposes a change, so the request definitely failed.
@@ -181,7 +182,7 @@ class ZooKeeper(Driver):
         await asyncio.to_thread(send_invalid_requests, node)
 
     def documented(self, anomaly: str, faults: Collection[str]) -> str | None:
-        if self.options.get("forceSync") == "no" and any("power" in fault for fault in faults):
+        if self.options.get("forceSync") == "no" and lost_in(POWER, anomaly, faults):
             return "with forceSync=no, ZooKeeper does not sync its transaction log; its guide lists this as unsafe"
         return None
 

@@ -55,6 +55,11 @@ class CheckerSummary(msgspec.Struct, frozen=True, kw_only=True):
         return NOT_CHECKED if self.not_checked and self.validity == "VALID" else self.validity
 
     @property
+    def defects(self) -> tuple[AnomalySummary, ...]:
+        """The listed anomalies, except those that only follow from another one."""
+        return tuple(one for one in self.anomalies if "caused_by" not in one.detail) or self.anomalies
+
+    @property
     def brief_reason(self) -> str:
         """The reason as one line. The middle of a traceback or of a long log excerpt is omitted."""
         lines = [line.strip() for line in self.reason.strip().splitlines()]
@@ -175,7 +180,7 @@ class RunSummary(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def anomalies(self) -> tuple[tuple[CheckerSummary, AnomalySummary], ...]:
         """Every anomaly with the checker that found it, in time order. Anomalies without a time come last."""
-        found = [(checker, anomaly) for checker in self.checkers for anomaly in checker.anomalies]
+        found = [(checker, anomaly) for checker in self.checkers for anomaly in checker.defects]
         return tuple(sorted(found, key=lambda pair: (pair[1].time_ns is None, pair[1].time_ns or 0)))
 
     @property

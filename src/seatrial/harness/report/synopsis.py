@@ -65,7 +65,8 @@ def _findings(summary: RunSummary, verbose: bool) -> list[Paragraph]:
         counts = ", ".join(f"{count:,} {name}" for name, count in _anomaly_counts(summary).most_common())
         parts.append(Paragraph("", f"In all: {counts}." + ("" if verbose else " --verbose shows more."), keep=2))
     for statement in summary.documented:
-        text = f"Documented behavior ({', '.join(statement.anomalies)}): {statement.statement}"
+        names = [name for name in statement.anomalies if any(one.name == name for _, one in found)]
+        text = f"Documented behavior ({', '.join(names or statement.anomalies)}): {statement.statement}"
         parts.append(Paragraph("", text, keep=2, rank=2))
     for one in undecided:
         if stopped := _STOPPED_EARLY.search(one.reason):
@@ -88,7 +89,7 @@ def _anomaly_counts(summary: RunSummary) -> Counter[str]:
     """Count the anomalies by name. If a checker gives only a total for several names, they share that total."""
     counts: Counter[str] = Counter()
     for checker in (one for one in summary.checkers if one.anomalies):
-        listed = Counter(anomaly.name for anomaly in checker.anomalies)
+        listed = Counter(anomaly.name for anomaly in checker.defects)
         total = verdict_text.anomaly_count(checker.stats, len(checker.anomalies))
         stated = checker.stats.get("anomalies")
         by_name = {name: stated.get(name, 0) for name in listed} if isinstance(stated, dict) else listed

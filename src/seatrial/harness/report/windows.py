@@ -118,6 +118,8 @@ def _offenders(anomaly: AnomalySummary, named: Sequence[Operation]) -> list[Oper
 
     The latter is the operation in `named` that completed at the time of the anomaly.
     """
+    if isinstance(missed_by := anomaly.detail.get("missed_by"), list | tuple):
+        return [o for o in named if o.invoked.index in missed_by][:OPERATIONS_MAX]
     if anomaly.name == "lost-write":
         last = {o.invoked.key: o for o in named if o.outcome is OpType.OK and _only_reads(o)}
         return [*last.values()][:OPERATIONS_MAX]
