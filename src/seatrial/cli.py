@@ -17,19 +17,21 @@ import click
 
 from seatrial import __version__
 from seatrial.exit_status import explain, print_error, run_command
-from seatrial.harness.trial.model import (
-    BadTrial,
-    Trial,
-    parse_duration,
-    parse_duration_range,
-    parse_rate,
-    parse_size,
-    words,
-)
+from seatrial.harness.trial.model import Trial
+from seatrial.harness.trial.settings import BadTrial, parse_duration, parse_options, words
 from seatrial.inputs.click_commands import Argument, Json, Option, command_of
 from seatrial.server_commands import members, serve, sim
 
 USAGE_ERROR = 64
+# The headings of `run --help`. The options that are not listed come last.
+RUN_SECTIONS = {
+    "The test": "system nodes workload faults duration seed env",
+    "The system": "system_version system_binary option client consistency",
+    "Output": "out verbose json junit view",
+    "Search": "repeat budget jobs on shrink keep_going",
+    "Load": "clients rate value_size load_shape read_from",
+    "Faults and checks": "plan fault_duration planner checker unavailability_max",
+}
 
 AllowCode = Annotated[
     bool,
@@ -85,7 +87,8 @@ def command_line() -> click.Group:
     group = Commands(
         help="Fault-injection testing for distributed systems: start a cluster, inject faults and check the history.",
         commands=[
-            *(command_of(function) for function in (run, explore, sim, up, view, check, report)),
+            command_of(run, sections=RUN_SECTIONS),
+            *(command_of(function) for function in (explore, sim, up, view, check, report)),
             command_of(catalogue, "list"),
             # The last two exist only for `--help`. The launcher handles them before this module is imported.
             *(command_of(function) for function in (doctor, zoo, docs, examples, members, serve, proxy)),
@@ -211,35 +214,16 @@ def run(
         seatrial run --system etcd --workload kv --faults partition,kill
         seatrial run --env sim --faults all --repeat 20
     """
-    from seatrial.harness.trial.run_command import asked_trial, read_plan
+    changes = parse_options(locals())
+    from seatrial.harness.trial.resolver import resolve
+    from seatrial.harness.trial.run_command import read_plan
 
     if etcd_version is not None and system not in (None, "etcd"):
         raise BadTrial(f"--etcd-version requires --system etcd, not {system}; use --system-version")
-    changes = {
-        "system": system or ("etcd" if etcd_version is not None else None),
-        "version": system_version or etcd_version,
-        "nodes": nodes,
-        "workloads": None if workload is None else words(workload),
-        "client": client,
-        "clients": clients,
-        "rate": None if rate is None else parse_rate(rate),
-        "value_size": None if value_size is None else parse_size(value_size),
-        "load_shape": load_shape,
-        "consistency": consistency,
-        "read_from": read_from,
-        "faults": None if faults is None else words(faults),
-        "planner": planner,
-        "fault_duration_s": None if fault_duration is None else parse_duration_range(fault_duration),
-        "plan": None if plan is None else read_plan(plan),
-        "checkers": None if checker is None else words(checker),
-        "duration_s": None if duration is None else parse_duration(duration),
-        "seed": seed,
-        "environment": env,
-        "unavailability_max_s": None if unavailability_max is None else parse_duration(unavailability_max),
-        "options": None if option is None else dict(map(_key_and_value, option)),
-    }
-    base = Trial.load(trial_file) if trial_file is not None else None
-    trial = asked_trial(base, {key: value for key, value in changes.items() if value is not None})
+    changes |= {} if etcd_version is None else {"system": "etcd", "version": system_version or etcd_version}
+    changes |= {} if plan is None else {"plan": read_plan(plan)}
+    changes |= {} if option is None else {"options": dict(map(_key_and_value, option))}
+    trial = resolve(changes, None if trial_file is None else Trial.read_fields(trial_file))
     command = _one_or_many(repeat, budget, jobs, on, view=view, keep_going=keep_going, verbose=verbose)
     return command(trial, out=out, json=json, junit_file=junit, then=_shrinker(json) if shrink else None)
 

@@ -110,6 +110,7 @@ class Standstill:
 
     time_ns: int
     end_ns: int
+    place: str | None = None  # the user's method that was seen running meanwhile, if any
 
 
 AnyRecord = Op | FaultEvent | StatusSample | MessageSeen | Standstill

@@ -11,6 +11,7 @@ from seatrial.checkers import registry
 from seatrial.checkers.formats import decoding
 from seatrial.checkers.txn import levels
 from seatrial.cli import run_arguments
+from seatrial.harness.systems import registry as systems
 from seatrial.scenario import checking
 
 
@@ -228,7 +229,7 @@ def test_a_model_without_an_initial_value_rejects_one(tmp_path: Path, capsys: py
 @pytest.mark.parametrize("name", [*registry.MODELS, *registry.ALIASES])
 def test_check_and_pytest_accept_the_same_names(name: str) -> None:
     checker = registry.by_model(name)
-    assert checking.by_name(name, atomic=True).name == checker.name
+    assert checking.by_name(name, systems.by_name("own", None, {})).name == checker.name
     assert registry.by_model(checker.name).name == checker.name
 
 

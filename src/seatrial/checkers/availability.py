@@ -3,7 +3,8 @@
 A service is one Raft group as clients see it. Each partition log is a service, all registers together are one, and so
 is each user workload. A gap is the time without an acknowledgement while a majority was connected, minus the time in
 which no client was trying. Recovery is the time from injecting or healing a fault to the first acknowledgement of an
-operation that started after that.
+operation that started after that. Gaps are also measured for the reads and for the writes of each service, so that
+one cannot hide an outage of the other.
 
 Only the fault phase counts. Gaps make the verdict INVALID only if a limit is set. A gap that exceeds the limit only
 because of time in which the harness was stalled gives UNKNOWN.
@@ -20,6 +21,7 @@ from functools import partial
 from itertools import chain
 from typing import Final, NamedTuple
 
+from seatrial.checkers.access import Access, access_of
 from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
 from seatrial.history import FaultEvent, History, Json, Op, OpType, Standstill
 
@@ -86,37 +88,48 @@ class Availability:
     def check(self, evidence: Evidence) -> Verdict:
         verdict = partial(Verdict, checker=self.name)
         end_ns = evidence.duration_ns or max((op.time_ns for op in evidence.history), default=0)
-        services = _services(evidence.history, end_ns)
+        parts = _services(evidence.history, end_ns)
+        services = {name: service for (name, access), service in parts.items() if access is None}
         if not any(service.acknowledged for service in services.values()):
             return verdict(validity=Validity.UNKNOWN, reason="nothing to check: no operation was acknowledged")
         windows = connected_windows(evidence.faults, end_ns)
-        gaps = {name: _longest(_all_gaps(service, windows)) for name, service in sorted(services.items())}
+        gaps = {part: _longest(_all_gaps(service, windows)) for part, service in parts.items()}
+        by_service = dict.fromkeys(sorted(services), 0.0)
+        outages: dict[Access | None, float] = {}
+        for (name, access), gap in gaps.items():
+            by_service[name] = max(by_service[name], 0.0 if gap is None else gap.seconds)
+            longest_s = max(gap.seconds for gap in _gaps(parts[name, access], (0, end_ns)))
+            outages[access] = max(outages.get(access, 0.0), longest_s)
         recoveries = _recoveries(evidence.faults, services)
         measured = [row["recovery_s"] for row in recoveries if row["recovery_s"] is not None]
         stats = {
             "acknowledged": sum(len(service.acknowledged) for service in services.values()),
             "connected_s": sum(end - start for start, end in windows) / _NANOSECONDS,
-            "gap_max_s": max((gap.seconds for gap in gaps.values() if gap is not None), default=0.0),
-            "gap_max_by_service_s": {name: 0.0 if gap is None else gap.seconds for name, gap in gaps.items()},
-            "outage_max_s": max(gap.seconds for one in services.values() for gap in _gaps(one, (0, end_ns))),
+            "gap_max_s": max(by_service.values()),
+            "gap_max_by_service_s": by_service,
+            "outage_max_s": max(outages.values()),
+            "read_outage_max_s": outages.get("read"),
+            "write_outage_max_s": outages.get("write"),
             "recovery_max_s": max(measured, default=None),
             "recoveries": recoveries,
         }
         limit, stood_still_s = self.gap_max_s, partial(_stood_still_s, standstills=evidence.standstills)
-        anomalies, doubt = [], ""
-        for name, longest in gaps.items():
-            if longest is None or limit is None or longest.seconds <= limit:
+        anomalies: dict[str, Anomaly] = {}  # One for each service. An outage of everything takes precedence.
+        doubt = ""
+        for (name, access), longest in sorted(gaps.items(), key=lambda item: (item[0][0], item[0][1] or "")):
+            if longest is None or limit is None or longest.seconds <= limit or name in anomalies:
                 continue
-            too_long = (gap for gap in _all_gaps(services[name], windows) if gap.seconds > limit)
+            what = "nothing" if access is None else f"no {access}"
+            too_long = (gap for gap in _all_gaps(parts[name, access], windows) if gap.seconds > limit)
             if proven := _longest(gap for gap in too_long if gap.seconds - stood_still_s(gap) > limit):
-                anomalies.append(_unavailable(name, proven, limit))
+                anomalies[name] = _unavailable(name, what, proven, limit)
             else:
-                doubt = (
-                    f"{name}: nothing was acknowledged for {longest.seconds:.2f} s (limit {limit:g} s), but the "
+                doubt = doubt or (
+                    f"{name}: {what} was acknowledged for {longest.seconds:.2f} s (limit {limit:g} s), but the "
                     f"harness itself was suspended, starved or blocked for {stood_still_s(longest):.2f} s"
                 )
         if anomalies:
-            return verdict(validity=Validity.INVALID, anomalies=tuple(anomalies), stats=stats)
+            return verdict(validity=Validity.INVALID, anomalies=tuple(anomalies.values()), stats=stats)
         return verdict(validity=Validity.UNKNOWN if doubt else Validity.VALID, reason=doubt, stats=stats)
 
 
@@ -143,24 +156,27 @@ def _joined(windows: Iterable[tuple[int, int]]) -> list[tuple[int, int]]:
     return joined
 
 
-def _services(history: History, end_ns: int) -> dict[str, _Service]:
-    services: dict[str, _Service] = defaultdict(_Service)
+def _services(history: History, end_ns: int) -> dict[tuple[str, Access | None], _Service]:
+    """Return the timelines of each service's reads, of its writes, and of all its operations (under None)."""
+    services: dict[tuple[str, Access | None], _Service] = defaultdict(_Service)
     for op, invoked in history.answered():
         if op.time_ns > end_ns:
             break
-        if op.type is OpType.INVOKE:
-            if _needs_majority(op):
-                services[_service_of(op)].add_step(op.time_ns, 1)
+        request = op if op.type is OpType.INVOKE else invoked
+        if request is None or not _needs_majority(request):
             continue
-        if invoked is None or not _needs_majority(invoked):
-            continue
-        # A failed compare-and-set counts as a success, because detecting the mismatch needs a majority.
-        acknowledged = op.type is OpType.OK or op.error == "mismatch"
-        service = services[_service_of(invoked)]
-        service.add_step(op.time_ns, -1, op.index if acknowledged else -1)
-        if acknowledged:
-            service.begun.append(int(invoked.time_ns))
-            service.acknowledged.append(int(op.time_ns))
+        name = _service_of(request)
+        for access in dict.fromkeys((None, access_of(request))):
+            service = services[name, access]
+            if op is request:
+                service.add_step(op.time_ns, 1)
+                continue
+            # Detecting the mismatch of a compare-and-set needs a majority, but a read-only system can do it too.
+            acknowledged = op.type is OpType.OK or (op.error == "mismatch" and access is None)
+            service.add_step(op.time_ns, -1, op.index if acknowledged else -1)
+            if acknowledged:
+                service.begun.append(int(request.time_ns))
+                service.acknowledged.append(int(op.time_ns))
     return dict(services)
 
 
@@ -246,10 +262,10 @@ def _recovery_ns(service: _Service, from_ns: int) -> int | None:
     return next((service.acknowledged[i] - from_ns for i in later if service.begun[i] >= from_ns), None)
 
 
-def _unavailable(name: str, gap: Gap, limit: float) -> Anomaly:
+def _unavailable(name: str, what: str, gap: Gap, limit: float) -> Anomaly:
     return Anomaly(
         name="unavailable",
-        message=f"{name}: nothing was acknowledged for {gap.seconds:.2f} s although a majority of nodes was up and "
+        message=f"{name}: {what} was acknowledged for {gap.seconds:.2f} s although a majority of nodes was up and "
         f"connected (limit {limit:g} s)",
         ops=() if gap.after is None else (gap.after,),
         key=None if name == REGISTERS else name,

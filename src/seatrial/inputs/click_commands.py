@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import inspect
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from types import NoneType
 from typing import Annotated, Any, Final, get_args, get_origin
@@ -42,15 +42,35 @@ class Option:
 Json = Annotated[bool, Option("--json", help="Print the result to stdout as one JSON object.")]
 
 
-def command_of(function: Callable[..., object], name: str | None = None) -> click.Command:
+class _Command(click.Command):
+    """A command whose help lists its options under headings. `sections` holds the parameters' names for each."""
+
+    sections: Mapping[str, str]
+
+    def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        options = [one for one in self.get_params(ctx) if isinstance(one, click.Option)]
+        rows = {one.name: row for one in options if (row := one.get_help_record(ctx))}
+        for heading, names in self.sections.items():
+            with formatter.section(heading):
+                formatter.write_dl([rows.pop(name) for name in names.split() if name in rows])
+        with formatter.section("Other options"):
+            formatter.write_dl(list(rows.values()))
+
+
+def command_of(
+    function: Callable[..., object], name: str | None = None, *, sections: Mapping[str, str] | None = None
+) -> click.Command:
     """Return a command that calls the function and uses its docstring as the help text."""
     parameters = inspect.signature(function, eval_str=True).parameters.values()
-    return click.Command(
+    command = (_Command if sections else click.Command)(
         name or function.__name__,
         callback=function,
         params=[_parameter(parameter) for parameter in parameters],
         help=inspect.getdoc(function),
     )
+    if isinstance(command, _Command):
+        command.sections = sections or {}
+    return command
 
 
 def _parameter(parameter: inspect.Parameter) -> click.Parameter:

@@ -16,7 +16,7 @@ from collections.abc import Collection, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from pathlib import Path
-from types import ModuleType
+from types import FrameType, ModuleType
 from typing import Final
 
 from seatrial.inputs.suggestions import unknown_name_message
@@ -129,6 +129,14 @@ def users_line(stack: traceback.StackSummary) -> str | None:
     """Return the location of the last frame in a user's file, such as "mine.py:31", or None."""
     names = {str(path): path.name for path in _loaded}
     return next((f"{names[at.filename]}:{at.lineno}" for at in reversed(stack) if at.filename in names), None)
+
+
+def users_method(frame: FrameType | None) -> str | None:
+    """Return the innermost function of a stack that is in a user's file, such as "Mine.open (mine.py:31)", or None."""
+    names = {str(path): path.name for path in list(_loaded)}
+    while frame is not None and frame.f_code.co_filename not in names:
+        frame = frame.f_back
+    return frame and f"{frame.f_code.co_qualname} ({names[frame.f_code.co_filename]}:{frame.f_lineno})"
 
 
 def kebab(name: str) -> str:

@@ -10,17 +10,16 @@ import errno
 import json
 import platform
 import shutil
-from collections import Counter
 from collections.abc import Iterable
-from dataclasses import asdict
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
 
-from seatrial.checkers.base import Anomaly, Validity, Verdict, merge
+from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
 from seatrial.harness.rundir import RecordWriter, RunDirectory, write_whole
-from seatrial.history import AnyRecord, Json, OpType
+from seatrial.harness.trial.verdict import results
+from seatrial.history import AnyRecord, Json
 from seatrial.pytest_plugin.unawaited import NeverAwaited
 from seatrial.scenario.errors import CheckFailed
 
@@ -117,21 +116,15 @@ def _verdict(
     `judged` is the result of the test's own assertions, and is listed with the checkers' verdicts. `replay` is the
     command that reruns the test.
     """
-    verdicts = [judged, *cluster.records.verdicts]
-    ended = Counter(op.type.value for op in cluster.records.history if op.type is not OpType.INVOKE)
-    injected = Counter(event.fault for event in cluster.records.faults if event.type == "inject")
-    bit = Counter(event.fault for event in cluster.records.faults if event.type == "heal" and event.bit)
-    return {
-        "validity": merge(verdicts).name,
+    records = cluster.records
+    evidence = Evidence(history=records.history, faults=records.faults, statuses=records.statuses, nodes=cluster.nodes)
+    return results([judged, *records.verdicts], evidence) | {
         "seed": seed,
         "replay": replay,
         "system": wanted.system + (f" {wanted.version}" if wanted.version else ""),
         "nodes": wanted.nodes,
         "environment": wanted.environment,
         "versions": {"python": platform.python_version()},
-        "stats": {"operations": sum(ended.values()), **{kind: ended[kind] for kind in ("ok", "fail", "info")}},
-        "faults": {"injected": dict(injected), "bit": dict(bit)},
-        "checkers": [asdict(verdict) | {"validity": verdict.validity.name} for verdict in verdicts],
     }
 
 

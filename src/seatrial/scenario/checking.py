@@ -15,12 +15,14 @@ from typing import Any
 
 from seatrial.checkers import registry
 from seatrial.checkers.availability import Availability
-from seatrial.checkers.base import Checker, Evidence, Validity, Verdict, run_checkers
+from seatrial.checkers.base import Checker, Evidence, Validity, Verdict
 from seatrial.checkers.custom import as_checker
 from seatrial.checkers.linear.checker import Linearizability
 from seatrial.checkers.linear.columns import REGISTER_OPERATIONS
 from seatrial.checkers.raft_invariants import RaftInvariants
 from seatrial.checkers.replica_equality import ReplicaEquality
+from seatrial.harness.cluster.driver import Driver
+from seatrial.harness.trial.checking import Checks, raft_invariants
 from seatrial.history import History, Op, OpType
 from seatrial.inputs import plugins
 from seatrial.inputs.suggestions import unknown_name_message
@@ -37,11 +39,10 @@ CHECKERS: Mapping[str, Callable[[], Checker]] = {
 }
 
 
-def by_name(name: Any, *, atomic: bool) -> Checker:
+def by_name(name: Any, driver: Driver) -> Checker:
     """Return the checker for `name`, which is a built-in checker's name, a `file.py:Name` reference or a function.
 
-    `atomic` tells the Raft invariant checker whether each node status is a snapshot taken at one instant. Raises
-    ValueError, listing the valid names, for an unknown name.
+    Raises ValueError, listing the valid names, for an unknown name.
     """
     if not isinstance(name, str):
         return as_checker(name)
@@ -49,7 +50,7 @@ def by_name(name: Any, *, atomic: bool) -> Checker:
         return as_checker(plugins.find(name))
     if name not in CHECKERS:
         raise ValueError(unknown_name_message("checker", name, CHECKERS))
-    checker = RaftInvariants(atomic=atomic) if name == "raft-invariants" else CHECKERS[name]()
+    checker = raft_invariants(driver) if name == "raft-invariants" else CHECKERS[name]()
     if isinstance(checker, Linearizability):  # Disable NumPy, because a simulated process cannot import it.
         return replace(checker, configurations_max=CONFIGURATIONS_MAX, numpy_from=None)
     return checker
@@ -65,17 +66,17 @@ def fitting(evidence: Evidence) -> list[str]:
 
 
 def judge(
-    evidence: Evidence, names: Sequence[Any], *, atomic: bool, hosts: Collection[tuple[int, str]]
+    evidence: Evidence, names: Sequence[Any], *, driver: Driver, hosts: Collection[tuple[int, str]]
 ) -> list[Verdict]:
     """Run the checkers in `names`, or all applicable checkers if it is empty, and return their verdicts.
 
-    `atomic` says whether each node status is a snapshot taken at one instant. `hosts` holds a (node, Raft group) pair
-    for each current replica, so that removed replicas are left out when replicas are compared.
+    `hosts` holds a (node, Raft group) pair for each current replica, so that removed replicas are left out when
+    replicas are compared.
     """
     verdicts: list[Verdict] = []
     for name in names or fitting(evidence):
-        checker = by_name(name, atomic=atomic)
-        verdicts += run_checkers([checker], _shown_to(name, evidence, hosts))
+        found = Checks([by_name(name, driver)]).judge(_shown_to(name, evidence, hosts))
+        verdicts += [found[0], *(one for one in found[1:] if one not in verdicts)]
     if not verdicts:
         reason = "nothing to check: no operation was acknowledged and no node status was sampled"
         verdicts.append(Verdict(checker="scenario", validity=Validity.UNKNOWN, reason=reason))

@@ -19,6 +19,7 @@ from seatrial.former_names import sync_renamed_methods
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.status import StatusByNode, agreed_leader, of_group
+from seatrial.harness.trial.convergence import converged
 from seatrial.harness.trial.phases import endpoints_of
 from seatrial.harness.workloads import registry
 from seatrial.harness.workloads.base import Endpoint, Workload
@@ -42,7 +43,7 @@ from seatrial.scenario.recording_cluster import RecordedCluster
 from seatrial.scenario.run_records import HistoryHandle
 from seatrial.scenario.topic_reader import records_in
 from seatrial.scenario.traffic import Traffic
-from seatrial.scenario.waiting import PAUSE_S_MAX, TIMEOUT_S, eventually, retry
+from seatrial.scenario.waiting import TIMEOUT_S, eventually, retry
 
 LOG_LINES = 20
 DIGEST_TIMEOUT_S = 5.0  # computing a digest reads all of a node's data
@@ -200,7 +201,7 @@ class ScenarioCluster(RecordedCluster):
             duration_ns=self.records.now_ns(),
         )
         hosts = {(node, status.group) for node in self.nodes for status in self._last_status.get(node, ())}
-        return judge(evidence, names, atomic=self.driver.status_is_atomic, hosts=hosts)
+        return judge(evidence, names, driver=self.driver, hosts=hosts)
 
     @contextlib.asynccontextmanager
     async def feed(
@@ -357,7 +358,8 @@ class ScenarioCluster(RecordedCluster):
             await self.kv.get(key, timeout=timeout)
         await self.wait_for_consensus(timeout)
         self.check()
-        await self._compare_replicas(timeout)
+        await converged(lambda: self.statuses(digest=True, timeout=DIGEST_TIMEOUT_S), timeout)
+        self.check("replica-equality")
 
     async def settle(self, timeout: float = 2 * TIMEOUT_S) -> None:
         """Heal all faults, wait until all nodes run and every group has a leader, and check the records so far.
@@ -382,20 +384,6 @@ class ScenarioCluster(RecordedCluster):
         bad = [verdict for verdict in self._judged() if verdict.validity is Validity.INVALID]
         self.records.verdicts += bad
         demand_valid(bad)
-
-    async def _compare_replicas(self, timeout: float) -> None:
-        """Check that the replicas have the same state, by comparing hashes of it.
-
-        Hashes are comparable only at the same log index, and etcd appends entries even without clients. The nodes are
-        therefore queried again, for up to `timeout` seconds, until two report the same index.
-        """
-        loop = asyncio.get_running_loop()
-        deadline = loop.time() + timeout
-        await self.statuses(digest=True, timeout=DIGEST_TIMEOUT_S)
-        while loop.time() < deadline and any(v.validity is Validity.UNKNOWN for v in self._judged("replica-equality")):
-            await asyncio.sleep(PAUSE_S_MAX)
-            await self.statuses(digest=True, timeout=DIGEST_TIMEOUT_S)
-        self.check("replica-equality")
 
     # -- node status
 

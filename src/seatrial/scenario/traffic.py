@@ -18,8 +18,9 @@ from dataclasses import asdict, dataclass
 from statistics import median
 
 from seatrial.checkers.availability import Availability
-from seatrial.checkers.base import Evidence, Validity, Verdict, run_checkers
+from seatrial.checkers.base import Evidence, Validity, Verdict
 from seatrial.env import Rng
+from seatrial.harness.trial.checking import Checks
 from seatrial.harness.workloads.base import Endpoint, Unsupported, Workload
 from seatrial.harness.workloads.key_scope import prefix_of
 from seatrial.harness.workloads.runner import run_final, run_workload
@@ -163,9 +164,7 @@ class Traffic:
             nodes=tuple(endpoint.node for endpoint in self._endpoints),
             duration_ns=self._records.now_ns(),
         )
-        verdicts: list[Verdict] = []
-        for workload in self._workloads:
-            verdicts += run_checkers(workload.checkers(), evidence)
+        verdicts = Checks(Checks.of(None, self._workloads).history).judge(evidence)
         self._records.verdicts += verdicts
         demand_valid(verdicts)
 

@@ -14,8 +14,8 @@ import pytest
 
 from seatrial.env import Rng
 from seatrial.harness.faults.plan import parse_kinds
+from seatrial.harness.trial.resolver import resolve
 from seatrial.harness.trial.run import plan_of
-from seatrial.harness.trial.run_command import build_trial
 from seatrial.harness.workloads.base import Endpoint, Request
 from seatrial.harness.workloads.kv_register import KvWorkload
 from seatrial.harness.workloads.user_client import Session
@@ -114,7 +114,7 @@ def test_the_workload_kv_drives_a_users_blocking_client_on_real_processes(tmp_pa
 def test_a_system_is_tried_with_its_own_workload_and_client() -> None:
     system = f"{BROUGHT}:Store"
     for named, expected in ({}, "set"), ({"workloads": ("kv",)}, "kv"):
-        trial = build_trial(None, {"system": system, "seed": 1, **named})
+        trial = resolve({"system": system, "seed": 1, **named})
         (workload,), _ = plan_of(trial)
         assert isinstance(workload, KvWorkload) and workload.kind and workload.name == expected
 

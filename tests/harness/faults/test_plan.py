@@ -15,7 +15,6 @@ from hypothesis import strategies as st
 from seatrial.harness.cluster.machine_faults import NEEDS
 from seatrial.harness.faults import registry
 from seatrial.harness.faults.plan import (
-    QUICKEST,
     RAPID,
     SECOND_US,
     STEADY,
@@ -23,11 +22,10 @@ from seatrial.harness.faults.plan import (
     FaultPlan,
     PlannedFault,
     every_kind,
-    generate,
-    pace_of,
     parse_kinds,
 )
 from seatrial.harness.faults.registry import FAULTS
+from seatrial.harness.faults.sequential import QUICKEST, generate, pace_of
 from seatrial.harness.faults.targets import NEED_LEADER, Target
 
 REAL = {"links", "messages"}  # what a cluster of processes of our own server has

@@ -25,7 +25,7 @@ from seatrial.harness.local.process_tree import inspect
 from seatrial.harness.local.spawn import spawn_cluster
 from seatrial.harness.systems.registry import by_name
 from seatrial.harness.trial.checking import verdict_of_exits
-from seatrial.harness.trial.run_command import build_trial
+from seatrial.harness.trial.resolver import resolve
 
 NODE = Path(__file__).parents[1] / "cluster" / "testdata" / "dummy_node.py"
 WAIT_S = 60
@@ -155,7 +155,7 @@ def test_an_invalid_companion_is_rejected(links: str, table: str, error: str, tm
 
 def test_only_a_system_with_a_companion_gets_its_faults(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     def all_faults(system: str) -> set[str]:
-        return set(build_trial(None, {"system": system, "faults": ("all",)}).faults)
+        return set(resolve({"system": system, "faults": ("all",)}).faults)
 
     alone = describe(tmp_path / "alone.toml", 7000)
     assert all_faults(with_registry(tmp_path)) - all_faults(alone) == {"kill-companion", "pause-companion"}

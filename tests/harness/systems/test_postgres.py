@@ -17,8 +17,8 @@ from seatrial.cli import run_arguments
 from seatrial.harness.local.linux import rlimits
 from seatrial.harness.systems.registry import by_name, systems
 from seatrial.harness.systems.unprivileged import NOBODY, as_nobody
-from seatrial.harness.trial.checking import workloads_of
 from seatrial.harness.trial.model import Trial
+from seatrial.harness.trial.sizing import workloads_of
 from seatrial.history import History
 
 WRITE_SKEW = [

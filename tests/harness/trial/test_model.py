@@ -9,8 +9,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from seatrial.harness.trial.model import BadTrial, Trial, parse_duration
+from seatrial.harness.trial.resolver import resolve
 from seatrial.harness.trial.run import plan_of
-from seatrial.harness.trial.run_command import build_trial
 
 WORDS = st.text("abcdefgh-", min_size=1, max_size=8)
 TRIALS = st.builds(
@@ -39,7 +39,7 @@ def test_a_trial_survives_its_file(trial: Trial, tmp_path_factory: pytest.TempPa
 @given(seed=st.integers(0, 2**32), nodes=st.integers(3, 9))
 def test_a_seed_has_one_plan_on_loopback_and_in_network_namespaces(seed: int, nodes: int) -> None:
     plans = [
-        plan_of(build_trial(None, {"environment": environment, "faults": ("all",), "seed": seed, "nodes": nodes}))[1]
+        plan_of(resolve({"environment": environment, "faults": ("all",), "seed": seed, "nodes": nodes}))[1]
         for environment in ("local", "netns")
     ]
     assert plans[0] == plans[1] and plans[0].faults
@@ -85,12 +85,12 @@ def test_a_stored_trial_and_its_command_mean_the_same_file_in_any_directory(
 ) -> None:
     (tmp_path / "mine.toml").write_text("name = 'mine'\ncommand = ['mine']\n[ports]\npeer = 7000\n")
     monkeypatch.chdir(tmp_path)
-    trial = build_trial(None, {"system": "mine.toml", "seed": 1})
+    trial = resolve({"system": "mine.toml", "seed": 1})
     assert trial.system == str(tmp_path / "mine.toml")
     assert f"--system {tmp_path}/mine.toml" in trial.command(tmp_path / "trial.toml")
     trial.save(tmp_path / "trial.toml")
     monkeypatch.chdir("/")
-    assert build_trial(Trial.load(tmp_path / "trial.toml"), {}) == trial
+    assert resolve({}, Trial.read_fields(tmp_path / "trial.toml")) == trial
 
 
 @pytest.mark.parametrize(
@@ -122,18 +122,17 @@ def test_a_missing_trial_file_is_refused(tmp_path: Path) -> None:
 
 
 def test_options_override_the_file_and_the_rest_stays() -> None:
-    base = Trial(seed=7, faults=("kill",), workloads=("kv",))
-    changed = build_trial(base, {"duration_s": 5.0, "seed": 8})
+    changed = resolve({"duration_s": 5.0, "seed": 8}, {"seed": 7, "faults": ("kill",), "workloads": ("kv",)})
     assert changed == Trial(seed=8, faults=("kill",), workloads=("kv",), duration_s=5.0)
 
 
 @pytest.mark.parametrize("written", ['"none"', '["none"]', "[]"])
 def test_no_faults_may_be_called_none(written: str, tmp_path: Path) -> None:
     (tmp_path / "trial.toml").write_text(f"faults = {written}")
-    assert build_trial(Trial.load(tmp_path / "trial.toml"), {}) == Trial()
-    assert build_trial(Trial(faults=("kill",)), {"faults": ("none",)}) == Trial()
+    assert resolve({}, Trial.read_fields(tmp_path / "trial.toml")) == Trial()
+    assert resolve({"faults": ("none",)}, {"faults": ("kill",)}) == Trial()
     with pytest.raises(BadTrial, match="none cannot be combined"):
-        build_trial(Trial(), {"faults": ("none", "kill")})
+        resolve({"faults": ("none", "kill")})
 
 
 def test_the_replay_command_names_everything_that_differs_from_the_defaults() -> None:
@@ -148,14 +147,14 @@ def test_the_replay_command_names_everything_that_differs_from_the_defaults() ->
 
 
 def test_a_known_store_is_tried_with_keys_that_are_written_once_too() -> None:
-    tried = {system: build_trial(None, {"system": system}).workloads for system in ("own", "etcd", "hashicorp-raft")}
+    tried = {system: resolve({"system": system}).workloads for system in ("own", "etcd", "hashicorp-raft")}
     assert tried == {"own": ("log", "kv"), "etcd": ("kv", "set", "kv-txn"), "hashicorp-raft": ("kv", "set")}
 
 
 @pytest.mark.parametrize("node", [0, 4])
 def test_a_plan_that_names_a_node_which_is_not_there_is_refused_before_anything_starts(node: int) -> None:
     def trial(target: int) -> Trial:
-        return build_trial(None, {"plan": ({"at_us": 1, "duration_us": 1, "kind": "kill", "target": [target]},)})
+        return resolve({"plan": ({"at_us": 1, "duration_us": 1, "kind": "kill", "target": [target]},)})
 
     assert plan_of(trial(3))[1].faults[0].target == (3,)
     with pytest.raises(BadTrial, match=f"kill: there is no node {node}; the cluster has 1 to 3"):

@@ -6,11 +6,12 @@ import json
 import shlex
 
 import pytest
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
+from seatrial.harness.rundir import RunDirectory
 from seatrial.harness.trial.model import BadTrial, Trial, parse_duration_range
-from seatrial.harness.trial.run import options_of
-from seatrial.harness.trial.run_command import asked_trial
+from seatrial.harness.trial.resolver import describe_plan, resolve
+from seatrial.harness.trial.run import begin, options_of, plan_of
 from seatrial.harness.trial.sizing import generated_plan
 
 SECOND = 1_000_000
@@ -38,31 +39,31 @@ def overlaps(plan):
 
 @pytest.mark.parametrize("seed", range(10))
 def test_each_kind_outlasts_the_failover_and_the_run_grows_to_fit(slow_system, seed):
-    trial = asked_trial(None, {"system": slow_system, "faults": ("partition", "kill", "pause"), "seed": seed})
+    trial = resolve({"system": slow_system, "faults": ("partition", "kill", "pause"), "seed": seed})
     assert trial.duration_s > 30
     assert {fault.kind for fault in faults_of(trial) if fault.duration_us >= 12 * SECOND} >= set(trial.faults)
 
 
 def test_every_kind_also_fits_with_the_later_seeds_of_a_repeated_trial(slow_system):
-    trial = asked_trial(None, {"system": slow_system, "faults": ("partition", "kill", "pause"), "seed": 1})
+    trial = resolve({"system": slow_system, "faults": ("partition", "kill", "pause"), "seed": 1})
     for seed in range(50):
         assert {fault.kind for fault in faults_of(replace(trial, seed=seed))} >= set(trial.faults)
 
 
 def test_a_short_run_keeps_its_duration_and_gets_short_faults(slow_system):
-    trial = asked_trial(None, {"system": slow_system, "faults": ("kill",), "duration_s": 8.0})
+    trial = resolve({"system": slow_system, "faults": ("kill",), "duration_s": 8.0})
     assert (trial.duration_s, trial.fault_duration_s) == (8, None)
     assert faults_of(trial)
 
 
 def test_a_stored_trial_without_a_range_keeps_its_plan(slow_system):
     stored = Trial(system=slow_system, faults=("partition",), duration_s=600)
-    assert asked_trial(stored, {}) == stored
+    assert resolve({}, asdict(stored)) == stored
     assert max(fault.duration_us for fault in faults_of(stored)) < 2 * SECOND
 
 
 def test_the_range_is_stored_and_is_part_of_the_replay_command(slow_system, tmp_path):
-    trial = asked_trial(None, {"system": slow_system, "faults": ("kill",)})
+    trial = resolve({"system": slow_system, "faults": ("kill",)})
     trial.save(tmp_path / "trial.toml")
     assert Trial.load(tmp_path / "trial.toml") == trial
     words = shlex.split(trial.command(tmp_path / "trial.toml"))
@@ -94,39 +95,79 @@ def test_an_invalid_range_is_rejected(text):
 def test_a_trial_without_a_planner_has_the_plan_that_release_0_2_generated(fault_duration_s, digest):
     faults = ("kill", "partition", "pause", "slow-disk")
     stored = Trial(faults=faults, nodes=5, duration_s=120, seed=7, fault_duration_s=fault_duration_s)
-    plan = generated_plan(asked_trial(stored, {}), tells_leader=True)
+    plan = generated_plan(resolve({}, asdict(stored)), tells_leader=True)
     assert hashlib.sha256(json.dumps(plan.to_data()).encode()).hexdigest()[:16] == digest
     assert ("--planner 1" in stored.command(None)) is (fault_duration_s is not None)
 
 
 def test_each_seed_picks_its_tunables_and_a_stored_trial_keeps_them(slow_system, tmp_path):
-    trial = asked_trial(None, {"system": slow_system, "faults": ("kill",), "seed": 1})
-    assert {asked_trial(trial, {"seed": seed}).tunables["segment"] for seed in range(20)} == {"1", "2", "3"}
+    trial = resolve({"system": slow_system, "faults": ("kill",), "seed": 1})
+    assert {resolve({"seed": seed}, asdict(trial)).tunables["segment"] for seed in range(20)} == {"1", "2", "3"}
     replace(trial, tunables={"segment": "9"}).save(tmp_path / "trial.toml")
-    stored = asked_trial(Trial.load(tmp_path / "trial.toml"), {})
+    stored = resolve({}, Trial.read_fields(tmp_path / "trial.toml"))
     assert options_of(stored, generated_plan(stored, tells_leader=False)) == {"segment": "9"}
 
 
 def test_an_option_replaces_a_tunable_and_short_faults_use_none(slow_system):
     asked = {"system": slow_system, "faults": ("kill",)}
-    assert asked_trial(None, asked | {"options": {"segment": "7"}}).tunables == {}
-    assert asked_trial(None, asked | {"planner": 1}).tunables is None
+    assert resolve(asked | {"options": {"segment": "7"}}).tunables == {}
+    assert resolve(asked | {"planner": 1}).tunables is None
 
 
 def test_the_options_of_the_replay_command_give_the_same_trial(slow_system):
-    trial = asked_trial(None, {"system": slow_system, "faults": ("kill", "pause")})
+    trial = resolve({"system": slow_system, "faults": ("kill", "pause")})
     printed = ("system", "workloads", "faults", "fault_duration_s", "duration_s", "seed", "load_shape")
-    assert asked_trial(None, {name: getattr(trial, name) for name in printed}) == trial
+    assert resolve({name: getattr(trial, name) for name in printed}) == trial
 
 
 def test_a_fast_system_keeps_its_short_faults_in_a_run_of_a_given_duration():
     asked = {"system": "etcd", "faults": ("kill",)}
-    assert asked_trial(None, asked | {"duration_s": 60.0}).planner is None
-    assert asked_trial(None, asked).planner == 2
-    assert asked_trial(None, {"faults": ("kill",)}).planner is None
+    assert resolve(asked | {"duration_s": 60.0}).planner is None
+    assert resolve(asked).planner == 2
+    assert resolve({"faults": ("kill",)}).planner is None
 
 
 @pytest.mark.parametrize("seed", range(10))
 def test_a_given_duration_with_room_for_one_failover_gets_long_faults(slow_system, seed):
-    trial = asked_trial(None, {"system": slow_system, "faults": ("isolate",), "duration_s": 30.0, "seed": seed})
+    trial = resolve({"system": slow_system, "faults": ("isolate",), "duration_s": 30.0, "seed": seed})
     assert trial.duration_s == 30 and max(fault.duration_us for fault in faults_of(trial)) >= 12 * SECOND
+
+
+def test_a_trial_file_with_planner_2_resolves_like_the_same_options(slow_system):
+    request = {"system": slow_system, "faults": ("partition", "kill"), "seed": 3}
+    for more in ({}, {"duration_s": 180.0}):
+        trial = resolve({}, request | more | {"planner": 2})
+        assert trial == resolve(request | more)
+        assert max(fault.duration_us for fault in faults_of(trial)) > 8 * SECOND
+
+
+def test_a_trial_file_gets_the_default_workloads_of_its_system():
+    assert resolve({}, {"system": "etcd"}).workloads == resolve({"system": "etcd"}).workloads
+
+
+def test_a_stored_trial_with_planner_2_and_no_range_keeps_its_short_faults(slow_system):
+    stored = {"system": slow_system, "faults": ("kill",), "planner": 2, "tunables": {}}
+    assert resolve({}, stored).fault_duration_s is None
+
+
+def test_the_plan_is_announced_with_a_warning_if_no_fault_outlasts_a_failover(slow_system):
+    request = {"system": slow_system, "faults": ("isolate",), "seed": 1}
+    (line,) = describe_plan(resolve(request))
+    assert line.endswith("by planner 2")
+    _, warning = describe_plan(resolve({}, request))
+    assert "which takes 8 s; use --planner 2" in warning
+
+
+def test_a_replay_uses_the_stored_plan_until_a_setting_that_it_came_from_changes(slow_system, tmp_path):
+    trial = resolve({"system": slow_system, "faults": ("kill",), "seed": 1})
+    run = RunDirectory(tmp_path / "run")
+    begin(trial, run, plan_of(trial)[0])
+    assert plan_of(Trial.load(run.trial))[1] == plan_of(trial)[1]
+    # As if another release had generated it.
+    run.trial.write_text(run.trial.read_text().replace('kind = "kill"', 'kind = "terminate"'))
+
+    def kinds(**options):
+        return {fault.kind for fault in plan_of(resolve(options, Trial.read_fields(run.trial)))[1].faults}
+
+    assert kinds() == kinds(rate=5.0) == {"terminate"}
+    assert kinds(seed=2) == kinds(duration_s=99.0) == {"kill"}

@@ -14,7 +14,7 @@ import pytest
 from seatrial.cli import run_arguments
 from seatrial.env import Rng
 from seatrial.harness.trial.model import Trial
-from seatrial.harness.trial.run_command import asked_trial
+from seatrial.harness.trial.resolver import resolve
 from seatrial.harness.workloads.lean_http import LeanHttp
 from seatrial.harness.workloads.load import QUIET_AFTER_S, QUIET_BEYOND_S, LoadShape
 from seatrial.history import FaultEvent
@@ -55,14 +55,37 @@ def test_the_load_is_stored_and_replayed(tmp_path):
 
 def test_the_load_varies_by_default_only_in_new_trials_with_long_faults():
     long_faults = {"faults": ("kill",), "fault_duration_s": (1.0, 3.0)}
-    assert asked_trial(None, long_faults).load_shape == "varied"
-    assert asked_trial(None, long_faults | {"load_shape": "steady"}).load_shape == "steady"
-    assert asked_trial(None, {"faults": ("kill",)}).load_shape is None
-    assert asked_trial(Trial(**long_faults), {}).load_shape is None
+    assert resolve(long_faults).load_shape == "varied"
+    assert resolve(long_faults | {"load_shape": "steady"}).load_shape == "steady"
+    assert resolve({"faults": ("kill",)}).load_shape is None
+    assert resolve({}, long_faults).load_shape is None
 
 
 def event(type, fault, id):
-    return FaultEvent(time_ns=0, type=type, id=id, fault=fault, description="")
+    return FaultEvent(time_ns=0, type=type, id=id, fault=fault, description="", bit=type == "heal")
+
+
+def test_the_clients_stay_busy_until_a_fault_of_the_kind_has_taken_effect():
+    async def scenario():
+        for seed in range(30):
+            shape = LoadShape(Rng(seed), last=(0, 1.0))
+            shape.on_fault(event("inject", "partition", 0))
+            assert not shape.is_quiet(asyncio.get_running_loop().time() + QUIET_AFTER_S[1])
+
+    asyncio.run(scenario())
+
+
+def test_the_clients_stay_quiet_from_the_last_fault_until_they_are_resumed():
+    async def scenario():
+        shape, later = LoadShape(last=(1, 1.0)), asyncio.get_running_loop().time() + 3600
+        for type, id in (("inject", 0), ("heal", 0), ("inject", 1), ("heal", 1)):
+            assert shape.is_quiet(later) is ((type, id) == ("heal", 1))
+            shape.on_fault(event(type, "kill", id))
+        assert shape.ends_quietly and shape.is_quiet(later)
+        shape.resume()
+        assert not shape.is_quiet(later)
+
+    asyncio.run(scenario())
 
 
 def test_a_quiet_period_outlasts_its_fault_but_yields_to_one_that_needs_clients():
@@ -71,6 +94,7 @@ def test_a_quiet_period_outlasts_its_fault_but_yields_to_one_that_needs_clients(
         quiet = bursts = 0
         for seed in range(30):
             shape = LoadShape(Rng(seed))
+            shape.on_fault(event("heal", "kill", 0))
             shape.on_fault(event("inject", "kill", 1))
             bursts += shape.interval(1.0, now() - 60) < 1.0
             if not shape.is_quiet(now() + QUIET_AFTER_S[1]):

@@ -53,6 +53,7 @@ class PowerCut:
     # Whether the harness could track the nodes' writes. If not, it could not discard the unsynced ones.
     observed: bool = True
     notes: list[str] = field(default_factory=list)  # Notes for the user on writes that could not be tracked.
+    saw_no_writes: bool = False  # Whether it saw neither a write nor a means to write unobserved.
 
 
 class Machines(ABC):

@@ -18,7 +18,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import AsyncGenerator, AsyncIterator, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from types import EllipsisType
@@ -121,6 +121,8 @@ class Fault(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     may_exit: ClassVar[bool] = False
     # The minimum and maximum duration of the fault. None lets the plan choose.
     duration_range_us: ClassVar[tuple[int, int] | None] = None
+    # The settings with which the fault is most likely to take effect. They are used if it has had none.
+    broadest: ClassVar[Mapping[str, Any]] = {}
 
     if TYPE_CHECKING:  # The names in older releases, which `link_renamed_attributes` defines.
         crash: ClassVar[bool]

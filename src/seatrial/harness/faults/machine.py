@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Mapping
 from contextlib import AsyncExitStack, suppress
 from typing import Annotated, Any, ClassVar, Literal
 
@@ -35,6 +35,7 @@ class DiskFull(Fault):
             for node in nodes:
                 await stack.enter_async_context(cluster.machines.full_disk(node, effect.counted))
             yield effect
+        _require_calls(effect, "write")
 
 
 class SlowDisk(Fault):
@@ -54,6 +55,7 @@ class SlowDisk(Fault):
             for node in nodes:
                 await stack.enter_async_context(cluster.machines.slow_disk(node, self.delay_ms, effect.counted))
             yield effect
+        _require_calls(effect, "sync")
 
 
 class DiskError(Fault):
@@ -61,6 +63,7 @@ class DiskError(Fault):
 
     needs: ClassVar[str] = "disks"
     may_exit: ClassVar[bool] = True
+    broadest: ClassVar[Mapping[str, Any]] = {"on": "write"}
     on: Literal["sync", "write"] = "sync"
 
     @classmethod
@@ -73,12 +76,26 @@ class DiskError(Fault):
             for node in nodes:
                 await stack.enter_async_context(cluster.machines.failing_disk(node, self.on, effect.counted))
             yield effect
+        _require_calls(effect, self.on)
+
+
+def _require_calls(effect: Effect, call: str | None) -> None:
+    """Decide whether a disk fault took effect. `call` is the kind of call of which it would have hit the first."""
+    effect.bit = any(count for name, count in effect.counted.items() if name != "calls_unexamined")
+    if call is not None and not any(effect.counted.values()):
+        _note_unused(effect, f"the targets made no {call} call on a file in their data directories")
+
+
+def _note_unused(effect: Effect, observation: str) -> None:
+    """Record that a fault had no effect because its targets were seen not to use its resource."""
+    effect.details["note"] = effect.details["unused"] = observation
 
 
 class OnCalls(Fault):
     """The base class of `DelayCall` and `FailCall`, which selects the system calls."""
 
     needs: ClassVar[str] = "calls"
+    broadest: ClassVar[Mapping[str, Any]] = {"on": "write", "nth": 1}
     on: CallKind = "write"
     files: str = "*"
     nth: Annotated[int, msgspec.Meta(ge=1)] = 1
@@ -100,6 +117,7 @@ class OnCalls(Fault):
             for node in nodes:
                 await stack.enter_async_context(cluster.machines.hit_calls(node, self.on, effect.counted, **how))
             yield effect
+        _require_calls(effect, self.on if (self.nth, self.files) == (1, "*") else None)
 
 
 class DelayCall(OnCalls):
@@ -173,7 +191,7 @@ class StallOutput(Fault):
             yield effect
         effect.bit = effect.counted["bytes_unread"] > 0
         if not effect.bit:
-            effect.details["note"] = "no process wrote to its standard output or error during the stall"
+            _note_unused(effect, "no process wrote to its standard output or error during the stall")
 
 
 class ClockSkew(Fault):
@@ -247,9 +265,12 @@ class ClockJump(Fault):
 
 def _require_clock_reads(effect: Effect, reads: int) -> None:
     effect.bit = reads > 0
-    effect.details.pop("note", None)
+    for name in ("note", "unused"):
+        effect.details.pop(name, None)
     if not reads:
-        effect.details["note"] = "no process read the wall clock through the vDSO while it was skewed"
+        _note_unused(effect, "no process read the wall clock through the vDSO while it was skewed")
+    if effect.counted["processes_not_skewed"] or "processes_not_skewed" in effect.details:
+        effect.details.pop("unused", None)
 
 
 class PowerFailure(Fault):
@@ -264,6 +285,8 @@ class PowerFailure(Fault):
         before = {node: cluster.node_state(node).incarnation for node in nodes}
         cut = await cluster.machines.cut_power(nodes, self.written_back_s)
         effect = Effect(counted=cut.counted, bit=... if cut.observed else False)
+        if cut.saw_no_writes:
+            _note_unused(effect, "the targets wrote to no file in their data directories")
         if cut.notes:
             effect.details["note"] = "; ".join(cut.notes)
         yield effect

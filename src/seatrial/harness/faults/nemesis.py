@@ -57,6 +57,7 @@ async def run_plan(
     heal_timeout: float = HEAL_TIMEOUT_S,
     patience: float = PATIENCE_S,
     overtime_ns: int | None = None,
+    spares: Sequence[PlannedFault] = (),
 ) -> None:
     """Execute every fault of the plan at its time, and return when the cluster is healed.
 
@@ -66,6 +67,7 @@ async def run_plan(
         patience: How many seconds a fault may wait for earlier faults to heal. After that it is skipped.
         overtime_ns: From this time on, an ordered fault is omitted if its kind has already taken effect. A plan that
             runs late then gets to its remaining kinds sooner.
+        spares: Faults to inject after the plan, each only if no fault of its kind has taken effect.
 
     Raises:
         ValueError: A fault has an unknown setting. Nothing was injected.
@@ -78,9 +80,9 @@ async def run_plan(
     tasks = [asyncio.ensure_future(nemesis.carry_out(number, *fault)) for number, fault in enumerate(faults)]
     try:
         await asyncio.gather(*tasks)
-        for _ in range(CHANCES):
+        for chance in range(1, CHANCES + 1):
             # Retry the faults that had no effect one at a time, because other active faults may have masked them.
-            for planned in nemesis.missed(plan):
+            for planned in nemesis.missed(plan, spares, chance):
                 tasks.append(asyncio.ensure_future(nemesis.carry_out(len(tasks), planned, planned.build())))
                 await tasks[-1]
     finally:
@@ -147,20 +149,24 @@ class _Nemesis:
         self._bit: dict[str, bool] = {}  # fault kind -> whether any injection took effect
         self._late_ns: dict[int, asyncio.Future[int]] = {}  # by node: the delay of the last fault that names it
 
-    def missed(self, plan: FaultPlan) -> list[PlannedFault]:
-        """Return one fault to retry now for each kind of fault that has never taken effect.
+    def missed(self, plan: FaultPlan, spares: Sequence[PlannedFault], chance: int) -> list[PlannedFault]:
+        """Return one fault to try now for each kind of fault that has never taken effect.
 
-        Faults that name specific nodes or wait for a trigger event are not retried.
+        A spare fault lasts longer at each `chance`. Faults of the plan that name specific nodes or wait for a trigger
+        event are not retried.
         """
-        now_us = self._now_ns() // 1000
         found = {
-            planned.kind: replace(planned, at_us=now_us, ordered=False)
+            planned.kind: planned
             for planned in plan.faults
             if isinstance(planned.target, str)
             and not planned.when
             and self._bit.get(by_name(planned.kind).name) is False
         }
-        return [] if self._stop.is_set() else list(found.values())
+        for spare in spares:
+            if not self._bit.get(by_name(spare.kind).name):
+                found[spare.kind] = replace(spare, duration_us=spare.duration_us * chance)
+        now_us = self._now_ns() // 1000
+        return [] if self._stop.is_set() else [replace(fault, at_us=now_us, ordered=False) for fault in found.values()]
 
     async def carry_out(self, number: int, planned: PlannedFault, fault: Fault) -> None:
         """Wait until the fault is due, inject it, and undo it after its duration.

@@ -17,7 +17,7 @@ import msgspec
 from seatrial.env import Rng
 from seatrial.harness.faults.base import Fault
 from seatrial.harness.faults.registry import FAULTS, by_name
-from seatrial.harness.faults.targets import LEAVE_NO_MAJORITY, NEED_LEADER, Role, Target, budget_of, parse_target
+from seatrial.harness.faults.targets import LEAVE_NO_MAJORITY, NEED_LEADER, Role, Target, parse_target
 from seatrial.harness.faults.triggers import Trigger
 from seatrial.inputs import plugins
 from seatrial.inputs.fault_names import fault_name
@@ -159,8 +159,6 @@ STEADY = Pace(on_us=(1_200_000, 1_800_000), calm_us=(600_000, 1_000_000))
 # The pace of a plan with only crashes: about one per second. It takes that many to hit a bug between two disk writes.
 RAPID = Pace(on_us=(200_000, 500_000), calm_us=(500_000, 800_000))
 FIRST_AT_US = (500_000, 1_000_000)
-LONG_FIRST_KINDS_MAX = 4  # with at most this many kinds, the first outage of each kind is a long one
-QUICKEST = 40  # Durations shrink to no less than this percentage, because shorter faults rarely have an effect.
 
 
 @dataclass(frozen=True, slots=True)
@@ -214,47 +212,6 @@ def wide_pace(shortest_s: float, longest_s: float) -> Pace:
     return Pace(on_us=(round(shortest_s * SECOND_US), round(longest_s * SECOND_US)), calm_us=STEADY.calm_us, wide=True)
 
 
-def pace_of(choices: Sequence[Choice]) -> Pace:
-    """Return the default timing of a plan: the faster `RAPID` if only crashes were requested, else `STEADY`."""
-    return RAPID if choices and all(by_name(choice.kind).kills_only for choice in choices) else STEADY
-
-
-def generate(
-    choices: Sequence[Choice],
-    *,
-    nodes: int,
-    duration_us: int,
-    seed: int,
-    pace: Pace | None = None,
-    tells_leader: bool = True,
-) -> FaultPlan:
-    """Generate a plan that injects the requested faults one after another, in random order and about equally often.
-
-    Some faults leave their targets working, such as a slow disk or a skewed clock. If crashes were requested, a node
-    also crashes during each of those. Many bugs need two faults. For example, a crash during slow writes exposes writes
-    that were acknowledged before they were durable.
-
-    The last fault ends before the run does. If the run is too short for every kind of fault, the faults are shortened,
-    at most to `QUICKEST` percent of their duration.
-
-    `tells_leader` is whether the system reports its leader. Raises ValueError if a fault needs more nodes, or if its
-    target depends on the leader and `tells_leader` is false.
-    """
-    require_support(choices, nodes, tells_leader)
-    if not choices:
-        return FaultPlan()
-    pace = pace or pace_of(choices)
-    kinds = {choice.kind for choice in choices}
-    crashes = [choice for choice in choices if by_name(choice.kind).kills_only]
-    for percent in range(100, QUICKEST - 1, -5):
-        plan = _generate(choices, crashes, nodes, duration_us, seed, pace.quickened(percent / 100), tells_leader)
-        if kinds <= {fault.kind for fault in plan.faults}:
-            return plan
-    # The overlapping crashes take time too. Drop them if that lets every requested kind fit.
-    plain = _generate(choices, (), nodes, duration_us, seed, pace.quickened(QUICKEST / 100), tells_leader)
-    return plain if kinds <= {fault.kind for fault in plain.faults} else plan
-
-
 def require_support(choices: Sequence[Choice], nodes: int, tells_leader: bool) -> None:
     """Check that a cluster with this many nodes supports the requested faults.
 
@@ -270,72 +227,6 @@ def require_support(choices: Sequence[Choice], nodes: int, tells_leader: bool) -
         needed = by_name(choice.kind).nodes_min
         if nodes < needed:
             raise ValueError(f"{choice.kind} needs at least {needed} nodes; the cluster has {nodes}")
-
-
-def _generate(
-    choices: Sequence[Choice],
-    crashes: Sequence[Choice],
-    nodes: int,
-    duration_us: int,
-    seed: int,
-    pace: Pace,
-    tells_leader: bool,
-) -> FaultPlan:
-    rng = Rng(seed).child("plan")
-    faults: list[PlannedFault] = []
-    bag: list[Choice] = []
-    at_us = rng.integer(*FIRST_AT_US)
-    while True:
-        if not bag:
-            bag = list(choices)
-            rng.shuffle(bag)
-        fault = plan_one(bag.pop(), at_us, pace, rng.child(f"fault/{len(faults)}"), tells_leader)
-        struck = [fault]
-        if pace.wide:
-            struck = _widen(fault, faults, choices, nodes, pace, rng.child(f"wide/{len(faults)}"))
-            fault = struck[0]
-        if crashes and not by_name(fault.kind).takes_out:
-            meanwhile_us = at_us + rng.integer(fault.duration_us // 4, fault.duration_us)
-            own = rng.child(f"fault/{len(faults) + 1}")
-            struck.append(plan_one(rng.choice(crashes), meanwhile_us, RAPID, own, tells_leader))
-        end_us = max(each.at_us + each.duration_us for each in struck)
-        if end_us > duration_us:
-            return FaultPlan(tuple(faults))
-        faults += struck
-        at_us = end_us + rng.integer(*pace.calm_us)
-        if pace.wide:  # the system may still be failing over, or catching up
-            at_us += rng.integer(0, (end_us - fault.at_us) // 2)
-
-
-def _widen(
-    fault: PlannedFault, before: Sequence[PlannedFault], choices: Sequence[Choice], nodes: int, pace: Pace, rng: Rng
-) -> list[PlannedFault]:
-    """Adapt a planned fault to a system that needs seconds to fail over, and return the faults that replace it.
-
-    The fault gets a new duration from the range in `pace`. A long outage may be joined by an overlapping kill or pause,
-    and a kill may become a kill of all nodes. `before` holds the faults planned so far.
-    """
-    kind = by_name(fault.kind)
-    if kind.duration_range_us is not None:
-        return [fault]
-    shortest, longest = pace.on_us
-    is_first = all(earlier.kind != fault.kind for earlier in before)
-    is_long = kind.takes_out and ((is_first and len(choices) <= LONG_FIRST_KINDS_MAX) or rng.choice((True, False)))
-    if is_long:
-        duration_us = rng.integer(max(shortest, longest // 2), longest)
-    else:
-        duration_us = round(shortest * (longest / shortest) ** (rng.integer(0, 1000) / 1000))
-    fault = replace(fault, duration_us=duration_us)
-    if is_first or not kind.takes_out or Choice(fault.kind) not in choices:  # a requested target is never changed
-        return [fault]
-    if fault.kind == "kill" and nodes > 1 and rng.integer(1, 4) == 1:
-        return [plan_one(Choice("kill-all"), fault.at_us, replace(pace, on_us=(shortest, shortest)), rng, False)]
-    single_node = not fault.over_budget and fault.target in (Target.ONE, Target.LEADER)
-    partners = [choice.kind for choice in choices if choice in (Choice("kill"), Choice("pause"))]
-    if is_long and single_node and partners and budget_of(nodes) > 1:
-        at_us = fault.at_us + rng.integer(duration_us // 4, duration_us * 3 // 4)
-        return [fault, plan_one(Choice(rng.choice(partners), Target.ONE), at_us, pace, rng, False)]
-    return [fault]
 
 
 def plan_one(choice: Choice, at_us: int, pace: Pace, rng: Rng, tells_leader: bool) -> PlannedFault:
@@ -355,6 +246,15 @@ def plan_one(choice: Choice, at_us: int, pace: Pace, rng: Rng, tells_leader: boo
         settings=fault.draw(rng),
         over_budget=fault.over_budget or asked_for,
     )
+
+
+def spare_faults(choices: Sequence[Choice], seed: int, tells_leader: bool) -> list[PlannedFault]:
+    """Plan one fault of each requested kind, for use after the plan if no fault of that kind has taken effect."""
+    rng = Rng(seed).child("spares")
+    spares = [
+        plan_one(choice, 0, STEADY, rng.child(str(number)), tells_leader) for number, choice in enumerate(choices)
+    ]
+    return [replace(fault, settings={**fault.settings, **by_name(fault.kind).broadest}) for fault in spares]
 
 
 # The first four keys are required.

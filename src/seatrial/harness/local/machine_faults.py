@@ -267,11 +267,12 @@ class LocalMachines(Machines):
                 await disks.lose_writes(node, None)
             raise
         cuts = [await disks.lose_writes(node, written_back_at) for node in nodes]
+        is_idle = not notes and all(cut.saw_no_writes for cut in cuts)
         counted: Counter[str] = Counter()
         for cut in cuts:
             counted.update(cut.counted)
             notes += cut.notes
-        return PowerCut(counted, any(cut.observed for cut in cuts), notes)
+        return PowerCut(counted, any(cut.observed for cut in cuts), notes, is_idle)
 
     def _reject_asynchronous_io(self, nodes: Sequence[int]) -> None:
         for node in nodes:

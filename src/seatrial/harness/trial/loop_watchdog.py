@@ -20,11 +20,18 @@ from seatrial.inputs import plugins
 
 T = TypeVar("T")
 LOOK_S: Final = 1.0
+SAMPLES_PER_LOOK: Final = 5
 LOOKS_UNTIL_TOLD: Final = 10
 LOOKS_UNTIL_GIVEN_UP: Final = 300  # Equal to the longest time that injecting a fault may take.
 LOOKS_WHEN_INTERRUPTED: Final = 3
 ADVICE: Final = "move blocking calls to asyncio.to_thread, or write the client's method as a plain `def`"
 _SIGNAL: Final = signal.SIGURG  # This signal is harmless if no handler is installed.
+_seen: list[str] = []  # the user's method that was last seen running in the main thread
+
+
+def take_users_method() -> str | None:
+    """Return the user's method that was seen running on the event loop since the last call, if any."""
+    return _seen.pop() if _seen else None
 
 
 class Blocked(KeyboardInterrupt):
@@ -62,7 +69,7 @@ class _Watch(threading.Thread):
         self._reason = ""  # the first reason is kept, because the cleanup may block too
 
     def run(self) -> None:
-        while not self.over.wait(LOOK_S):
+        while self._sample():
             looks, self._looks = self._looks, self._looks + 1
             try:
                 self._task.get_loop().call_soon_threadsafe(setattr, self, "_looks", 0)
@@ -70,6 +77,15 @@ class _Watch(threading.Thread):
                 return
             if looks:
                 self._check(looks)
+
+    def _sample(self) -> bool:
+        """Sample the main thread's stack until the next check is due. Return False if the watch is over."""
+        for _ in range(SAMPLES_PER_LOOK):
+            if self.over.wait(LOOK_S / SAMPLES_PER_LOOK):
+                return False
+            if method := plugins.users_method(sys._current_frames().get(self._main)):
+                _seen[:] = [method]
+        return True
 
     def _check(self, looks: int) -> None:
         stack = traceback.extract_stack(sys._current_frames()[self._main])

@@ -5,8 +5,8 @@ Invariant: a trial file is complete. The same file, environment and versions pro
 
 from __future__ import annotations
 
+import hashlib
 import math
-import re
 import shlex
 import shutil
 from collections.abc import Callable
@@ -15,7 +15,12 @@ from typing import Any, Literal, Self
 
 import msgspec
 
-from seatrial.inputs.durations import seconds
+from seatrial.harness.trial.settings import SETTINGS, parse_fields
+from seatrial.harness.trial.settings import BadTrial as BadTrial
+from seatrial.harness.trial.settings import option_text as option_text
+from seatrial.harness.trial.settings import parse_duration as parse_duration
+from seatrial.harness.trial.settings import parse_duration_range as parse_duration_range
+from seatrial.harness.trial.settings import words as words
 from seatrial.inputs.files import toml_of
 from seatrial.inputs.plugins import file_of, local_imports
 from seatrial.inputs.structs import parse_struct
@@ -31,70 +36,16 @@ RATE_MIN = 1.0
 VALUE_SIZE_MAX = 512 << 10  # Kafka, etcd, NATS and ZooKeeper all limit a request to about 1 MB by default
 
 
-class BadTrial(ValueError):
-    """The trial is invalid. The message explains how to correct it."""
+class Generated(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """The values that a run derived from its trial, which its run directory stores.
 
+    A replay uses `plan` instead of generating one, unless the settings that it came from (`inputs`) have changed.
+    `levels` holds the consistency level of each transactional workload, so that `check` needs no client.
+    """
 
-def parse_duration(text: str) -> float:
-    """Parse "30s", "500ms", "1m30s" or a bare number into seconds. Raises BadTrial."""
-    try:
-        return seconds(text)
-    except ValueError as error:
-        raise BadTrial(str(error)) from error
-
-
-def parse_duration_range(text: str) -> tuple[float, float]:
-    """Parse "2s-20s", or "5s" for a range of one value, into seconds. Raises BadTrial."""
-    shortest, dash, longest = text.partition("-")
-    return parse_duration(shortest), parse_duration(longest if dash else shortest)
-
-
-def parse_rate(text: str) -> float:
-    """Parse a number of operations per second, or "max" for no limit, which is 0. Raises BadTrial."""
-    if text.strip().lower() == "max":
-        return 0.0
-    if not re.fullmatch(r"\d*[1-9]\d*(\.\d+)?", number := text.strip().removesuffix("/s")):
-        raise BadTrial(f"--rate {text!r}: give a number of operations per second, such as 500, or max")
-    return float(number)
-
-
-def parse_size(text: str) -> int:
-    """Parse "100", "4KiB", "4KB" or "4k" into bytes. A kilobyte has 1,024 bytes. Raises BadTrial."""
-    match = re.fullmatch(r"(\d{1,12}) ?(?:([km])i?)?b?", text.strip().lower())
-    if match is None:
-        raise BadTrial(f"--value-size {text!r}: give a number of bytes, such as 100 or 4KiB")
-    return int(match[1]) << {None: 0, "k": 10, "m": 20}[match[2]]
-
-
-def words(text: str) -> tuple[str, ...]:
-    """Split a comma-separated list such as "log, kv"."""
-    return tuple(word.strip() for word in text.split(",") if word.strip())
-
-
-def _as_typed(table: dict[str, Any]) -> dict[str, Any]:
-    """Convert the values in a parsed trial file that are written as on the command line, such as "30s" or "log,kv"."""
-    for key in ("duration_s", "unavailability_max_s"):
-        if isinstance(table.get(key), str):
-            table[key] = seconds(table[key])
-    if isinstance(table.get("fault_duration_s"), str):
-        table["fault_duration_s"] = parse_duration_range(table["fault_duration_s"])
-    for key, parse in (("rate", parse_rate), ("value_size", parse_size)):
-        if isinstance(table.get(key), str):
-            table[key] = parse(table[key])
-    for key in ("workloads", "faults", "checkers"):
-        if isinstance(table.get(key), str):
-            table[key] = words(table[key])
-    for key in ("options", "tunables"):
-        if isinstance(table.get(key), dict):
-            table[key] = {name: option_text(value) for name, value in table[key].items()}
-    return table
-
-
-def option_text(value: object) -> object:
-    """Return a number or a Boolean as it is written on the command line, and any other value unchanged."""
-    if isinstance(value, bool):
-        return str(value).lower()
-    return str(value) if isinstance(value, int | float) else value
+    inputs: str = ""
+    levels: dict[str, str] = {}
+    plan: tuple[dict[str, Any], ...] = ()
 
 
 class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -130,6 +81,7 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     fault_duration_s: tuple[float, float] | None = None  # shortest and longest; None: under two seconds
     planner: Literal[1, 2] | None = None  # 1 or None: one fault after another; 2: episodes (`faults.episodes`)
     tunables: dict[str, str] | None = None  # the options that the seed picked; `options` override them
+    generated: Generated | None = None
 
     def __post_init__(self) -> None:
         if not 1 <= self.nodes <= 9:
@@ -163,15 +115,30 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         if self.load_shape not in (None, "steady", "varied"):
             raise BadTrial(f"--load-shape: {invalid_choice_message(self.load_shape, ('steady', 'varied'))}")
 
+    @property
+    def plan_inputs(self) -> str:
+        """A digest of the settings from which the fault plan is generated. It ignores where the user's files are."""
+        names = [Path(name).name for name in (self.system, *self.faults)]
+        inputs = (names, self.nodes, self.seed, float(self.duration_s), self.planner or 1)
+        limits = [float(limit) for limit in self.fault_duration_s or ()]
+        return hashlib.sha256(msgspec.json.encode([inputs, limits])).hexdigest()[:16]
+
     @classmethod
     def load(cls, path: Path) -> Self:
         """Read a trial file. Raises BadTrial, whose message names the file and the field."""
+        return cls(**cls.read_fields(path))
+
+    @classmethod
+    def read_fields(cls, path: Path) -> dict[str, Any]:
+        """Return only the fields that a trial file sets. Raises BadTrial, which names the file and the field."""
         try:
-            return cls.of_table(toml_of(path.read_bytes()), path.resolve().parent)
+            table = toml_of(path.read_bytes())
+            trial = cls.of_table(table, path.resolve().parent)
         except OSError as error:
             raise BadTrial(f"cannot read {path}: {error.strerror}") from error
         except ValueError as error:
             raise BadTrial(f"{path}: {error}") from error
+        return {field: value for field, value in msgspec.structs.asdict(trial).items() if field in table}
 
     @classmethod
     def of_table(cls, table: dict[str, Any], directory: Path) -> Self:
@@ -179,7 +146,7 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
         Raises ValueError, whose message names the field.
         """
-        trial = parse_struct(_as_typed(dict(table)), cls)
+        trial = parse_struct(parse_fields(table), cls)
 
         def found(name: str) -> str:
             file = file_of(name)
@@ -192,14 +159,24 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
         These are the names of the system, the workloads, the client, the faults and the checkers.
         """
+
+        def in_plan(plan: tuple[dict[str, Any], ...]) -> tuple[dict[str, Any], ...]:
+            return tuple({**fault, "kind": name(fault["kind"])} if "kind" in fault else fault for fault in plan)
+
+        generated = self.generated and msgspec.structs.replace(
+            self.generated,
+            plan=in_plan(self.generated.plan),
+            levels={name(workload): level for workload, level in self.generated.levels.items()},
+        )
         return msgspec.structs.replace(
             self,
+            generated=generated,
             system=name(self.system),
             workloads=tuple(map(name, self.workloads)),
             client=None if self.client is None else name(self.client),
             faults=tuple(map(name, self.faults)),
             checkers=tuple(map(name, self.checkers)),
-            plan=tuple({**fault, "kind": name(fault["kind"])} if "kind" in fault else fault for fault in self.plan),
+            plan=in_plan(self.plan),
         )
 
     def keep(self, directory: Path) -> None:
@@ -238,39 +215,15 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         """
         if self.plan:
             return shlex.join(["seatrial", "run", str(stored)])
-        command = ["seatrial", "run", "--system", self.system]
-        if self.version is not None:
-            command += [f"--{self.system}-version" if self.system == "etcd" else "--system-version", self.version]
-        if self.nodes != 3:
-            command += ["--nodes", str(self.nodes)]
-        if self.environment != "local":
-            command += ["--env", self.environment]
-        command += ["--workload", ",".join(self.workloads)]
-        if self.read_from != "leader":
-            command += ["--read-from", self.read_from]
-        if self.clients is not None:
-            command += ["--clients", str(self.clients)]
-        if self.rate is not None:
-            command += ["--rate", f"{self.rate:.12g}" if self.rate else "max"]
-        if self.value_size is not None:
-            command += ["--value-size", str(self.value_size)]
-        if self.load_shape is not None:
-            command += ["--load-shape", self.load_shape]
-        if self.client is not None:
-            command += ["--client", self.client]
-        if self.consistency is not None:
-            command += ["--consistency", self.consistency]
-        if self.faults:
-            command += ["--faults", ",".join(self.faults)]
-        if self.fault_duration_s is not None:
-            command += ["--fault-duration", "-".join(f"{round(limit, 6)}s" for limit in self.fault_duration_s)]
-        if (self.planner or 1) != (1 if self.fault_duration_s is None else 2):
-            command += ["--planner", str(self.planner or 1)]
-        if self.checkers:
-            command += ["--checker", ",".join(self.checkers)]
-        command += ["--duration", f"{self.duration_s:g}s", "--seed", str(self.seed)]
-        if self.unavailability_max_s is not None:
-            command += ["--unavailability-max", f"{self.unavailability_max_s:g}s"]
+        # A value is omitted if the resolver would give it anyway.
+        implied = msgspec.structs.asdict(Trial()) | dict.fromkeys(("system", "workloads", "duration_s", "seed"))
+        implied["planner"] = 1 if self.fault_duration_s is None else 2
+        values = msgspec.structs.asdict(self) | {"planner": self.planner or 1}
+        command = ["seatrial", "run"]
+        for setting in SETTINGS:
+            if values[setting.field] != implied[setting.field]:
+                option = "etcd-version" if (setting.field, self.system) == ("version", "etcd") else setting.option
+                command += [f"--{option}", setting.format(values[setting.field])]
         for key, value in sorted(self.options.items()):
             command += ["--option", f"{key}={value}"]
         return shlex.join(command)

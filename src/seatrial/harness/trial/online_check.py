@@ -17,15 +17,16 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from pathlib import Path
 from typing import Final
 
-from seatrial.checkers.base import Evidence, Validity, run_checkers
+from seatrial.checkers.base import Evidence, Validity
 from seatrial.checkers.budget import OutOfBudget, budget
 from seatrial.checkers.online import KEPT, recent_of
 from seatrial.harness.local.process import die_with_parent
 from seatrial.harness.report.loading import RecordReader
 from seatrial.harness.rundir import RunDirectory
 from seatrial.harness.systems import registry as systems
-from seatrial.harness.trial.checking import status_checkers, workloads_of
+from seatrial.harness.trial.checking import Checks, status_checkers
 from seatrial.harness.trial.model import Trial
+from seatrial.harness.trial.sizing import workloads_of
 from seatrial.harness.workloads.key_scope import ScopedChecker
 from seatrial.history import FaultEvent, History, Op, StatusSample
 
@@ -38,7 +39,7 @@ NICENESS: Final = 10
 
 
 @contextlib.asynccontextmanager
-async def looked_for(run: RunDirectory) -> AsyncIterator[asyncio.Future[str]]:
+async def checked_online(run: RunDirectory) -> AsyncIterator[asyncio.Future[str]]:
     """Check the run for violations in a separate process until the `async with` block ends.
 
     Yields a future that resolves to a description of the first violation, or to "" if the checking process fails.
@@ -77,11 +78,10 @@ class Watch:
         driver = systems.by_name(trial.system, trial.version, trial.options)
         self.watched = [
             (one, recent)
-            for workload in workloads_of(trial, driver)
-            for one in workload.checkers()
+            for one in Checks.of(driver, workloads_of(trial, driver)).history
             if isinstance(one, ScopedChecker) and (recent := recent_of(one.checker, kept)) is not None
         ]
-        self._of_statuses = status_checkers(driver)
+        self._of_statuses = Checks(cluster=status_checkers(driver))
         self._nodes = tuple(range(1, trial.nodes + 1))
         self._said: list[StatusSample] = []
         self._faults: list[FaultEvent] = []  # A fault may wipe a node, whose term then starts again.
@@ -103,7 +103,7 @@ class Watch:
         self._said = [*self._said[-STATUSES_KEPT:], *statuses]
         self._faults += faults
         evidence = Evidence(history=History(), statuses=self._said, faults=self._faults, nodes=self._nodes)
-        verdicts = run_checkers(self._of_statuses, evidence)
+        verdicts = self._of_statuses.judge(evidence)
         broken = (one for one in verdicts if one.validity is Validity.INVALID)
         return next((f"{one.checker}: {one.anomalies[0].message}" for one in broken), "")
 

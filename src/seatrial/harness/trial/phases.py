@@ -17,13 +17,16 @@ from typing import TYPE_CHECKING, Any, Protocol
 from seatrial.env import Clock, Rng
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded, NodeExited
-from seatrial.harness.cluster.status import disagreement
+from seatrial.harness.cluster.status import StatusByNode
 from seatrial.harness.faults.nemesis import run_plan
-from seatrial.harness.faults.plan import FaultPlan, parse_kinds
+from seatrial.harness.faults.plan import FaultPlan, parse_kinds, spare_faults
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.node import through_client_proxies
 from seatrial.harness.rundir import CannotRecord, RecordWriter, RunDirectory
+from seatrial.harness.trial.convergence import converged
+from seatrial.harness.trial.loop_watchdog import take_users_method
 from seatrial.harness.trial.model import Trial
+from seatrial.harness.trial.recovery import Recovery
 from seatrial.harness.trial.status_poller import StatusPoll
 from seatrial.harness.workloads.base import Endpoint, Workload
 from seatrial.harness.workloads.load import LoadShape
@@ -35,13 +38,16 @@ from seatrial.inputs.plugins import BadExtension
 
 if TYPE_CHECKING:
     from seatrial.harness.report.console import Progress
+    from seatrial.harness.trial.bypass_watch import BypassWatch
     from seatrial.harness.trial.crash_watch import CrashWatch
 
 LEADER_TIMEOUT_S = 20.0
 SETUP_TIMEOUT_S = 30.0
 SETTLE_S = 1.0  # the load continues this long after the last heal, so that recovery is visible
 CONSENSUS_TIMEOUT_S = 30.0
-LAST_LOOKS_MAX = 10
+RECOVERY_FAILOVERS = 3  # The wait for recovery is this many failover times, if that is more than CONSENSUS_TIMEOUT_S.
+SILENT_S = 3.0  # The wait for recovery ends if the clients send nothing that could show it for this long.
+QUIET_READS_MAX = 100  # for each workload and node
 FINAL_TIMEOUT_S = 60.0
 # The timeout for final reads and status after a violation. The verdict is known, and the cluster may never respond.
 AFTER_VIOLATION_S = 10.0
@@ -108,6 +114,8 @@ class Collected:
     crashes: list[NodeExited] = field(default_factory=list)
     watch: CrashWatch | None = None  # Only a run on real processes has one.
     shape: LoadShape = field(default_factory=LoadShape)
+    recovery: Recovery = field(default_factory=Recovery)
+    bypasses: list[str] = field(default_factory=list)  # traffic between nodes that network faults did not reach
     in_files: bool = False  # the history and the statuses must be read from the run directory
     violated: bool = False  # whether a violation ended the run
     faults_ns: int = 0  # when the fault phase ended
@@ -147,6 +155,7 @@ async def carry_out(
     begun: Callable[[Collected], None] = lambda collected: None,
     violation: Awaitable[str] | None = None,
     watch: CrashWatch | None = None,
+    bypasses: BypassWatch | None = None,
 ) -> Collected:
     """Run a trial on a started cluster, from the first operation to the last final read, and return its records.
 
@@ -155,7 +164,7 @@ async def carry_out(
     awaitable `violation` completes, the faults and the load end early. Raises CannotRecord.
     """
     async with AsyncExitStack() as stack:
-        recorder = Recorder(clock, sinks.history, keep=not sinks.are_only_copy)
+        recorder = Recorder(clock, lambda op: _record_op(collected, sinks, op), keep=not sinks.are_only_copy)
         poll = StatusPoll(cluster, sinks.status, recorder.now_ns, keep=not sinks.are_only_copy)
         collected = Collected(recorder=recorder, statuses=poll.samples, watch=watch, in_files=sinks.are_only_copy)
         begun(collected)
@@ -169,28 +178,23 @@ async def carry_out(
         audience.phase("under faults" if plan.faults else "under load")
         rng = Rng(trial.seed)
         stop = asyncio.Event()
-        collected.shape = LoadShape(rng.child("load") if trial.load_shape == "varied" else None)
+        collected.shape = _load_shape(trial, plan, rng)
         run = partial(run_workload, record=recorder, stop=stop, shape=collected.shape, value_size=trial.value_size)
         load = [asyncio.ensure_future(run(w, endpoints, rng=rng.child(f"workload {w.name}"))) for w in workloads]
         stack.push_async_callback(cancel_and_wait, load)
         enough = asyncio.Event()
-        nemesis = run_plan(
-            plan,
-            cluster,
-            partial(_record_fault, collected, sinks),
-            now_ns=recorder.now_ns,
-            rng=rng.child("faults"),
-            stop=enough,
-            patience=trial.duration_s + LATE_S_MAX,
-            overtime_ns=None if trial.plan else int(trial.duration_s * 1e9),  # A handwritten plan runs in full.
-        )
+        nemesis = _nemesis(trial, cluster, plan, collected, sinks, enough)
+        if bypasses is not None:
+            background.append(asyncio.ensure_future(bypasses.run(collected.faults)))
         if violation is not None:
             background.append(asyncio.ensure_future(_end_early(violation, enough, collected)))
         if watch is not None:
             background.append(asyncio.ensure_future(watch.run(partial(_give_up, enough, collected))))
         await _until(trial, nemesis, enough, load, collected)
         collected.faults_ns = recorder.now_ns()
-        await asyncio.sleep(SETTLE_S)
+        await _await_recovery(cluster, workloads, endpoints, collected, poll, rng, load)
+        if bypasses is not None and not collected.unfinished:
+            collected.bypasses = await bypasses.probe()
         stop.set()
         await asyncio.gather(*load, return_exceptions=True)
         collected.unfinished.extend(_broken(load))
@@ -200,10 +204,41 @@ async def carry_out(
         return collected
 
 
+def _load_shape(trial: Trial, plan: FaultPlan, rng: Rng) -> LoadShape:
+    """Return the shape of the load. A generated plan for several nodes ends quietly, unless the load is steady."""
+    last = None
+    if plan.faults and not trial.plan and trial.nodes > 1 and trial.load_shape != "steady":
+        last = len(plan.faults) - 1, plan.faults[-1].duration_us / 1e6
+    return LoadShape(rng.child("load") if trial.load_shape == "varied" else None, last)
+
+
+def _nemesis(
+    trial: Trial, cluster: Cluster, plan: FaultPlan, collected: Collected, sinks: Sinks, stop: asyncio.Event
+) -> Coroutine[Any, Any, None]:
+    return run_plan(
+        plan,
+        cluster,
+        partial(_record_fault, collected, sinks),
+        now_ns=collected.recorder.now_ns,
+        rng=Rng(trial.seed).child("faults"),
+        stop=stop,
+        patience=trial.duration_s + LATE_S_MAX,
+        overtime_ns=None if trial.plan else int(trial.duration_s * 1e9),  # A handwritten plan runs in full.
+        spares=spare_faults(parse_kinds(",".join(trial.faults)), trial.seed, cluster.driver.tells_leader),
+    )
+
+
+def _record_op(collected: Collected, sinks: Sinks, op: Op) -> None:
+    sinks.history(op)
+    collected.recovery.add(op)
+
+
 def _record_fault(collected: Collected, sinks: Sinks, event: FaultEvent) -> None:
     collected.faults.append(event)
     sinks.faults(event)
     collected.shape.on_fault(event)
+    if event.type == "heal":
+        collected.recovery.since_ns = event.time_ns
     if event.type == "inject":
         collected.active[event.id] = event.description
     else:
@@ -309,6 +344,43 @@ async def _heal_result(faults: asyncio.Future[None], collected: Collected) -> No
         collected.unfinished.append(f"the faults could not be injected or healed: {error}")
 
 
+async def _await_recovery(
+    cluster: Cluster,
+    workloads: Sequence[Workload],
+    endpoints: Sequence[Endpoint],
+    collected: Collected,
+    poll: StatusPoll,
+    rng: Rng,
+    load: Sequence[asyncio.Future[None]],
+) -> None:
+    """Keep the load going after the last fault, until reads and writes succeed or the time for recovery is up.
+
+    If the clients are quiet, the replicas are first compared and read, because a write can hide one that is stuck. If
+    they do not converge, the clients stay quiet, so that the checkers see the replicas as they are.
+    """
+
+    def is_over() -> bool:
+        return bool(collected.unfinished or _lost_nodes(collected)) or any(task.done() for task in load)
+
+    timeout = max(CONSENSUS_TIMEOUT_S, RECOVERY_FAILOVERS * (cluster.driver.failover_time or 0))
+    if collected.shape.ends_quietly and not is_over():
+        if await converged(partial(_digests, cluster, poll), timeout) is not None:
+            return
+        for workload in workloads:
+            reads = [request for request in workload.final(endpoints) if request.f == "read"]
+            recent, again = reads[-QUIET_READS_MAX * len(endpoints) :], rng.child(f"quiet {workload.name}")
+            # A read that fails here is repeated among the final reads, which report it.
+            await run_final(workload, endpoints, record=collected.recorder, rng=again, timeout=SILENT_S, only=recent)
+    collected.shape.resume()
+    await asyncio.sleep(SETTLE_S)
+    loop = asyncio.get_running_loop()
+    began = loop.time()
+    while collected.recovery.since_ns and (missing := collected.recovery.missing()) and not is_over():
+        if loop.time() - began >= (timeout if any(missing.values()) else SILENT_S):
+            return
+        await asyncio.sleep(PULSE_S)
+
+
 async def _unless_node_lost(finish: Coroutine[Any, Any, None], collected: Collected) -> None:
     """Await `finish`, the final phase of the trial.
 
@@ -375,33 +447,14 @@ async def _finish(
                 f"{len(outcome.missing)} final reads of {workload.name} got no response, e.g. {request.f} of "
                 f"{request.key} on node {request.node}: {why}"
             )
-    await _look_last(cluster, poll, AFTER_VIOLATION_S if collected.violated else CONSENSUS_TIMEOUT_S)
+    # If the replicas do not converge, the checkers will see that the last samples differ.
+    await converged(partial(_digests, cluster, poll), AFTER_VIOLATION_S if collected.violated else CONSENSUS_TIMEOUT_S)
 
 
-async def _look_last(cluster: Cluster, poll: StatusPoll, timeout: float) -> None:
-    """Collect a digest of every replica's state, all at the same applied index.
-
-    This is retried if the indexes differ, which happens if a node writes in the meantime, for example to compact. If
-    the replicas report no index, their digests are polled until they are equal or the timeout has passed.
-    """
-    loop = asyncio.get_running_loop()
-    deadline, attempts = loop.time() + timeout, 0
-    while attempts < LAST_LOOKS_MAX:
-        try:
-            await cluster.wait_for_consensus(timeout)
-            agreed = True
-        except DeadlineExceeded:  # the checkers will see that the last samples differ
-            agreed = False
-        told = await asyncio.gather(*(poll.ask(node, last=True) for node in cluster.nodes))
-        if not agreed:
-            return
-        if disagreement(dict(zip(cluster.nodes, told, strict=True)), cluster.nodes) is not None:
-            attempts += 1
-            continue
-        digests = {status.digest for statuses in told for status in statuses if status.last_applied is None}
-        if len(digests - {None}) <= 1 or loop.time() >= deadline:
-            return
-        await asyncio.sleep(PROGRESS_INTERVAL_S)
+async def _digests(cluster: Cluster, poll: StatusPoll) -> StatusByNode:
+    """Record and return every node's statuses, with the digests of its state."""
+    statuses = await asyncio.gather(*(poll.ask(node, last=True) for node in cluster.nodes))
+    return dict(zip(cluster.nodes, statuses, strict=True))
 
 
 async def _show_progress(trial: Trial, audience: Audience, collected: Collected, poll: StatusPoll) -> None:
@@ -429,8 +482,9 @@ async def _note_standstills(collected: Collected, sink: Callable[[Standstill], N
     while True:
         await asyncio.sleep(PULSE_S)
         before_ns, now_ns = now_ns, collected.recorder.now_ns()
+        place = take_users_method()
         if now_ns - before_ns >= STANDSTILL_NS_MIN:
-            collected.standstills.append(Standstill(time_ns=before_ns, end_ns=now_ns))
+            collected.standstills.append(Standstill(time_ns=before_ns, end_ns=now_ns, place=place))
             sink(collected.standstills[-1])
 
 

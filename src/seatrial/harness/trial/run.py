@@ -12,7 +12,7 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from functools import partial
 
-from seatrial.checkers.base import Evidence, Verdict
+from seatrial.checkers.base import Evidence, Validity, Verdict, merge
 from seatrial.checkers.registry import by_model
 from seatrial.env import RealClock
 from seatrial.harness.cluster.cluster import NO_LOGS, NO_OPERATIONS, NO_PACKETS, Cluster
@@ -31,14 +31,15 @@ from seatrial.harness.report.html import render
 from seatrial.harness.rundir import RecordWriter, RunDirectory, client_log_of, writing
 from seatrial.harness.systems import registry as systems
 from seatrial.harness.trial import loop_watchdog
-from seatrial.harness.trial.checking import judge, verdict_of_exits, workloads_of
+from seatrial.harness.trial.bypass_watch import BypassWatch
+from seatrial.harness.trial.checking import Checks, verdict_of_exits
 from seatrial.harness.trial.crash_watch import CrashWatch
 from seatrial.harness.trial.log_sizes import sampling_logs
 from seatrial.harness.trial.model import BadTrial, Trial
-from seatrial.harness.trial.online_check import looked_for
+from seatrial.harness.trial.online_check import checked_online
 from seatrial.harness.trial.phases import Collected, CouldNotRun, carry_out, files_of, prepare
-from seatrial.harness.trial.sizing import plan_for
-from seatrial.harness.trial.verdict import write
+from seatrial.harness.trial.sizing import plan_for, with_generated, workloads_of
+from seatrial.harness.trial.verdict import claims_of, document, nearly_full, with_system, write
 from seatrial.harness.workloads.base import Endpoint, Workload
 from seatrial.harness.workloads.lean_http import LeanHttp
 from seatrial.harness.workloads.registry import set_load
@@ -53,7 +54,7 @@ def run_trial(trial: Trial, run: RunDirectory, *, console: Console, keep_going: 
     With `keep_going`, the run continues after a violation. Raises CouldNotRun, CannotRecord or BadTrial.
     """
     workloads, plan = plan_of(trial)
-    started = begin(trial, run)
+    started = begin(trial, run, workloads)
     with client_log_of(run):
         collected, cluster = cancellation.run(_on_processes(trial, run, workloads, plan, console, keep_going))
     # Check outside the event loop, where an interrupt would have to wait for the last checker.
@@ -80,7 +81,7 @@ async def _on_processes(
         endpoints = await loop_watchdog.watched(_prepared(cluster, workloads, console))
         standstills = stack.enter_context(closing(RecordWriter(run.standstills)))
         sinks = replace(stack.enter_context(files_of(run)), standstills=standstills.write, are_only_copy=True)
-        violation = None if keep_going else await stack.enter_async_context(looked_for(run))
+        violation = None if keep_going else await stack.enter_async_context(checked_online(run))
         sample_logs = await stack.enter_async_context(sampling_logs(run))
         under_way = carry_out(
             trial,
@@ -94,6 +95,7 @@ async def _on_processes(
             begun=lambda collected: sample_logs(collected.recorder.now_ns),
             violation=violation,
             watch=CrashWatch(cluster, run, console.notice),
+            bypasses=BypassWatch.of(cluster, plan),
         )
         collected = await loop_watchdog.watched(under_way)
     return collected, cluster
@@ -110,11 +112,12 @@ async def _prepared(cluster: ProcessCluster, workloads: Sequence[Workload], cons
         raise CouldNotRun(str(error)) from error
 
 
-def begin(trial: Trial, run: RunDirectory) -> str:
-    """Create the run directory, store the trial in it, and return the start time. Raises CannotRecord."""
+def begin(trial: Trial, run: RunDirectory, workloads: Sequence[Workload]) -> str:
+    """Create the run directory, store the trial and its plan in it, and return the start time. Raises CannotRecord."""
+    stored = with_generated(trial, systems.by_name(trial.system, trial.version, trial.options), workloads)
     with writing(run.trial):
         run.root.mkdir(parents=True, exist_ok=True)
-        trial.keep(run.root)
+        stored.keep(run.root)
     return datetime.now(UTC).isoformat(timespec="seconds")
 
 
@@ -230,9 +233,21 @@ def conclude(
         nodes=cluster.nodes,
         duration_ns=collected.faults_ns,
     )
-    more = [verdict_of_exits(collected.crashes), *more]
-    document = judge(trial, run, workloads, evidence, cluster.driver, started, more, collected.unfinished)
+    extra = map(by_model, trial.checkers)
+    checks = Checks.of(cluster.driver, workloads, extra, statuses=statuses, gap_max_s=trial.unavailability_max_s)
+    ended_early = bool(collected.unfinished) and collected.faults_ns < trial.duration_s * 1e9
+    verdicts = checks.judge(
+        evidence,
+        claims=claims_of(trial, ended_early=ended_early, bypasses=collected.bypasses),
+        more=[verdict_of_exits(collected.crashes), *more],
+        unfinished=collected.unfinished,
+    )
+    if merge(verdicts) is Validity.UNKNOWN and (full := nearly_full(run)):
+        reason = "; ".join(filter(None, [verdicts[-1].reason, full]))
+        verdicts[-1] = replace(verdicts[-1], validity=Validity.UNKNOWN, reason=reason)
+    verdict = document(trial=trial, run=run, verdicts=verdicts, evidence=evidence, started=started)
+    verdict = with_system(verdict, cluster.driver, run, verdicts, evidence)
     with writing(run.root):
-        write(run, document)
+        write(run, verdict)
         render(run)
-    return document
+    return verdict

@@ -14,24 +14,17 @@ from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager, nullcontext
 from datetime import datetime
 from pathlib import Path
-from typing import Any
 
-import msgspec
-
-from seatrial.env import fresh_seed
 from seatrial.exit_status import EXIT_STATUS, INTERRUPTED, explain, print_error
-from seatrial.harness.cluster.driver import DRIVER_NEEDS
-from seatrial.harness.cluster.machine_faults import NEEDS
-from seatrial.harness.faults.plan import ALL_KINDS, NO_KINDS, FaultPlan, every_kind
+from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.report.console import Console
 from seatrial.harness.report.junit import junit
 from seatrial.harness.rundir import RunDirectory
-from seatrial.harness.systems import registry as systems
-from seatrial.harness.trial.checking import nearly_full
 from seatrial.harness.trial.model import BadTrial, Trial
 from seatrial.harness.trial.phases import CouldNotRun
-from seatrial.harness.trial.run import lacks, run_trial
-from seatrial.harness.trial.sizing import sized, tuned
+from seatrial.harness.trial.resolver import describe_plan
+from seatrial.harness.trial.run import run_trial
+from seatrial.harness.trial.verdict import nearly_full
 from seatrial.history import Json
 from seatrial.inputs.files import text_of, toml_of
 
@@ -58,11 +51,13 @@ def run_command(
     require_place_for_junit(junit_file)
     console = Console(sys.stderr, quiet=json)
     console.begin(trial.command(run.trial))
+    for line in () if json else describe_plan(trial):
+        print(line, file=sys.stderr, flush=True)
     try:
         with page(run) if page else nullcontext("") as url:
             if url:
                 print(f"view    {url}", file=sys.stderr, flush=True)
-            verdict, problem = carried_out(trial, run, console, quiet=json, keep_going=keep_going), ""
+            verdict, problem = run_in_environment(trial, run, console, quiet=json, keep_going=keep_going), ""
     except CouldNotRun as error:
         full = nearly_full(run) if run.root.exists() else None
         verdict, problem = {}, f"could not run: {error}" + (f"; {full}" if full else "")
@@ -91,36 +86,13 @@ def run_command(
     return EXIT_STATUS[verdict["validity"]]
 
 
-def asked_trial(base: Trial | None, changes: dict[str, Json]) -> Trial:
-    """Return the trial to run, given an optional trial file (`base`) and the command-line options (`changes`).
-
-    The options override the file. A seed is generated if there is neither a file nor a seed option. Raises BadTrial.
-    """
-    trial = build_trial(base, changes if base is not None else {"seed": fresh_seed()} | changes)
-    # A stored trial keeps its original plan, and its tunables belong to its seed and system.
-    is_same = base is not None and (base.seed, base.system) == (trial.seed, trial.system)
-    if base is not None and (trial.planner != 2 or (is_same and trial.tunables is not None)):
-        return trial
-    try:
-        driver = systems.by_name(trial.system, trial.version, trial.options)
-        if base is not None:
-            return tuned(trial, driver)
-        trial = tuned(sized(trial, driver, may_grow="duration_s" not in changes), driver)
-    except ValueError as error:
-        raise BadTrial(str(error)) from error
-    # The load varies only if the faults are long enough for the system to react while the clients are quiet.
-    if trial.load_shape is None and trial.faults and trial.fault_duration_s is not None:
-        return msgspec.structs.replace(trial, load_shape="varied")
-    return trial
-
-
 def require_place_for_junit(file: Path | None) -> None:
     """Raise BadTrial if the JUnit file's directory is missing, so that this is noticed before the run."""
     if file is not None and not file.parent.is_dir():
         raise BadTrial(f"--junit {file}: there is no directory {file.parent}")
 
 
-def carried_out(
+def run_in_environment(
     trial: Trial, run: RunDirectory, console: Console, *, quiet: bool, keep_going: bool = False
 ) -> dict[str, Json]:
     """Run the trial in its environment and return the verdict. Raises CouldNotRun, CannotRecord or BadTrial."""
@@ -143,54 +115,6 @@ def _without_verdict(trial: Trial, run: RunDirectory, reason: str, *, json: bool
             f"UNKNOWN  the run's files are in {directory}; `seatrial report {directory}` checks them", file=sys.stderr
         )
     return print_error(reason)
-
-
-def build_trial(base: Trial | None, changes: dict[str, Json]) -> Trial:
-    """Return `base`, or the default trial, with the fields in `changes` replaced.
-
-    The default workloads and the expansion of `--faults all` depend on the system. Raises BadTrial.
-    """
-    if base is None and "workloads" not in changes:
-        changes = changes | {"workloads": _natural_workloads(changes)}
-    trial = msgspec.structs.replace(base or Trial(), **changes)
-    if trial.system.endswith(".toml"):
-        # With an absolute path, the stored trial and its replay command work from any directory.
-        trial = msgspec.structs.replace(trial, system=str(Path(trial.system).expanduser().absolute()))
-    if trial.faults == (NO_KINDS,):
-        return msgspec.structs.replace(trial, faults=())
-    if trial.faults != (ALL_KINDS,):
-        for word in {ALL_KINDS, NO_KINDS}.intersection(trial.faults):
-            raise BadTrial(f"--faults {','.join(trial.faults)}: {word} cannot be combined with other faults")
-        return trial
-    # Packet faults are excluded, so that a seed has the same plan in every environment with real processes. The names
-    # are expanded, so that the stored trial keeps its meaning when new kinds of faults are added.
-    has = {"links", *({"messages"} if trial.system == "own" else ())}
-    has |= {need for need in (*NEEDS, "clients", "companions") if lacks(trial, need) is None}
-    if trial.system != "own":  # The plans of the built-in server stay the same in every release.
-        try:
-            has |= {need for need in DRIVER_NEEDS if lacks(trial, need) is None}
-        except ValueError as error:
-            raise BadTrial(str(error)) from error
-    return msgspec.structs.replace(trial, faults=every_kind(nodes=trial.nodes, has=has))
-
-
-def _natural_workloads(changes: Mapping[str, Any]) -> tuple[str, ...]:
-    """Return the system's default workloads. Raises BadTrial."""
-    system = changes.get("system", "own")
-    if system == "own":
-        return ("log", "kv")
-    if "client" in changes:
-        return ("kv",)
-    try:
-        driver = systems.by_name(system, changes.get("version"), changes.get("options", {}))
-    except ValueError as error:
-        raise BadTrial(str(error)) from error
-    speaks_kafka_alone = "kafka" in driver.ports and "http" not in driver.ports
-    first = next(iter(driver.clients), "log" if speaks_kafka_alone else "kv")
-    if system == "etcd":
-        return ("kv", "set", "kv-txn")
-    # Overwriting a key hides lost writes. A key that is written only once reveals them.
-    return ("kv", "set") if first == "kv" and system in systems.BUILT_IN else (first,)
 
 
 def read_plan(path: Path) -> tuple[dict[str, Json], ...]:

@@ -27,7 +27,7 @@ from seatrial.harness.rundir import CannotRecord, RunDirectory
 from seatrial.harness.trial.model import BadTrial, Trial
 from seatrial.harness.trial.phases import CouldNotRun
 from seatrial.harness.trial.run import plan_of
-from seatrial.harness.trial.run_command import carried_out
+from seatrial.harness.trial.run_command import run_in_environment
 
 # By environment: the runs before a candidate is discarded, and the final runs of the smallest trial.
 TRIES: Final = {"sim": 1, "local": 3, "netns": 3}
@@ -163,7 +163,7 @@ class _Runs:
         shutil.rmtree(self._place.root, ignore_errors=True)
         begun = None
         try:
-            verdict = carried_out(trial, self._place, Console(sys.stderr, quiet=True), quiet=True)
+            verdict = run_in_environment(trial, self._place, Console(sys.stderr, quiet=True), quiet=True)
             if found_in(verdict) & self._wanted:
                 begun = len(_as_it_went(trial.plan, self._place))
             told = str(verdict["validity"]) if begun is None else "fails"

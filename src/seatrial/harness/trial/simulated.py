@@ -56,8 +56,7 @@ class Order(msgspec.Struct, frozen=True, kw_only=True):
 
 def run_simulated(trial: Trial, run: RunDirectory, *, quiet: bool) -> dict[str, Json]:
     """Run the trial in the simulator and return the JSON object of verdict.json. Raises CouldNotRun or BadTrial."""
-    named(trial)
-    begin(trial, run)
+    begin(trial, run, named(trial)[0])
     result = run_forked(
         in_replayable_process, Order(trial=trial, root=str(run.root), quiet=quiet), timeout_s=REAL_S_MAX
     )
@@ -102,7 +101,7 @@ def in_replayable_process(order: Order) -> dict[str, Json]:
 
 def _simulate(trial: Trial, run: RunDirectory, console: Console) -> dict[str, Json]:
     workloads, plan = named(trial)
-    started = begin(trial, run)
+    started = begin(trial, run, workloads)
     hosts = TrialHosts(seed=trial.seed, nodes=trial.nodes, duration_s=trial.duration_s, options=trial.options)
     driver = systems.by_name(trial.system, None, {**trial.options, "test_hooks": "true"})
     cluster = SimulatedCluster(hosts, driver, Rng(trial.seed).child("simulated"))

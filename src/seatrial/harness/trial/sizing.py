@@ -3,14 +3,20 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Sequence
 
 from msgspec.structs import replace
 
 from seatrial.env import Rng
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.faults.episodes import FAILOVERS, Setting, generate_episodes, required_us
-from seatrial.harness.faults.plan import SECOND_US, STEADY, FaultPlan, generate, parse_kinds, wide_pace
-from seatrial.harness.trial.model import Trial, option_text
+from seatrial.harness.faults.plan import SECOND_US, STEADY, FaultPlan, parse_kinds, wide_pace
+from seatrial.harness.faults.sequential import generate
+from seatrial.harness.trial.model import Generated, Trial
+from seatrial.harness.trial.settings import option_text
+from seatrial.harness.workloads.base import Workload
+from seatrial.harness.workloads.registry import by_names
+from seatrial.harness.workloads.user_workload import UserWorkload, check_at_level
 
 SHORTEST_S = 0.2
 DEFAULT_RANGE_S = (SHORTEST_S, 3.0)  # for episodes on a system that declares no failover time
@@ -38,9 +44,31 @@ def generated_plan(trial: Trial, *, tells_leader: bool, snapshot_transfer: str =
 
 
 def plan_for(trial: Trial, driver: Driver) -> FaultPlan:
-    """Return the generated plan of a trial on this driver's system. Raises ValueError."""
+    """Return the generated plan of a trial on this driver's system, or the one that it stores. Raises ValueError."""
+    if trial.generated is not None and trial.generated.inputs == trial.plan_inputs:
+        return FaultPlan.from_data(trial.generated.plan)
     snapshot_transfer = driver.log_events.get("snapshot-transfer", "")
     return generated_plan(trial, tells_leader=driver.tells_leader, snapshot_transfer=snapshot_transfer)
+
+
+def with_generated(trial: Trial, driver: Driver, workloads: Sequence[Workload]) -> Trial:
+    """Return the trial as a run directory stores it: with its plan, and the levels that its transactions claim."""
+    levels = {
+        name: workload.consistency
+        for name, workload in zip(trial.workloads, workloads, strict=True)
+        if isinstance(workload, UserWorkload) and workload.is_transactional
+    }
+    plan = tuple(plan_for(trial, driver).to_data())
+    generated = Generated(inputs=trial.plan_inputs, levels=levels, plan=plan)
+    return replace(trial, generated=generated if plan or levels else None)
+
+
+def workloads_of(trial: Trial, driver: Driver) -> tuple[Workload, ...]:
+    """Create the trial's workloads for a run on real processes. Raises ValueError."""
+    names = ",".join(trial.workloads)
+    workloads = by_names(names, read_from=trial.read_from, client=trial.client, clients=driver.clients)
+    check_at_level(workloads, trial.consistency)
+    return workloads
 
 
 def _setting(trial: Trial, tells_leader: bool, snapshot_transfer: str = "") -> Setting:

@@ -13,18 +13,18 @@ from typing import Final
 
 import msgspec
 
-from seatrial.checkers.base import Checker, Evidence, Validity, Verdict, merge, run_checkers
+from seatrial.checkers.base import Checker, Evidence, Validity, Verdict, merge
 from seatrial.checkers.registry import by_model
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.report.loading import read_records
 from seatrial.harness.report.summary import CheckerSummary, RunSummary, load_summary
 from seatrial.harness.rundir import RunDirectory
 from seatrial.harness.systems import registry as systems
-from seatrial.harness.trial.checking import cluster_checkers, verdict_of_exits
+from seatrial.harness.trial.checking import Checks, verdict_of_exits
 from seatrial.harness.trial.crash_watch import load_crashes
-from seatrial.harness.trial.cross_check import discount_harness_outages, find_contradictions, find_failed_undos
+from seatrial.harness.trial.earned import ASSUMPTIONS, Claims
 from seatrial.harness.trial.model import Trial
-from seatrial.harness.trial.verdict import ASSUMPTIONS, document
+from seatrial.harness.trial.verdict import claims_of, document
 from seatrial.harness.workloads import registry as workloads
 from seatrial.history import FaultEvent, History, Json, Op, Standstill, StatusSample
 from seatrial.inputs import plugins
@@ -49,28 +49,24 @@ def check_run(run: RunDirectory, *, allow_code: bool = False, consistency: str |
         trial = msgspec.structs.replace(trial, consistency=consistency)
     driver = _driver(trial, allow_code)
     with _code(allow_code):
-        checkers, unavailable = _history_checkers(trial, driver)
-        verdicts = [
-            *run_checkers([*checkers, *cluster_checkers(trial, driver, evidence.statuses)], evidence),
-            *unavailable,
-        ]
-    verdicts = discount_harness_outages(verdicts, evidence)
-    if not run.verdict.exists():
-        problems += [*find_contradictions(evidence), *find_failed_undos(evidence)]
-        verdicts += [verdict_of_exits(crashes)] if (crashes := load_crashes(run)) else []
+        checkers, more = _history_checkers(trial, driver)
+        checks = Checks.of(driver, (), checkers, statuses=evidence.statuses, gap_max_s=trial.unavailability_max_s)
+        if not run.verdict.exists() and (crashes := load_crashes(run)):
+            more.append(verdict_of_exits(crashes))
+        claims = _claims(trial, is_complete=not problems)
+        *verdicts, assumptions = checks.judge(evidence, claims=claims, more=more, unfinished=problems)
     repeated = {verdict.checker for verdict in verdicts}
     verdicts += [_copied(one) for one in recorded.checkers if one.checker not in repeated and _is_of_the_cluster(one)]
-    if problems:
-        verdicts = [verdict for verdict in verdicts if verdict.checker != ASSUMPTIONS]
-        verdicts.append(Verdict(checker=ASSUMPTIONS, validity=Validity.UNKNOWN, reason="; ".join(problems)))
+    # The stored verdict also has the reasons that only the live cluster could show.
+    if problems or not any(one.checker == ASSUMPTIONS and one.validity is not Validity.VALID for one in verdicts):
+        verdicts = [*(verdict for verdict in verdicts if verdict.checker != ASSUMPTIONS), assumptions]
     if merge(verdicts) is Validity.VALID and recorded.validity == "INVALID" and consistency is None:
         reason = "the run itself was INVALID: the history or the checkers have changed since then"
         verdicts.append(Verdict(checker="stored verdict", validity=Validity.UNKNOWN, reason=reason))
     verdict = document(trial=trial, run=run, verdicts=verdicts, evidence=evidence, started=recorded.started)
-    assumptions = [text for text in verdict["assumptions"] if text != RECORDED]
     verdict["reached"]["snapshots_installed"] = recorded.reached.snapshots_installed
     documented = msgspec.to_builtins(recorded.documented)
-    return verdict | {"versions": recorded.versions, "assumptions": assumptions, "documented": documented}
+    return verdict | {"versions": recorded.versions, "documented": documented}
 
 
 def checkers_of(run: RunDirectory, *, allow_code: bool = False) -> Sequence[Checker]:
@@ -83,6 +79,13 @@ def checkers_of(run: RunDirectory, *, allow_code: bool = False) -> Sequence[Chec
     driver = _driver(trial, allow_code)
     with _code(allow_code):
         return _history_checkers(trial, driver)[0]
+
+
+def _claims(trial: Trial, *, is_complete: bool) -> Claims:
+    """Return the claims of a stored trial. Those on user-defined faults are left to the stored verdict."""
+    faults = tuple(name for name in trial.faults if not plugins.is_reference(name))
+    plan = tuple(fault for fault in trial.plan if not plugins.is_reference(fault["kind"]))
+    return claims_of(msgspec.structs.replace(trial, faults=faults, plan=plan), ended_early=not is_complete)
 
 
 def _code(allowed: bool) -> AbstractContextManager[None]:
@@ -150,8 +153,9 @@ def _history_checkers(trial: Trial, driver: Driver | None) -> tuple[list[Checker
 
 def _workload_checkers(name: str, trial: Trial, driver: Driver | None) -> Sequence[Checker]:
     clients = driver.clients if driver else {} if trial.system.endswith(".toml") else None
+    level = trial.consistency or (trial.generated.levels.get(name) if trial.generated else None)
     return workloads.checkers_of(
-        name, read_from=trial.read_from, consistency=trial.consistency, client=trial.client, clients=clients
+        name, read_from=trial.read_from, consistency=level, client=trial.client, clients=clients
     )
 
 

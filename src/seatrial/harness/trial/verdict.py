@@ -1,73 +1,53 @@
 """Builds the verdict of a run: the content of verdict.json and the output of `--json`.
 
-The overall verdict is the worst of the checkers' verdicts. It is at best UNKNOWN if the run proves nothing, because no
-operation was acknowledged or its faults never took effect.
-
-If a run has many kinds of faults, as with `--faults all`, a few kinds may have no effect. For example, a slow sync
-cannot affect a system that never syncs. Those kinds are listed in the verdict, but do not make it UNKNOWN.
+The overall verdict is the worst of the checkers' verdicts.
 """
 
 from __future__ import annotations
 
 import json
+import platform
+import shutil
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict
 
 import msgspec
 
+from seatrial import __version__
 from seatrial.checkers.base import Evidence, Validity, Verdict, merge
+from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.faults.plan import parse_kinds
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.report.client_errors import most_common_errors
 from seatrial.harness.rundir import RunDirectory, write_whole
-from seatrial.harness.trial.cross_check import assisted_recovery
-from seatrial.harness.trial.failover import untested_failover
+from seatrial.harness.trial.earned import ASSUMPTIONS, Claims
 from seatrial.harness.trial.model import Trial
-from seatrial.harness.trial.reached import reached
+from seatrial.harness.trial.reached import count_log_lines, reached
 from seatrial.history import FaultEvent, Json, OpType
+from seatrial.inputs import plugins
 
-ASSUMPTIONS = "assumptions"
-# If at least this many kinds of faults are requested, up to a third of them may have no effect. That is the share of
-# `--faults all` that cannot affect a program which makes no write calls, logs nothing and ignores the wall clock.
-MANY_KINDS = 12
+ROOM_MIN = 64 << 20  # With less free space than this, the built-in server rejects records.
 
 
-def check_assumptions(trial: Trial, evidence: Evidence, unfinished: Sequence[str]) -> Verdict:
-    """Return UNKNOWN if the run proves nothing, for example because no fault took effect.
+def claims_of(trial: Trial, *, ended_early: bool = False, bypasses: Sequence[str] = ()) -> Claims:
+    """Return what a VALID of this trial would claim. Raises ValueError if a user-defined fault cannot be loaded.
 
-    etcd's robustness tests validate their assumptions in the same way.
+    If the run `ended_early`, which is reported anyway, its faults are not missed.
     """
-    problems = list(unfinished)
-    acknowledged = sum(op.type is OpType.OK for op in evidence.history)
-    if acknowledged == 0:
-        problems.append("no operation was acknowledged")
-    injected, bit = fault_counts(evidence.faults)
-    asked_for = [choice.kind for choice in parse_kinds(",".join(trial.faults))] + [one["kind"] for one in trial.plan]
-    kinds = dict.fromkeys(by_name(kind).name for kind in asked_for)
-    missing = []
-    for kind in kinds:
-        if not injected.get(kind):
-            skipped = {event.reason for event in evidence.faults if event.type == "skip" and event.fault == kind}
-            times = [one["at_us"] for one in trial.plan if by_name(one["kind"]).name == kind]
-            if times and min(times) >= trial.duration_s * 1e6:
-                skipped.add(f"it is planned at {min(times) / 1e6:g} s, but the trial lasts {trial.duration_s:g} s")
-            missing.append(
-                f"no {kind} was injected" + "".join(f": {reason}" for reason in sorted(filter(None, skipped)))
-            )
-        elif not bit.get(kind):
-            details = [event.evidence or {} for event in evidence.faults if event.fault == kind]
-            notes = [detail["note"] for detail in details if "note" in detail]
-            missing.append(f"no {kind} had an observable effect" + (f": {notes[0]}" if notes else ""))
-    if unfinished and evidence.duration_ns < trial.duration_s * 1e9:
-        missing = []  # The run ended before these faults were due, and the reason for that is already reported.
-    excused = len(kinds) >= MANY_KINDS and len(missing) <= len(kinds) // 3
-    return Verdict(
-        checker=ASSUMPTIONS,
-        validity=Validity.UNKNOWN if problems or (missing and not excused) else Validity.VALID,
-        reason="; ".join(filter(None, [*problems, *missing, untested_failover(evidence), assisted_recovery(evidence)])),
-        stats={"acknowledged": acknowledged, "unfinished": len(unfinished)},
-    )
+    kinds = {by_name(choice.kind).name: "" for choice in parse_kinds(",".join(trial.faults))}
+    for fault in sorted(trial.plan, key=lambda fault: fault["at_us"]):
+        at_s = fault["at_us"] / 1e6
+        too_late = f"it is planned at {at_s:g} s, but the trial lasts {trial.duration_s:g} s"
+        kinds.setdefault(by_name(fault["kind"]).name, too_late if at_s >= trial.duration_s else "")
+    return Claims(kinds={} if ended_early else kinds, recovery=True, bypasses=bypasses)
+
+
+def nearly_full(run: RunDirectory) -> str | None:
+    """Return a warning if the disk that holds the run's files is nearly full, otherwise None."""
+    free = shutil.disk_usage(run.root).free
+    warning = f"the disk of {run.root} has {free >> 20} MB free, which may make the nodes reject writes"
+    return warning if free < ROOM_MIN else None
 
 
 def fault_counts(events: Iterable[FaultEvent]) -> tuple[dict[str, int], dict[str, int]]:
@@ -92,37 +72,67 @@ def stats_of(evidence: Evidence) -> dict[str, Json]:
     }
 
 
-def document(
-    *,
-    trial: Trial,
-    run: RunDirectory,
-    verdicts: Sequence[Verdict],
-    evidence: Evidence,
-    started: str,
-) -> dict[str, Json]:
-    """Return the JSON object of verdict.json."""
+def results(verdicts: Sequence[Verdict], evidence: Evidence) -> dict[str, Json]:
+    """Return the fields of verdict.json that come from the records and the verdicts, for a trial or a pytest test."""
     injected, bit = fault_counts(evidence.faults)
     return {
         "validity": merge(verdicts).name,
-        "seed": trial.seed,
-        "replay": trial.command(run.trial),
-        "system": trial.system + (f" {trial.version}" if trial.version else ""),
-        "nodes": trial.nodes,
         "node_ids": list(evidence.nodes),
-        "environment": trial.environment,
-        "started": started,
-        "duration_s": trial.duration_s,
-        "workloads": list(trial.workloads),
         "stats": stats_of(evidence),
         "client_errors": msgspec.to_builtins(most_common_errors(evidence.history)),
         "faults": {"injected": injected, "bit": bit},
         "reached": reached(evidence, verdicts),
-        "tunables": trial.tunables or {},
         "assumptions": [v.reason for v in verdicts if v.checker == ASSUMPTIONS and v.reason],
         "checkers": [asdict(v) | {"validity": v.validity.name} for v in verdicts],
+    }
+
+
+def document(
+    *, trial: Trial, run: RunDirectory, verdicts: Sequence[Verdict], evidence: Evidence, started: str
+) -> dict[str, Json]:
+    """Return the JSON object of a trial's verdict.json, without the fields that require its driver."""
+    return {
+        "validity": None,  # This places it first.
+        "seed": trial.seed,
+        "replay": trial.command(run.trial),
+        "system": trial.system + (f" {trial.version}" if trial.version else ""),
+        "nodes": trial.nodes,
+        "environment": trial.environment,
+        "started": started,
+        "duration_s": trial.duration_s,
+        "workloads": list(trial.workloads),
+        "tunables": trial.tunables or {},
+        **results(verdicts, evidence),
         "run_directory": str(run.root),
         "report": str(run.report),
     }
+
+
+def with_system(
+    verdict: dict[str, Json], driver: Driver, run: RunDirectory, verdicts: Sequence[Verdict], evidence: Evidence
+) -> dict[str, Json]:
+    """Return the verdict with the fields that require the driver: versions, snapshots and documented behavior."""
+    host = f"{platform.system()} {platform.release()} {platform.machine()}"
+    versions = {"seatrial": __version__, "python": platform.python_version(), "host": host}
+    versions = ({driver.name: driver.version} if driver.version else {}) | versions
+    if pattern := driver.log_events.get("snapshot-installed"):
+        verdict["reached"]["snapshots_installed"] = count_log_lines(run, evidence.nodes, pattern)
+    return verdict | {"versions": versions, "documented": _documented(driver, verdicts, evidence)}
+
+
+def _documented(driver: Driver, verdicts: Sequence[Verdict], evidence: Evidence) -> list[dict[str, Json]]:
+    """Return the statements in the system's documentation that allow the anomalies that were found."""
+    faults = {event.fault for event in evidence.faults if event.type == "inject"}
+    names = dict.fromkeys(one.name for v in verdicts if v.validity is Validity.INVALID for one in v.anomalies)
+    statements: dict[str, list[str]] = {}
+    for name in names:
+        try:
+            statement = driver.documented(name, faults)
+        except Exception as error:  # A mistake in a user's driver must not lose the verdict.
+            statement = f"the driver's method `documented` failed: {plugins.where(error)}"
+        if statement:
+            statements.setdefault(str(statement), []).append(name)
+    return [{"anomalies": anomalies, "statement": statement} for statement, anomalies in statements.items()]
 
 
 def write(run: RunDirectory, verdict: Mapping[str, Json]) -> None:

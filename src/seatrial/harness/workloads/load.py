@@ -2,8 +2,8 @@
 
 A burst raises the rate for a short time, and a quiet period suspends requests.
 
-Invariant: every choice comes from the run's seed. Requests are never suspended during a fault that needs client traffic
-to show that it took effect.
+Invariant: every choice comes from the run's seed. Requests are suspended only during a fault that takes effect without
+them, and only after a fault of the same kind has taken effect under load.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ QUIET_AFTER_S: Final = (0.3, 2.0)
 QUIET_BEYOND_S: Final = (1.5, 4.0)
 QUIET_S_MAX: Final = 20.0
 # These faults take effect without client traffic.
-QUIET_UNDER: Final = frozenset({"kill", "restart", "terminate", "pause", "partition"})
+QUIET_UNDER: Final = frozenset({"kill", "restart", "terminate", "pause", "partition", "isolate"})
 _WRITES: Final = frozenset({"write", "append", "enqueue"})
 
 
@@ -36,32 +36,57 @@ class LoadShape:
 
     A burst provokes races while the system reacts to a fault. A quiet period lets a node recover while nothing is
     written, which exposes damage that the next write would repair or overwrite.
+
+    `last` is the id and the duration in seconds of the plan's last fault. If it is given and that fault allows it, the
+    clients fall quiet during that fault and stay so until `resume`.
     """
 
-    def __init__(self, rng: Rng | None = None) -> None:
+    def __init__(self, rng: Rng | None = None, last: tuple[int, float] | None = None) -> None:
         self._rng = rng
+        self._last = last
         self._burst_until = -math.inf
         self._quiet_from = self._quiet_until = -math.inf
         self._quiet_under: int | None = None  # the id of the fault that began the quiet period
+        self._tested: set[str] = set()  # the kinds of fault that have taken effect under load
+        self._need_load: set[int] = set()  # the ids of the active faults that rule out a quiet period
 
     def on_fault(self, event: FaultEvent) -> None:
         """React to the injection or healing of a fault by changing the request rate.
 
         The event may start a burst of requests, or start or end a period without requests.
         """
-        if self._rng is None or event.type == "skip":
+        if event.type == "skip":
             return
         now = asyncio.get_running_loop().time()
-        rng = self._rng.child(f"{event.type} {event.id}")
+        if event.type == "heal":
+            self._need_load.discard(event.id)
+            self._tested.update([event.fault] if event.bit else [])
+        elif event.fault not in QUIET_UNDER or event.fault not in self._tested:
+            self._need_load.add(event.id)
+            self.resume()
+        elif self._last is not None and event.id == self._last[0] and not self._need_load:
+            self._quiet_from = now + min(self._last[1] / 2, QUIET_AFTER_S[1])
+            self._quiet_until, self._quiet_under = math.inf, None
+        if self._rng is not None:
+            self._vary(event, now, self._rng.child(f"{event.type} {event.id}"))
+
+    def _vary(self, event: FaultEvent, now: float, rng: Rng) -> None:
         if event.type == "heal" and event.id == self._quiet_under:
             self._quiet_until = min(self._quiet_until, now + _between(rng, QUIET_BEYOND_S))
-        elif event.type == "inject" and event.fault not in QUIET_UNDER:
-            self._quiet_until = -math.inf
-        elif event.type == "inject" and now > self._quiet_until and rng.chance(QUIET_CHANCE):
+        elif event.type == "inject" and not self._need_load and now > self._quiet_until and rng.chance(QUIET_CHANCE):
             self._quiet_from = now + _between(rng, QUIET_AFTER_S)
             self._quiet_until, self._quiet_under = self._quiet_from + QUIET_S_MAX, event.id
         if rng.chance(BURST_CHANCE):
             self._burst_until = now + _between(rng, BURST_S)
+
+    @property
+    def ends_quietly(self) -> bool:
+        """Whether the clients have been told to stay quiet until `resume`."""
+        return self._quiet_until == math.inf
+
+    def resume(self) -> None:
+        """End the quiet period, if there is one."""
+        self._quiet_until = -math.inf
 
     def is_quiet(self, now: float) -> bool:
         return self._quiet_from <= now < self._quiet_until

@@ -178,16 +178,22 @@ async def _attempt(client: Client, request: Request, record: Recorder, logical: 
 
 
 async def run_final(
-    workload: Workload, endpoints: Sequence[Endpoint], *, record: Recorder, rng: Rng, timeout: float
+    workload: Workload,
+    endpoints: Sequence[Endpoint],
+    *,
+    record: Recorder,
+    rng: Rng,
+    timeout: float,
+    only: Sequence[Request] | None = None,
 ) -> FinalOutcome:
-    """Perform the reads with which the workload ends, after all faults are healed.
+    """Perform the reads with which the workload ends, or `only` some of them, after all faults are healed.
 
     A failed read is retried. The retries stop once no read at all has succeeded for `timeout` seconds, so a slow host
     gets more time. The result lists the reads that never succeeded, because the checkers can prove less without them.
     """
     patience = _Patience(timeout)
     queues: dict[int | None, list[Request]] = {}
-    for request in workload.final(endpoints):
+    for request in workload.final(endpoints) if only is None else only:
         queues.setdefault(request.node, []).append(request)
     missing: list[tuple[Request, str]] = []
     complete = sum(len(queue) for queue in queues.values())

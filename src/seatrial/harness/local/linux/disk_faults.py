@@ -321,7 +321,8 @@ class DiskCalls:
                 f"no write of node {node} was observed (it was idle, keeps its data outside its directory, "
                 "or writes through mmap or io_uring, which only ext4-power-failure reaches)"
             )
-        return PowerCut(counted, bool(counted["writes_seen"]) and not response["asynchronous"], notes)
+        is_idle = not (counted["writes_seen"] or counted["calls_unexamined"] or response["asynchronous"])
+        return PowerCut(counted, bool(counted["writes_seen"]) and not response["asynchronous"], notes, is_idle)
 
     @asynccontextmanager
     async def hit(self, node: int, on: CallKind, **how: float | str) -> AsyncIterator[Counter[str]]:

@@ -1,0 +1,196 @@
+"""The conditions for VALID. That no checker objected is not enough: the run must show that it tested something.
+
+Invariant: each rule in `RULES` yields one sentence for each thing that is missing, which also says what to change.
+"""
+
+from __future__ import annotations
+
+import sys
+from bisect import bisect_right
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Final
+
+from seatrial.checkers.access import is_read_step
+from seatrial.checkers.base import Evidence, Validity, Verdict
+from seatrial.harness.trial.recovery import Recovery
+from seatrial.history import FaultEvent, History, Json, Op, OpType
+
+ASSUMPTIONS: Final = "assumptions"
+# With this many kinds of faults, as with `--faults all`, the user has not chosen them for this system.
+MANY_KINDS: Final = 12
+IDLE_NS_MIN: Final = 1_500_000_000  # At the lowest rate, a shorter time without a request is the usual pause.
+STALLED_SHARE_MAX: Final = 0.5
+STALLED_NS_MIN: Final = 2_000_000_000
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Claims:
+    """The things that a VALID would claim to have tested, and the observations that are not among the records.
+
+    Attributes:
+        kinds: The requested kinds of fault, each with the reason why it cannot be injected, or "".
+        recovery: Whether the load continued after the last fault, so that the system had to serve it.
+        stores: The key prefix of each workload whose checker passes if all reads are empty, by the workload's name.
+        bypasses: The traffic between nodes that was seen outside the proxies.
+    """
+
+    kinds: Mapping[str, str] = field(default_factory=dict)
+    recovery: bool = False
+    stores: Mapping[str, str] = field(default_factory=dict)
+    bypasses: Sequence[str] = ()
+
+
+def faults_took_effect(claims: Claims, evidence: Evidence) -> Iterator[str]:
+    """Each requested kind of fault took effect while clients were sending requests."""
+    idle = _idle_periods(evidence.history) if claims.kinds else []
+    began_ns = {event.id: event.time_ns for event in evidence.faults if event.type == "inject"}
+    excused = excused_kinds(claims, evidence.faults)
+    for kind, obstacle in claims.kinds.items():
+        events = [event for event in evidence.faults if event.fault == kind]
+        effective = [event for event in events if event.type == "heal" and event.bit and event.id in began_ns]
+        if not any(event.type == "inject" for event in events):
+            reasons = {obstacle, *(event.reason or "" for event in events)} - {""}
+            yield f"no {kind} was injected: {', and '.join(sorted(reasons)) or 'use a longer --duration'}"
+        elif not effective and kind not in excused:
+            note = next(filter(None, ((event.evidence or {}).get("note") for event in events)), "")
+            yield f"no {kind} had an observable effect: {note or 'use a longer --fault-duration, or omit it'}"
+        elif effective and all(_is_mostly_idle(idle, began_ns[heal.id], heal.time_ns) for heal in effective):
+            yield f"the clients were idle during every {kind}: use --load-shape steady, and keep the workload sending"
+
+
+def network_was_covered(claims: Claims, evidence: Evidence) -> Iterator[str]:
+    """Network faults reached all traffic between the nodes."""
+    for bypass in claims.bypasses:
+        yield f"network faults did not reach all traffic: {bypass}"
+
+
+def system_recovered(claims: Claims, evidence: Evidence) -> Iterator[str]:
+    """After the last fault, both reads and writes succeeded."""
+    if not claims.recovery:
+        return
+    healed_ns = max((event.time_ns for event in evidence.faults if event.type == "heal"), default=None)
+    recovery = Recovery(since_ns=healed_ns or 0)
+    for op in evidence.history:
+        recovery.add(op)
+    for (service, access), error in recovery.missing().items():
+        what = f"no {access} of {service} was"
+        when = "" if healed_ns is None else " after the last fault"
+        if error is None:
+            yield f"{what} sent{when}: keep the workload sending until the run ends"
+        elif healed_ns is None:
+            yield f"{what} acknowledged (last error: {error}): check the client and the nodes' logs"
+        else:
+            yield (
+                f"{what} acknowledged{when} (last error: {error}): check the nodes' logs, and declare a longer "
+                "failover_time if the system recovers slowly"
+            )
+
+
+def checkers_could_fail(claims: Claims, evidence: Evidence) -> Iterator[str]:
+    """At least one read returned a written value."""
+    for workload, prefix in claims.stores.items():
+        if not _shows_a_write(op for op in evidence.history if (op.key or "").startswith(prefix)):
+            yield f"no read of {workload} returned a written value: check that the client reads and writes real data"
+
+
+def harness_kept_up(claims: Claims, evidence: Evidence) -> Iterator[str]:
+    """The harness was running for at least half of the time."""
+    last_ns = max(evidence.duration_ns, evidence.standstills[-1].end_ns if evidence.standstills else 0)
+    whole_ns = max(last_ns, evidence.history[-1].time_ns if len(evidence.history) else 0)
+    for end_ns in (whole_ns, evidence.duration_ns):
+        places: Counter[str | None] = Counter()
+        for still in evidence.standstills:
+            places[still.place] += max(0, min(still.end_ns, end_ns) - still.time_ns)
+        if places.total() > max(STALLED_SHARE_MAX * end_ns, STALLED_NS_MIN):
+            time = f"for {places.total() / 1e9:.0f} of {end_ns / 1e9:.0f} s"
+            if place := next((place for place, _ in places.most_common() if place), None):
+                yield f"{place} blocked the harness {time}: use asyncio.to_thread, or write the method as a plain `def`"
+            else:
+                yield f"the harness was suspended or starved of CPU {time}: use a lower --rate or a less busy host"
+            return
+
+
+RULES: Final[Sequence[Callable[[Claims, Evidence], Iterator[str]]]] = (
+    faults_took_effect,
+    network_was_covered,
+    system_recovered,
+    checkers_could_fail,
+    harness_kept_up,
+)
+
+
+def check_assumptions(
+    claims: Claims, evidence: Evidence, unfinished: Sequence[str] = (), remarks: Sequence[str] = ()
+) -> Verdict:
+    """Return UNKNOWN if the run is incomplete for one of the reasons in `unfinished`, or breaks one of the `RULES`."""
+    acknowledged = sum(op.type is OpType.OK for op in evidence.history)
+    missing = {rule: list(rule(claims, evidence)) for rule in RULES}
+    if missing[harness_kept_up]:  # Timeouts and missing responses then say nothing about the system.
+        problems = missing[harness_kept_up]
+    elif not acknowledged:
+        problems = [*unfinished, "no operation was acknowledged"]
+    else:
+        # An incomplete run lacks final reads and recovery, and the reason for that is already given.
+        consequences = (system_recovered, checkers_could_fail) if unfinished else ()
+        problems = [*unfinished, *(text for rule in RULES if rule not in consequences for text in missing[rule])]
+    excused = [f"{kind} does not apply: {why}" for kind, why in excused_kinds(claims, evidence.faults).items()]
+    return Verdict(
+        checker=ASSUMPTIONS,
+        validity=Validity.UNKNOWN if problems else Validity.VALID,
+        reason="; ".join([*problems, *excused, *remarks]),
+        stats={"acknowledged": acknowledged, "unfinished": len(unfinished)},
+    )
+
+
+def excused_kinds(claims: Claims, faults: Sequence[FaultEvent]) -> dict[str, str]:
+    """Return the kinds of fault that need not take effect, each with the observation that excuses it.
+
+    A kind is excused only among many, and only if every injection saw that its targets did not use the resource.
+    """
+    excused = {}
+    for kind in claims.kinds if len(claims.kinds) >= MANY_KINDS else ():
+        heals = [event for event in faults if event.fault == kind and event.type == "heal"]
+        unused = [(heal.evidence or {}).get("unused") for heal in heals if not heal.bit]
+        if heals and len(unused) == len(heals) and all(unused):
+            excused[kind] = str(unused[-1])
+    return excused
+
+
+def _idle_periods(history: History) -> list[tuple[int, int]]:
+    """Return the start and the end of each long period in which no request was in flight."""
+    periods: list[tuple[int, int]] = []
+    in_flight, since_ns = 0, 0
+    for op in history:
+        if not in_flight and op.time_ns - since_ns > IDLE_NS_MIN:
+            periods.append((since_ns, op.time_ns))
+        in_flight, since_ns = max(0, in_flight + (1 if op.type is OpType.INVOKE else -1)), op.time_ns
+    return periods if in_flight else [*periods, (since_ns + IDLE_NS_MIN, sys.maxsize)]
+
+
+def _is_mostly_idle(idle: Sequence[tuple[int, int]], begin_ns: int, end_ns: int) -> bool:
+    later = idle[bisect_right(idle, begin_ns, key=lambda period: period[1]) :]
+    idle_ns = sum(min(end, end_ns) - max(start, begin_ns) for start, end in later if start < end_ns)
+    return 2 * idle_ns > end_ns - begin_ns
+
+
+def _shows_a_write(ops: Iterator[Op]) -> bool:
+    """Return whether a response has content that only a write can have put there."""
+    first: dict[str | None, Json] = {}
+    for op in ops:
+        if op.type is not OpType.OK:
+            continue
+        if op.f == "txn" and isinstance(op.value, list):
+            shown = any(is_read_step(step) and step[2] not in (None, []) for step in op.value)
+        elif op.f == "cas":
+            shown = isinstance(op.value, list) and op.value[:1] != [None]
+        elif op.f not in ("read", "get", "final-read"):
+            continue
+        elif isinstance(op.value, Mapping):  # Accounts have balances from the start, so these must change.
+            shown = first.setdefault(op.key, op.value) != op.value
+        else:
+            shown = op.value not in (None, "", [])
+        if shown:
+            return True
+    return False

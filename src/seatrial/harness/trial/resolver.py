@@ -1,0 +1,98 @@
+"""Turns a request, from options or a trial file, into a trial in which every default is filled in.
+
+Invariant: a stored trial keeps its plan, its tunables and the shape of its load.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import Any
+
+from msgspec.structs import replace
+
+from seatrial.env import fresh_seed
+from seatrial.harness.cluster.driver import DRIVER_NEEDS, Driver
+from seatrial.harness.cluster.machine_faults import NEEDS
+from seatrial.harness.faults.episodes import OUTAGES
+from seatrial.harness.faults.plan import ALL_KINDS, NO_KINDS, every_kind
+from seatrial.harness.systems import registry as systems
+from seatrial.harness.trial.model import BadTrial, Trial
+from seatrial.harness.trial.run import lacks
+from seatrial.harness.trial.sizing import plan_for, sized, tuned
+
+
+def resolve(options: Mapping[str, Any], file: Mapping[str, Any] | None = None) -> Trial:
+    """Return the trial to run. Both arguments hold fields of `Trial`, and the options override the file.
+
+    A file differs from options in two defaults, because stored trials rely on them: its seed is 0 instead of a new
+    one, and its planner is 1. Raises BadTrial.
+    """
+    request = {"seed": fresh_seed(), **options} if file is None else {**file, **options}
+    trial = Trial(**request)
+    if trial.system.endswith(".toml"):
+        # With an absolute path, the stored trial and its replay command work from any directory.
+        trial = replace(trial, system=str(Path(trial.system).expanduser().absolute()))
+    try:
+        driver = systems.by_name(trial.system, trial.version, trial.options)
+        trial = replace(trial, faults=_expanded_faults(trial))
+        if "workloads" not in request:
+            trial = replace(trial, workloads=default_workloads(trial.system, driver, has_client=bool(trial.client)))
+        if file is not None and trial.planner != 2:
+            return trial
+        if file is not None and "tunables" in file:  # A run stored it. The tunables belong to its seed and system.
+            stored = Trial(**file)
+            return trial if (stored.seed, stored.system) == (trial.seed, trial.system) else tuned(trial, driver)
+        trial = tuned(sized(trial, driver, may_grow="duration_s" not in request), driver)
+    except ValueError as error:
+        raise BadTrial(str(error)) from error
+    # The load varies only if the faults are long enough for the system to react while the clients are quiet.
+    if trial.load_shape is None and trial.faults and trial.fault_duration_s is not None:
+        return replace(trial, load_shape="varied")
+    return trial
+
+
+def default_workloads(system: str, driver: Driver, *, has_client: bool = False) -> tuple[str, ...]:
+    """Return the workloads that run if none is named. `has_client` is whether the user has given a client."""
+    if has_client and "log" not in driver.default_workloads:  # A user's client runs beside the Kafka clients.
+        return ("kv",)
+    if driver.default_workloads:
+        return tuple(driver.default_workloads)
+    speaks_kafka_alone = "kafka" in driver.ports and "http" not in driver.ports
+    first = next(iter(driver.clients), "log" if speaks_kafka_alone else "kv")
+    # Overwriting a key hides lost writes. A key that is written only once reveals them.
+    return ("kv", "set") if first == "kv" and system in systems.BUILT_IN else (first,)
+
+
+def _expanded_faults(trial: Trial) -> tuple[str, ...]:
+    """Return the trial's faults without `all` and `none`, so that it keeps its meaning when new kinds are added."""
+    if trial.faults == (NO_KINDS,):
+        return ()
+    if trial.faults != (ALL_KINDS,):
+        for word in {ALL_KINDS, NO_KINDS}.intersection(trial.faults):
+            raise BadTrial(f"--faults {','.join(trial.faults)}: {word} cannot be combined with other faults")
+        return trial.faults
+    # Packet faults are excluded, so that a seed has the same plan in every environment with real processes.
+    has = {"links", *({"messages"} if trial.system == "own" else ())}
+    has |= {need for need in (*NEEDS, "clients", "companions") if lacks(trial, need) is None}
+    if trial.system != "own":  # The plans of the built-in server stay the same in every release.
+        has |= {need for need in DRIVER_NEEDS if lacks(trial, need) is None}
+    return every_kind(nodes=trial.nodes, has=has)
+
+
+def describe_plan(trial: Trial) -> Iterator[str]:
+    """Yield a line on the generated plan, and a warning if none of its faults can outlast a failover."""
+    try:
+        driver = systems.by_name(trial.system, trial.version, trial.options)
+        faults = plan_for(trial, driver).faults
+    except ValueError as error:
+        raise BadTrial(str(error)) from error
+    if not faults:
+        return
+    lengths = [fault.duration_us / 1e6 for fault in faults]
+    count = f"{len(faults)} fault{'s' if len(faults) > 1 else ''}"
+    yield f"plan    {count} of {min(lengths):.2g} to {max(lengths):.2g} s, by planner {trial.planner or 1}"
+    outages = [fault.duration_us / 1e6 for fault in faults if fault.kind in OUTAGES]
+    if outages and trial.nodes > 1 and max(outages) < (driver.failover_time or 0):
+        remedy = "a longer --duration or --fault-duration" if trial.planner == 2 else "--planner 2"
+        yield f"warning no fault outlasts a failover, which takes {driver.failover_time:g} s; use {remedy}"

@@ -1,0 +1,167 @@
+"""Each condition for VALID, with records that meet it and records that do not."""
+
+from dataclasses import replace
+
+import pytest
+
+from seatrial.checkers.base import Evidence, Validity, merge
+from seatrial.checkers.registry import by_model
+from seatrial.harness.faults.registry import FAULTS
+from seatrial.harness.trial.checking import Checks
+from seatrial.harness.trial.earned import check_assumptions
+from seatrial.harness.trial.model import Trial
+from seatrial.harness.trial.verdict import claims_of
+from seatrial.harness.workloads.key_scope import ScopedChecker
+from seatrial.history import FaultEvent, History, Op, OpType, Standstill
+
+SECOND = 1_000_000_000
+TRIAL = Trial(faults=("kill:leader", "pause"), workloads=("kv",), duration_s=20)
+
+
+def history(*operations):
+    """Build a history from (second, f, key, value, outcome, result)."""
+    ops = []
+    for client, (second, f, key, value, outcome, result) in enumerate(sorted(operations, key=lambda one: one[0])):
+        request = Op(index=len(ops), time_ns=int(second * SECOND), client=client, type=OpType.INVOKE, f=f, key=key)
+        error = None if outcome == "ok" else "HTTP 503" if outcome == "fail" else outcome
+        kind = OpType.OK if outcome == "ok" else OpType.FAIL
+        response = replace(request, index=len(ops) + 1, time_ns=request.time_ns + 1, type=kind, error=error)
+        ops += [replace(request, value=value), replace(response, value=result)]
+    return History(ops)
+
+
+def load(seconds=range(20), *, write="ok", read="ok", key="kv.0"):
+    writes = [(second, "write", key, second, write, second) for second in seconds]
+    return writes + [(second + 0.5, "read", key, None, read, second) for second in seconds]
+
+
+def fault(kind, number, begin=2, end=4, *, bit=True, **evidence):
+    event = FaultEvent(time_ns=begin * SECOND, type="inject", id=number, fault=kind, description=kind, majority=(1,))
+    return [event, replace(event, time_ns=end * SECOND, type="heal", bit=bit, evidence=evidence)]
+
+
+BOTH = [*fault("kill", 0), *fault("pause", 1, 6, 12)]
+
+
+def judged(operations=None, faults=BOTH, *, trial=TRIAL, unfinished=(), bypasses=(), standstills=()):
+    ops = history(*load() if operations is None else operations)
+    evidence = Evidence(history=ops, faults=faults, standstills=standstills, duration_ns=20 * SECOND)
+    return check_assumptions(claims_of(trial, bypasses=bypasses), evidence, unfinished)
+
+
+def assert_unknown(verdict, text):
+    assert verdict.validity is Validity.UNKNOWN
+    assert verdict.reason.startswith(text) and "; " not in verdict.reason
+
+
+def test_a_run_that_meets_every_condition_is_valid():
+    assert (judged().validity, judged().reason) == (Validity.VALID, "")
+
+
+def test_a_kind_that_was_never_injected_is_missed():
+    assert_unknown(judged(faults=fault("kill", 0)), "no pause was injected: use a longer --duration")
+
+
+def test_a_kind_without_an_effect_is_missed_with_its_note():
+    faults = [*fault("kill", 0), *fault("pause", 1, bit=False, note="it was idle", unused="it was idle")]
+    assert_unknown(judged(faults=faults), "no pause had an observable effect: it was idle")
+
+
+@pytest.mark.parametrize(
+    ("last", "validity"),
+    [({"unused": "no sync"}, Validity.VALID), ({"note": "no sync"}, Validity.UNKNOWN), (None, Validity.UNKNOWN)],
+)
+def test_one_of_many_kinds_is_excused_only_if_the_nodes_were_seen_not_to_use_its_resource(last, validity):
+    kinds = tuple(FAULTS)[:12]
+    faults = [event for number, kind in enumerate(kinds[:-1]) for event in fault(kind, number)]
+    faults += [] if last is None else fault(kinds[-1], 99, bit=False, **last)
+    verdict = judged(faults=faults, trial=Trial(faults=kinds))
+    assert verdict.validity is validity and kinds[-1] in verdict.reason
+
+
+def test_a_kind_must_take_effect_once_while_the_clients_are_sending():
+    idle_under_pause = load([*range(7), *range(14, 20)])
+    assert_unknown(judged(idle_under_pause), "the clients were idle during every pause")
+    assert judged(idle_under_pause, [*BOTH, *fault("pause", 2, 15, 17)]).validity is Validity.VALID
+
+
+def test_traffic_outside_the_proxies_is_reported():
+    assert_unknown(judged(bypasses=["node 1 connects directly"]), "network faults did not reach all traffic: node 1")
+
+
+@pytest.mark.parametrize("access", ["read", "write"])
+def test_reads_and_writes_must_both_succeed_after_the_last_fault(access):
+    verdict = judged([*load(range(12)), *load(range(12, 20), **{access: "fail"})])
+    assert_unknown(verdict, f"no {access} of kv was acknowledged after the last fault (last error: HTTP 503)")
+
+
+def test_one_workload_or_partition_cannot_show_the_recovery_of_another():
+    stuck = [(second + 0.2, "append", "t/1", second, "ok" if second < 9 else "fail", None) for second in range(20)]
+    fine = [(second + 0.3, "append", "t/0", second, "ok", None) for second in range(20)]
+    assert_unknown(judged([*load(), *fine, *stuck]), "no write of t/1 was acknowledged after the last fault")
+
+
+def test_a_mismatch_does_not_show_that_writes_succeed():
+    later = [(second + 0.2, "cas", "kv.0", [0, 1], "mismatch", None) for second in range(12, 20)]
+    operations = [*load(range(12)), *load(range(12, 20), write="fail"), *later]
+    assert_unknown(judged(operations), "no write of kv was acknowledged")
+    evidence = Evidence(history=history(*operations), faults=BOTH, duration_ns=20 * SECOND)
+    (verdict,) = Checks.of(None, gap_max_s=5).judge(evidence)
+    assert "no write was acknowledged for 8.00 s" in verdict.anomalies[0].message
+    assert verdict.stats["read_outage_max_s"] < 2 < verdict.stats["write_outage_max_s"]
+
+
+def test_a_workload_that_stops_before_the_last_fault_ends_shows_no_recovery():
+    assert "no write of kv was sent after the last fault" in judged(load(range(11))).reason
+
+
+BALANCES = {"a": 5, "b": 5}
+TRANSFER = {"from": "a", "to": "b", "amount": 1}
+
+
+@pytest.mark.parametrize(
+    ("model", "empty", "write", "shown"),
+    [
+        ("register", ("read", None, None), ("write", 1), ("read", None, 1)),
+        ("kv", ("read", None, None), ("write", 1), ("read", None, 1)),
+        ("string-kv", ("get", None, ""), ("put", "x"), ("get", None, "x")),
+        ("bank", ("read", None, BALANCES), ("transfer", TRANSFER), ("read", None, {"a": 4, "b": 6})),
+        (
+            "multi-register",
+            ("txn", [["r", "k", None]], [["r", "k", None]]),
+            ("txn", [["w", "k", 1]]),
+            ("txn", [["r", "k", None]], [["r", "k", 1]]),
+        ),
+    ],
+)
+def test_a_read_must_return_a_written_value(model, empty, write, shown):
+    def verdicts(*operations):
+        ops = history(
+            *((second, f, "w.k", value, "ok", result) for second, (f, value, result) in enumerate(operations))
+        )
+        return Checks([ScopedChecker(by_model(model), "w", "w.")]).judge(Evidence(history=ops))
+
+    assert_unknown(verdicts(empty, (*write, write[1]))[-1], "no read of w returned a written value")
+    assert merge(verdicts(empty, (*write, write[1]), shown)) is Validity.VALID
+
+
+@pytest.mark.parametrize(
+    ("seconds", "place", "text"),
+    [
+        (15, "Mine.open (mine.py:3)", "Mine.open (mine.py:3) blocked the harness for 15 of 20 s"),
+        (15, None, "the harness was suspended or starved of CPU for 15 of 20 s"),
+        (5, "Mine.open (mine.py:3)", "no response"),
+    ],
+)
+def test_a_harness_that_did_not_keep_up_does_not_blame_the_system(seconds, place, text):
+    standstills = [Standstill(time_ns=0, end_ns=seconds * SECOND, place=place)]
+    assert_unknown(judged(standstills=standstills, unfinished=["no response"]), text)
+
+
+def test_a_run_without_an_acknowledgement_is_unknown():
+    assert_unknown(judged(load(write="fail", read="fail")), "no operation was acknowledged")
+
+
+def test_faults_that_had_no_time_are_not_missed_if_the_run_ended_early():
+    evidence = Evidence(history=history(*load(range(3))))
+    assert_unknown(check_assumptions(claims_of(TRIAL, ended_early=True), evidence, ["ended after 3 s"]), "ended after")
