@@ -57,9 +57,10 @@ scenarios-sim: $(STAMP) ## the scenario suites in the simulator, each scenario w
 flakes: scenarios-sim ## that, and 20 runs of every real one on processes (over an hour)
 	$(BIN)/pytest -q -n 2 tests/scenarios -m real --cluster-env=local --flake-hunt=20
 
-fuzz: $(STAMP)   ## ten million damaged inputs against the Kafka and the Raft listener, until one harms somebody
+fuzz: $(STAMP)   ## damaged inputs against the Kafka listener, the Raft listener and the history readers
 	$(BIN)/python tests/server/fuzz/campaign.py --target kafka --inputs 8000000
 	$(BIN)/python tests/server/fuzz/campaign.py --target raft --inputs 2000000
+	$(BIN)/python tests/checkers/damaged_histories.py
 
 nightly: test-all scenarios-sim client-versions ## every test and group, all known bugs, and long simulator searches
 	$(BIN)/pytest -q -n 2 --dist worksteal -m nightly

@@ -240,7 +240,9 @@ def test_input_beyond_a_limit_is_rejected_in_one_line(
     record = b'{"type":"%s","f":"write","client":0,"value":%s}\n'
 
     def writes(value: bytes) -> bytes:
-        return record % (b"invoke", value) + record % (b"ok", value)
+        return record % (b"invoke", value) + record % (b"ok", value) + read
+
+    read = b'{"type":"invoke","f":"read","client":0,"key":1}\n{"type":"ok","f":"read","client":0,"key":1}\n'
 
     assert status(tmp_path, writes(b"[" * 100 + b"]" * 100), "kv") == 0
     assert status(tmp_path, writes(b'"' + b"[" * 900 + b'"'), "kv") == 0

@@ -210,4 +210,4 @@ def test_where_a_log_starts_is_a_number() -> None:
     recorder.both(5, "log-start", None, answer="six")
     verdict = recorder.check()
     assert verdict.validity is Validity.UNKNOWN
-    assert "the value of log-start must be an offset, not 'six'" in verdict.reason
+    assert 'the value of log-start must be an offset, not "six"' in verdict.reason

@@ -400,7 +400,11 @@ def test_a_word_for_nothing_is_no_value_unless_somebody_wrote_it(word: str, tmp_
 
 def test_fields_that_may_be_keys_or_times_are_told_where_there_are_none(tmp_path: Path) -> None:
     path = tmp_path / "history.jsonl"
-    for known, warnings in (({"key": 1, "time": 1}, []), ({}, ["no record has a key or time; ignored fields: berth"])):
+    same_time = ["all events have the same time, so the events were ordered by line"]
+    for known, warnings in (
+        ({"key": 1, "time": 1}, same_time),
+        ({}, ["no record has a key or time; ignored fields: berth"]),
+    ):
         lines = [{"type": kind, "f": "read", "client": 1, "berth": 7, **known} for kind in ("invoke", "ok")]
         path.write_text("".join(json.dumps(line) + "\n" for line in lines))
         assert load(path).warnings == warnings
@@ -499,8 +503,8 @@ def test_a_compressed_file_that_breaks_off_is_judged_as_far_as_it_goes(tmp_path:
         (lambda lines: [*edn(STALE).splitlines()[:3], "{:type :ok, :f )", *edn(STALE).splitlines()], "line 4: damaged"),
         (lambda lines: [*edn(STALE).splitlines()[:3], "{:type :ok, :f", *edn(STALE).splitlines()], "line 4: damaged"),
         (
-            lambda lines: ['{"op": "write", "start": 1, "end": 2}'],
-            "line 1: .* has no type .its fields: op, start, end.. An operation has two",
+            lambda lines: ['{"op": "write", "from": 1, "to": 2}'],
+            "line 1: .* has no type .its fields: op, from, to.. An operation has two",
         ),
     ],
 )

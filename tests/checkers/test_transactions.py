@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import random
+import re
 from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -289,7 +290,8 @@ def test_jepsens_histories_are_taken_as_they_are(form: str, tmp_path: Path, caps
     told = capsys.readouterr().out
     assert "G-single-realtime (stale read):\n" in told
     assert "    T1 comes before T2: T1 had ended when T2 began\n" in told
-    assert "T2, client 1: r 3 []" in told
+    assert re.search(r"T2, line \d+, client 1: r 3 \[\]", told)
+    assert told.index("lost-write") < told.index("G-single-realtime (stale read):")
     assert judge(load(path), "list-append", consistency="serializable").validity is Validity.VALID
 
 
@@ -326,7 +328,7 @@ def test_what_was_found_stands_when_time_runs_out() -> None:
     """The limit strikes while the lists are put in order, after one was found wrong."""
 
     class Late(ListAppend):
-        def connect(self, graph: Dependencies) -> None:
+        def connect(self, graph: Dependencies, **_: bool) -> None:
             raise OutOfBudget("out of time (limit 1 s)")
 
     checker: Any = by_model("list-append")

@@ -20,12 +20,17 @@ from seatrial.checkers.kafka.partition_log import PartitionLog
 from seatrial.checkers.kafka.read_cycles import with_read_cycles
 from seatrial.checkers.linear.checker import Linearizability
 from seatrial.checkers.linear.columns import REGISTER_OPERATIONS
+from seatrial.checkers.linear.multi_register import MultiRegister
+from seatrial.checkers.linear.string_kv import StringKv
+from seatrial.checkers.notation import notation
 from seatrial.checkers.registry import MODELS, Model, starting_at, with_coverage
 from seatrial.checkers.registry import model as named
+from seatrial.checkers.sessions import Sessions
 from seatrial.checkers.txn import levels, list_append_stream
 from seatrial.checkers.txn.checker import Transactional
 from seatrial.checkers.txn.list_append import ListAppend
-from seatrial.history import History, Json
+from seatrial.checkers.txn.ops import READ, TRANSACTION
+from seatrial.history import History, Json, Op, OpType
 from seatrial.inputs.suggestions import nearest
 
 # Common synonyms of operation names, for suggestions.
@@ -52,6 +57,7 @@ _SUGGESTED: Final = {
     name: model for name, model in MODELS.items() if name not in ("durability", "comments", "sequential")
 }
 _LOG_FAMILY: Final = frozenset({"append", "put", "consume", "transform"})
+_OBSERVING: Final = (Linearizability, MultiRegister, StringKv, Sessions)  # these find nothing without a read
 _STALE_READ: Final = "stale-read"  # A stale read has no guarantee, so it is ignored.
 
 
@@ -75,6 +81,24 @@ def judge(
 
     Raises UnknownModel, or ValueError for an initial value that the model does not accept.
     """
+    with notation(stored.edn_strings):
+        checker = _configured(named(model), stored, consistency, initial)
+        if isinstance(checker, Linearizability):
+            checker = checker.within(seconds_max, memory_bytes_max)
+        return _judge(stored, model, checker, Durability(initial), requires_durability=durability)
+
+
+def _configured(known: Model, stored: StoredHistory, consistency: str | None, initial: Json) -> Checker:
+    checker = known.checker() if initial is None else starting_at(known.checker(), initial)
+    if isinstance(checker, Transactional):
+        default = checker.consistency if stored.has_invocations else "strong-session-serializable"
+        return replace(checker, consistency=consistency or default, has_real_time=stored.has_real_time)
+    return checker
+
+
+def _judge(
+    stored: StoredHistory, model: str, checker: Checker, durability: Durability, *, requires_durability: bool
+) -> Verdict:
     known = named(model)
     undecided, unusable = dict(stored.undecided), set(stored.unusable)
     for key, why in _unknown_operations(stored.history, model, known).items():
@@ -86,11 +110,6 @@ def judge(
         unusable |= keys  # an operation without a key may have affected any key
     if unusable:
         history = history.select(lambda op: op.key not in unusable)
-    checker = known.checker() if initial is None else starting_at(known.checker(), initial)
-    if isinstance(checker, Linearizability):
-        checker = checker.within(seconds_max, memory_bytes_max)
-    if isinstance(checker, Transactional) and (consistency is not None or not stored.has_invocations):
-        checker = replace(checker, consistency=consistency or "strong-session-serializable")
     if known.uses_real_time and not stored.has_invocations:
         undecided[None] = f"the history has no invocations, which the model {model} needs"
     level = levels.canonical(checker.consistency) if isinstance(checker, Transactional) else None
@@ -101,8 +120,17 @@ def judge(
         verdict = with_coverage(verdict, history, checker)
         if stored.is_kafka and isinstance(checker, PartitionLog):
             verdict = with_read_cycles(verdict, stored.ops)
-        if durability or (isinstance(checker, Transactional) and _may_hide_losses(verdict)):
-            verdict = _with_durability(verdict, Durability(initial), history, is_required=durability)
+        if not stored.has_real_time:
+            if requires_durability:
+                undecided.setdefault(None, "the history has neither invocations nor times, which --durability needs")
+        elif requires_durability or (level and _may_hide_losses(verdict)):
+            # A level with real time forbids a lost write anyway, as a cycle that is harder to understand.
+            is_forbidden = level and levels.uses_real_time(level) and verdict.validity is Validity.INVALID
+            verdict = _with_durability(
+                verdict, durability, history, is_required=requires_durability or bool(is_forbidden)
+            )
+        if verdict.validity is Validity.VALID and isinstance(checker, _OBSERVING) and not any(map(_observes, history)):
+            undecided.setdefault(None, "nothing to check: no read succeeded, so no order of the writes can be wrong")
     except OutOfBudget as limit:
         undecided.setdefault(None, str(limit))
     if not stored.has_invocations and "holds" in verdict.stats:
@@ -142,6 +170,13 @@ def judge_quickly(path: Path, checker: Checker, consistency: str | None) -> tupl
     }
     examined = proof.transactions + proof.aborted
     return proof.events, Verdict(checker=checker.name, validity=Validity.VALID, stats=stats, examined=examined)
+
+
+def _observes(op: Op) -> bool:
+    """Return whether an event reveals the state of a register."""
+    if op.type is not OpType.OK:
+        return op.f == "cas" and op.type is OpType.FAIL and op.error == "mismatch"
+    return any(part[0] == READ for part in op.value or ()) if op.f == TRANSACTION else op.f in ("read", "get", "cas")
 
 
 def _may_hide_losses(verdict: Verdict) -> bool:
@@ -220,6 +255,7 @@ def _located(anomaly: Anomaly, ops: Sequence[StoredOp]) -> Anomaly:
     if "core" in detail:
         detail["core"] = [
             {**row, **{part: ops[row[part]].number for part in ("op", "completion") if row[part] is not None}}
+            | {"line": ops[row["op"]].line}
             for row in detail["core"]
         ]
     return replace(anomaly, ops=tuple(ops[index].number for index in anomaly.ops), detail=detail)

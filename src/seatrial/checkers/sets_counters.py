@@ -16,7 +16,7 @@ from itertools import accumulate
 from typing import Final, TypeAlias
 
 from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
-from seatrial.checkers.txn.ops import Identity, identity, shown
+from seatrial.checkers.txn.ops import Identity, identity, shown, shown_identity
 from seatrial.history import History, Json, OpType
 
 ADD: Final = "add"
@@ -187,8 +187,7 @@ def _misplaced(earlier: _Operation, later: _Operation) -> _Found:
 
 
 def _text(elements: frozenset[Identity] | set[Identity]) -> str:
-    one = min(elements, key=str)
-    return one[0] if isinstance(one, tuple) else shown(one)
+    return shown_identity(min(elements, key=str))
 
 
 def of_counter(here: _Added) -> Iterator[_Found]:

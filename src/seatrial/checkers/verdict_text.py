@@ -45,6 +45,10 @@ def title(name: str, detail: Mapping[str, Json]) -> str:
     return f"{name} ({known_as})" if known_as and known_as != name.replace("-", " ") else name
 
 
+def _line(row: Mapping[str, Json]) -> str:
+    return f"line {row['line']}, " if "line" in row else ""
+
+
 def argument(detail: Mapping[str, Json]) -> list[str]:
     """Format the evidence for a transaction anomaly as lines of text.
 
@@ -52,6 +56,6 @@ def argument(detail: Mapping[str, Json]) -> list[str]:
     """
     rows = [row for row in detail.get("core", ()) if "transaction" in row]
     return [
-        *(f"{row['transaction']}, client {row['client']}: {row['value']}" for row in rows),
+        *(f"{row['transaction']}, {_line(row)}client {row['client']}: {row['value']}" for row in rows),
         *detail.get("because", ()),
     ]

@@ -22,6 +22,7 @@ from functools import partial
 from typing import Final, TypeAlias
 
 from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
+from seatrial.checkers.notation import whole
 from seatrial.history import History, Json, Op, OpType
 
 WATCH_OPERATIONS: Final = frozenset({"change", "watch", "compact"})
@@ -116,7 +117,7 @@ def _wrong(
     last = before = 0  # the latest revision overall, and in earlier responses
     for answer in answers:
         for revision, key, value in answer:
-            text = f"a watch{where} from revision {start} delivered {key} = {value!r} at revision {revision}"
+            text = f"a watch{where} from revision {start} delivered {key} = {whole(value)} at revision {revision}"
             anomaly = partial(_anomaly, op, key)
             if revision < start:
                 yield anomaly("early-event", text)
@@ -134,9 +135,8 @@ def _wrong(
     for revision, key in due if len(due) > len(met) or not met.issuperset(due) else ():
         if (revision, key) not in met:
             value, teller = known.changes[revision, key]
-            text = (
-                f"a watch{where} delivered revisions {start} to {last} without {key} = {value!r} at revision {revision}"
-            )
+            missed = f"{key} = {whole(value)} at revision {revision}"
+            text = f"a watch{where} delivered revisions {start} to {last} without {missed}"
             yield _anomaly(op, key, "missing-event", text, teller)
 
 
@@ -147,7 +147,7 @@ def _false(anomaly: partial[Anomaly], text: str, place: Place, value: Json, know
     """
     agreed, teller = known.changes[place]
     if agreed != value:
-        yield anomaly("differing-event", f"{text}, but other clients observed {agreed!r}", teller)
+        yield anomaly("differing-event", f"{text}, but other clients observed {whole(agreed)}", teller)
     if value is not None and (place[1], str(value)) not in known.written:
         yield anomaly("invented-event", f"{text}, which no client wrote")
     elif value is not None:

@@ -9,6 +9,7 @@ from typing import Final
 _ESCAPES: Final = {
     **{code: f"\\x{code:02x}" for code in range(0x20) if chr(code) not in "\t\n"},
     **{code: f"\\u{code:04x}" for code in (*range(0x7F, 0xA0), *range(0x2028, 0x202F), *range(0x2066, 0x206A))},
+    **{code: f"\\u{code:04x}" for code in range(0xD800, 0xE000)},  # a lone surrogate cannot be encoded
 }
 _COLOR: Final = re.compile(r"\x1b\[[0-9;:]*[mK]")
 

@@ -24,6 +24,8 @@ UNPACKED_BYTES_MAX: Final = 16 << 30
 EXPANSION_MAX: Final = 500
 DEPTH_MAX: Final = 200
 TOO_DEEP: Final = f"brackets are nested too deep (the limit is {DEPTH_MAX} levels)"
+DIGITS_MAX: Final = 4_300  # Python does not convert longer integers to or from text
+TOO_LONG: Final = f"an integer is too long (the limit is {DIGITS_MAX:,} digits); put it in quotes"
 
 
 class UnreadableHistory(ValueError):

@@ -1,6 +1,7 @@
 """Parses EDN, the format of Jepsen histories, into JSON values.
 
 Keywords, symbols and characters become strings. Lists and sets become arrays. Tags and metadata are skipped.
+A regular expression, as Clojure prints it, becomes its pattern.
 """
 
 from __future__ import annotations
@@ -11,19 +12,19 @@ from typing import Any, Final
 
 import msgspec
 
-from seatrial.checkers.formats.decoding import DEPTH_MAX, TOO_DEEP
+from seatrial.checkers.formats.decoding import DEPTH_MAX, DIGITS_MAX, TOO_DEEP, TOO_LONG
 from seatrial.history import Json
 
 _ATOM: Final = r"""[^\s,;"()\[\]{}]+"""
 _TOKEN: Final = re.compile(
     rf"""[\s,]+|;[^\n]*
-    |(?P<text>"(?:[^"\\]|\\.)*")
+    |(?P<text>\#?"(?:[^"\\]++|\\.)*+")
     |(?P<opened>\#?\{{|[\[(])
     |(?P<closed>[\])}}])
     |(?P<dropped>\#_|\^)
-    |(?P<tag>\#(?!\#){_ATOM})
+    |(?P<tag>\#(?![\#'<]){_ATOM})
     |(?P<character>\\(?:\w+|.))
-    |(?P<atom>{_ATOM})
+    |(?P<atom>\#<[^>\n]*>|{_ATOM})
     |(?P<damage>.)""",
     re.VERBOSE | re.DOTALL,
 )
@@ -36,8 +37,10 @@ _WHOLE: Final = re.compile(r"([-+]?(?:0|[1-9]\d*))N?")
 _REAL: Final = re.compile(r"([-+]?\d+(?=[.eEM])(?:\.\d*)?(?:[eE][-+]?\d+)?)M?")
 # A map without nested maps, strings, comments or tags. Nearly all records of a long history have this form.
 _PLAIN: Final = re.compile(r"""\{([^{}"\\;#/\n]*)\}""")
+_STRING: Final = re.compile(r'"((?:[^"\\\n]++|\\.)*+)"')
 _KEYWORD: Final = re.compile(r":([^,\[\]]+)")
 _DROPPED: Final = object()  # the next value is discarded
+_UNPAIRED: Final = "a map has a key without a value, for example because a keyword contains a space"
 _TRUNCATED: Final = "its end is missing"
 
 
@@ -45,6 +48,11 @@ def is_edn(text: str) -> bool:
     """Return whether the text starts with a map whose first key is a keyword."""
     begin = BETWEEN.match(text)
     return begin is not None and _FIRST_KEY.match(text, begin.end()) is not None
+
+
+def strings(text: str) -> set[str]:
+    """Return the strings without escapes that an EDN text has in quotes."""
+    return {one for one in _STRING.findall(text) if "\\" not in one}
 
 
 def is_truncated(text: str) -> bool:
@@ -62,6 +70,7 @@ def decode(text: str, position: int = 0) -> tuple[Json, int]:
         return record, plain.end()
     values: list[Any] = []
     outside: list[tuple[str, list[Any]]] = []
+    stray = False  # whether a key of the outermost map is neither a keyword nor a string
     for token in _TOKEN.finditer(text, position):
         kind, word = token.lastgroup, token[0]
         if kind is None or kind == "tag":
@@ -79,11 +88,14 @@ def decode(text: str, position: int = 0) -> tuple[Json, int]:
             if not outside or _CLOSED_BY[outside[-1][0]] != word:
                 raise json.JSONDecodeError(f"unmatched {word!r}", text, token.start())
             opened, around = outside.pop()
+            if opened == "{" and (len(values) % 2 or (not outside and stray and "type" in values[::2])):
+                raise json.JSONDecodeError(_UNPAIRED, text, token.start())
             value, values = _collection(opened, values), around
         elif kind == "damage":
             raise json.JSONDecodeError(_TRUNCATED if word == '"' else f"unexpected {word!r}", text, token.start())
         else:
-            value = _single(kind, word)
+            value = _single(kind, token)
+            stray |= len(outside) == 1 and len(values) % 2 == 0 and word[0] not in ':"' and _DROPPED not in values[-1:]
         if values and values[-1] is _DROPPED:
             values.pop()
         elif outside:
@@ -101,7 +113,7 @@ def _as_json(inside: str) -> Json:
     listed = inside.replace(", ", " ").replace(" nil", " null").replace(" ", ",")
     try:
         values = msgspec.json.decode(f"[{_KEYWORD.sub(_quoted, listed)}]")
-    except msgspec.DecodeError:
+    except (msgspec.DecodeError, RecursionError):
         return None
     names = values[::2]
     return dict(zip(names, values[1::2], strict=True)) if len(values) % 2 == 0 and _are_text(names) else None
@@ -118,7 +130,7 @@ def _are_text(names: list[Any]) -> bool:
 def _collection(opened: str, values: list[Any]) -> Json:
     if opened == "{":
         keys = [key if isinstance(key, str) else json.dumps(key) for key in values[::2]]
-        return dict(zip(keys, values[1::2], strict=False))
+        return dict(zip(keys, values[1::2], strict=True))
     return sorted(values, key=repr) if opened == "#{" else values
 
 
@@ -135,12 +147,15 @@ def _without_namespaces(value: Json) -> Json:
     return {name.rpartition("/")[2]: value[name] for name in names}
 
 
-def _single(kind: str, word: str) -> Json:
+def _single(kind: str, token: re.Match[str]) -> Json:
+    word = token[0]
     if kind == "text":
-        return json.loads(word, strict=False)
+        return word[2:-1] if word[0] == "#" else json.loads(word, strict=False)
     if kind == "character" or word in _CONSTANTS:
         return _CONSTANTS.get(word, word[1:])
     if whole := _WHOLE.fullmatch(word):
+        if len(word) > DIGITS_MAX:
+            raise json.JSONDecodeError(TOO_LONG, token.string, token.start())
         return int(whole[1])
     if real := _REAL.fullmatch(word):
         return float(real[1])

@@ -14,11 +14,11 @@ from bisect import bisect_right
 from collections.abc import Iterator, Sequence
 from operator import itemgetter, le, lt
 from pathlib import Path
-from typing import Final, NamedTuple, TypeAlias, cast, overload
+from typing import Any, Final, NamedTuple, TypeAlias, cast, overload
 
 import msgspec
 
-from seatrial.checkers.formats.ordering import separate_equal_times
+from seatrial.checkers.formats.ordering import is_coarse, separate_equal_times
 from seatrial.checkers.formats.records import StoredOp
 from seatrial.checkers.linear.columns import NEVER
 from seatrial.history import OpType
@@ -74,6 +74,8 @@ class PlainOps(Sequence[StoredOp]):
         self._path = path
         self._blocks: list[_Block] = []
         self._is_numbered = True
+        self._last_number = -1
+        self._distinct_times = 0
         self._read_again: tuple[int, list[StoredOp]] = (-1, [])
 
     def operations(self) -> Iterator[tuple[PlainOp, PlainOp | None]]:
@@ -121,6 +123,8 @@ class PlainOps(Sequence[StoredOp]):
                         raise NotPlain  # the general reader enforces the limit on a line
                     if more:
                         continue
+                    if is_coarse(self._distinct_times, len(self)):
+                        raise NotPlain
                     return
                 try:
                     ops = decoder.decode_lines(lines)
@@ -139,13 +143,22 @@ class PlainOps(Sequence[StoredOp]):
                 first = len(self.requests)
                 self._blocks.append(_Block(first, position, length))
                 numbers, ordered = [op.index for op in ops], _in_order(ops)
+                self._note_order(ops, numbers, has_ties=ordered is not ops)
                 if ordered is not ops or numbers != [*range(first, first + len(ops))]:
-                    self._is_numbered &= None not in numbers
                     for place, op in enumerate(ordered, first):
                         op.index = place
                 self.requests += array("q", [-1]) * len(ops)
                 yield ops
                 position, text = position + length, text[length:]
+
+    def _note_order(self, ops: list[PlainOp], numbers: list[Any], *, has_ties: bool) -> None:
+        """Count the distinct times of a block. Raises NotPlain if its indexes, `numbers`, may contradict the times."""
+        self._distinct_times += len({op.time_ns for op in ops}) if has_ties else len(ops)
+        self._is_numbered &= None not in numbers
+        if self._is_numbered:
+            if numbers[0] <= self._last_number or numbers != sorted(numbers):
+                raise NotPlain
+            self._last_number = numbers[-1]
 
     def __len__(self) -> int:
         return len(self.requests)

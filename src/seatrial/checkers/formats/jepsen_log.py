@@ -16,7 +16,7 @@ from seatrial.checkers.formats.decoding import UnreadableHistory
 from seatrial.checkers.formats.edn import decode
 from seatrial.history import Json
 
-_EVENT: Final = re.compile(r"(?:^|\bjepsen\.(?:util|print)(?::| -)?)[ \t]*(\d+)[ \t]+:(.*)", re.MULTILINE)
+_EVENT: Final = re.compile(r"(?:^|\bjepsen\.(?:util|print)(?::| -)?)[ \t]*(\d{1,18}|:nemesis)[ \t]+:(.*)", re.MULTILINE)
 _FIELDS: Final = re.compile(r"(invoke|ok|fail|info)\s+:(\S+)\s+(\S.*)")
 
 
@@ -26,12 +26,14 @@ def is_log(text: str) -> bool:
 
 
 def events(text: str, warnings: list[str]) -> Iterator[tuple[int, dict[str, Json]]]:
-    """Yield (line number, record) for each client event. Raises UnreadableHistory."""
+    """Yield (line number, record) for each event. Raises UnreadableHistory."""
     lines = text.split("\n")
     for number, line in enumerate(lines, 1):
         if event := _EVENT.search(line):
             if (record := _record(event[2])) is not None:
-                yield number, {"process": int(event[1]), **record}
+                yield number, {"process": int(event[1]) if event[1].isdigit() else event[1], **record}
+            elif not event[1].isdigit():
+                continue  # the value of a fault can span lines, and no verdict depends on it
             elif number == len(lines):
                 warnings.append(f"line {number} is truncated; the lines before it were checked")
             else:

@@ -21,8 +21,13 @@ JSON object per line.
 | `error`, `node` | The error message of a failure, and the number of the node that responded. Optional. |
 
 **Order.** Events are ordered by time, not by line, so the files of several clients can simply be concatenated. Events
-with equal times are concurrent. If the events have no times, they are ordered by `index`. If their indexes are
-missing or not distinct either, they keep the order of the lines in the file.
+with equal times are concurrent. Events without times are ordered by `index`, or by line if they have no distinct
+indexes. That order is also used, with a warning, if the times carry no information or contradict the indexes. A history
+with neither invocations nor times supports no claim about real time or lost writes.
+
+**One record for each operation.** As in Porcupine, a record may have the times `call` and `return` (or `start` and
+`end`) in place of `type`. It has an `op`, a `key` and a `value`, which may be nested in `input`, and the result in
+`output`. The outcome is unknown if it has no `return` or has an `error`, unless its `status` is `ok` or `fail`.
 
 **Pairing.** A response belongs to its client's request. If a client has several requests in flight, `f`, `key` and
 `value` identify the right one. If these fields are ambiguous, the verdict is UNKNOWN and names the line. The verdict is
@@ -48,7 +53,8 @@ For Maelstrom, `lin-kv` uses the model `kv`, `txn-list-append` uses `list-append
 
 **Other tools' values.** If no record has a key and each value is `[key, value]`, as in Jepsen's `independent`
 workloads, the keys are taken from the values. If numbers were written and only strings were read, the strings are
-parsed as numbers. A read of `""`, `"nil"` or `"null"` means no value, unless that string was written. A `cas` may use
+parsed as numbers. A read of `""`, `"nil"` or `"null"` means no value, unless that string was written.
+A warning mentions these conversions. A `cas` may use
 `{"from": 1, "to": 2}` instead of `[1, 2]`. The `acquire` and `release` of a lock are treated as a `cas` from null to
 `"held"` and back.
 
@@ -76,8 +82,9 @@ total or the opening balances; without it, every read must have the most common 
 
 **Limits.** `--time-limit` and `--memory-limit` apply to the whole check. Anything undecided by then is UNKNOWN, and
 violations that were found are reported. By default the search for an order stops after 60 s, and the check may use
-three quarters of the memory available to the process. A line may be 256 MiB long, and values may be nested 200 levels
-deep. A compressed file may unpack to 256 MiB or 500 times its size, whichever is more, and to at most 16 GiB.
+three quarters of the memory available to the process. A line may be 256 MiB long, an integer may have 4,300 digits,
+and values may be nested 200 levels deep.
+A compressed file may unpack to 256 MiB or 500 times its size, whichever is more, and to at most 16 GiB.
 """
 
 from __future__ import annotations
@@ -97,8 +104,8 @@ from seatrial.checkers.formats import jepsen_kafka
 from seatrial.checkers.formats.decoding import UnreadableHistory
 from seatrial.checkers.formats.fast_jsonl import NotPlain, PlainOps
 from seatrial.checkers.formats.normalize import NOTHING, translate
-from seatrial.checkers.formats.ordering import put_in_order, separate_equal_times
-from seatrial.checkers.formats.pairing import Pairs, pair
+from seatrial.checkers.formats.ordering import has_times, put_in_order, separate_equal_times
+from seatrial.checkers.formats.pairing import Pairs, pair, pair_by_line
 from seatrial.checkers.formats.records import StoredOp, key_text, read_records
 from seatrial.checkers.formats.transaction_values import is_same_transaction
 from seatrial.checkers.kafka.log_columns import LogHistory, logs_of
@@ -115,7 +122,8 @@ from seatrial.history import History, Json, Op, OpType
 
 LOG_BYTES_MIN: Final = 1 << 20  # minimum size of a log history for which importing NumPy pays off
 # The file names to look for in a directory, the most precise format first.
-HISTORY_NAMES: Final = ("history.jsonl", "history.edn", "history.txt", "jepsen.log")
+HISTORY_NAMES: Final = ("history.jsonl", "history.edn", "history.json", "history.csv", "history.txt", "jepsen.log")
+_PORCUPINE_NAMES: Final = {"get": "read", "put": "write"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -133,6 +141,9 @@ class StoredHistory:
     unusable: set[str | None]
     has_invocations: bool = True  # False if the file has only completions, and the invocations were inferred
     is_kafka: bool = False  # the file has Jepsen's Kafka shape, so events with the same `number` are one transaction
+    has_real_time: bool = True  # False if the file has neither invocations nor times
+    faults: Sequence[StoredOp] = ()  # the events of Jepsen's nemesis, as the file has them
+    edn_strings: Collection[str] | None = None  # None unless the file is EDN, in which any other text was a keyword
 
 
 def history_in(path: Path) -> Path:
@@ -141,8 +152,9 @@ def history_in(path: Path) -> Path:
         return path
     for directory in (path, path / "latest"):
         for name in HISTORY_NAMES:
-            if (directory / name).is_file():
-                return directory / name
+            for suffix in ("", ".gz", ".zst", ".xz", ".bz2", ".zip"):
+                if (directory / (name + suffix)).is_file():
+                    return directory / (name + suffix)
     raise UnreadableHistory(
         f"it is a directory, and neither it nor its subdirectory latest/ has {' or '.join(HISTORY_NAMES)}"
     )
@@ -174,18 +186,35 @@ def _load_any(path: Path, operations: Collection[str], *, needs_invocations: boo
         if type(op.node) in (list, dict):
             op.node = key_text(op.node)
     is_kafka = jepsen_kafka.is_kafka(records.ops)
+    if records.has_intervals and "get" not in operations:
+        for op in records.ops:
+            op.f = _PORCUPINE_NAMES.get(op.f, op.f)
     if not is_kafka:
-        translate(records.ops, transactions=TRANSACTION in operations)
-    ops = put_in_order(records.ops)
-    if not has_invocations:
-        ops = _with_invocations(ops)
-    pairs = pair(ops)
+        records.warnings += translate(records.ops, transactions=TRANSACTION in operations)
+    has_real_time = has_invocations or has_times(records.ops)
+    ops = put_in_order(records.ops, records.warnings, trusts_times=records.has_intervals)
+    if has_real_time or TRANSACTION in operations:
+        ops = ops if has_invocations else _with_invocations(ops)
+        pairs = pair_by_line(ops) if records.has_intervals else pair(ops)
+    else:  # Any operation may have begun before all others ended. (Transactions need the order of each session.)
+        pairs = Pairs([-1] * len(ops) + [*range(len(ops))], several={op.client for op in ops})
+        ops = [replace(op, type=OpType.INVOKE, time_ns=ops[0].time_ns) for op in ops] + ops
     ranked, requests = _ranked(ops, pairs)
     if is_kafka:
         ranked, requests = jepsen_kafka.expand(ranked, requests)
-    # `StoredOp` has all the attributes of `Op` and is several times faster to create.
-    history = History.paired(cast(list[Op], ranked), requests)
-    return StoredHistory(history, ranked, records.warnings, pairs.undecided, pairs.unusable, has_invocations, is_kafka)
+    return StoredHistory(
+        # `StoredOp` has all the attributes of `Op` and is several times faster to create.
+        History.paired(cast(list[Op], ranked), requests),
+        ranked,
+        records.warnings,
+        pairs.undecided,
+        pairs.unusable,
+        has_invocations=has_invocations,
+        is_kafka=is_kafka,
+        has_real_time=has_real_time,
+        faults=records.faults,
+        edn_strings=records.edn_strings,
+    )
 
 
 def _assign_clients(ops: Sequence[StoredOp], *, has_invocations: bool) -> None:

@@ -5,9 +5,10 @@ Invariant: only unambiguous forms are converted, and they are converted consiste
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Iterator, Sequence
-from typing import Final
+from typing import Final, TypeAlias
 
 from seatrial.checkers.formats.records import StoredOp, key_text
 from seatrial.checkers.formats.transaction_values import TransactionValues, is_transaction
@@ -18,22 +19,27 @@ from seatrial.history import Json, OpType
 _TAKEN: Final = [None, "held"]
 _LOCKS: Final = {"acquire": _TAKEN, "lock": _TAKEN, "release": _TAKEN[::-1], "unlock": _TAKEN[::-1]}
 _SWAPPED: Final = (("from", "to"), ("old", "new"), ("expected", "new"))
+_ADDING: Final = ("add", "broadcast", "enqueue")
 NOTHING: Final = ("", "nil", "null", "None")
-_NUMBER: Final = re.compile(r"-?(0|[1-9]\d*)")
+_NUMBER: Final = re.compile(r"-?(0|[1-9]\d{0,999})")
+_Converted: TypeAlias = Iterator[tuple[StoredOp, str, Json]]  # an example: the event, its text and the new value
 
 
-def translate(ops: Sequence[StoredOp], *, transactions: bool = False) -> None:
+def translate(ops: Sequence[StoredOp], *, transactions: bool = False) -> list[str]:
     """Convert the keys and values of the events to Seatrial's conventions, in place.
 
     With `transactions`, any operation whose value looks like a transaction is treated as one, whatever its `f`.
+    Return a warning if values that were read were converted.
     """
     _take_transactions(ops, any_name=transactions)
     others = [op for op in ops if op.f != TRANSACTION]
     _take_keys_from_values(others)
     _take_swaps(others)
-    _take_values_from_text(others)
-    _take_elements_from_text(others)
-    _take_lists_from_text(ops)
+    converted = [*_take_values_from_text(others), *_take_elements_from_text(others), *_take_lists_from_text(ops)]
+    if not converted:
+        return []
+    op, text, value = converted[0]
+    return [f"{op.place}: the text {json.dumps(text)} was read as {json.dumps(value)}; later ones were converted alike"]
 
 
 def _take_transactions(ops: Sequence[StoredOp], *, any_name: bool) -> None:
@@ -58,15 +64,16 @@ def _take_transactions(ops: Sequence[StoredOp], *, any_name: bool) -> None:
             values.normalize(op.value)
 
 
-def _take_elements_from_text(ops: Sequence[StoredOp]) -> None:
+def _take_elements_from_text(ops: Sequence[StoredOp]) -> _Converted:
     """Convert the text that a set, counter or queue returned to numbers, if only numbers were put in."""
-    if {type(op.value) for op in ops if op.f in ("add", "enqueue") and op.type is OpType.INVOKE} != {int}:
+    if {type(op.value) for op in ops if op.f in _ADDING and op.type is OpType.INVOKE} != {int}:
         return
-    keys = {op.key for op in ops if op.f in ("add", "enqueue")}
+    keys = {op.key for op in ops if op.f in _ADDING}
     answers = [op for op in ops if op.f in ("read", "dequeue", "drain") and op.type is OpType.OK and op.key in keys]
     lists = [(op, op.value if type(op.value) is list else [op.value]) for op in answers if op.value is not None]
     if all(type(one) is str and _NUMBER.fullmatch(one) for _, values in lists for one in values):
         for op, values in lists:
+            yield from ((op, one, int(one)) for one in values[:1])
             op.value = [*map(int, values)] if type(op.value) is list else int(op.value)
 
 
@@ -96,7 +103,7 @@ def _take_swaps(ops: Sequence[StoredOp]) -> None:
             )
 
 
-def _take_values_from_text(ops: Sequence[StoredOp]) -> None:
+def _take_values_from_text(ops: Sequence[StoredOp]) -> _Converted:
     """Convert the reads of string-only stores, which return "3" for 3 and "" or "nil" for a missing value."""
     answers = [op for op in ops if op.f == "read" and op.type is not OpType.INVOKE and op.value is not None]
     if not any(type(op.value) is str for op in answers):
@@ -107,15 +114,17 @@ def _take_values_from_text(ops: Sequence[StoredOp]) -> None:
     nothing = [word for word in NOTHING if word not in written]
     for op in answers:
         if op.value in nothing:
+            yield op, op.value, None
             op.value = None
     kinds = {type(op.value) for op in answers if op.value is not None}
     if kinds == {str} and {type(value) for value in written if value is not None} == {int}:
         for op in answers:
             if op.value is not None and _NUMBER.fullmatch(op.value):
+                yield op, op.value, int(op.value)
                 op.value = int(op.value)
 
 
-def _take_lists_from_text(ops: Sequence[StoredOp]) -> None:
+def _take_lists_from_text(ops: Sequence[StoredOp]) -> _Converted:
     """Convert strings such as "3" to numbers in the reads of transactions.
 
     This is done only if every written value is an integer and every value read is a numeric string.
@@ -123,16 +132,17 @@ def _take_lists_from_text(ops: Sequence[StoredOp]) -> None:
 
     def parts(kind: OpType | None) -> Iterator[Json]:
         chosen = (op for op in ops if op.f == TRANSACTION and type(op.value) is list and kind in (None, op.type))
-        return (part for op in chosen for part in op.value if _is_part(part))
+        return ((op, part) for op in chosen for part in op.value if _is_part(part))
 
     def reads() -> Iterator[Json]:
-        return (part for part in parts(OpType.OK) if part[0] == READ_PART and part[2] is not None)
+        return ((op, part) for op, part in parts(OpType.OK) if part[0] == READ_PART and part[2] is not None)
 
-    seen = (value for part in reads() for value in (part[2] if type(part[2]) is list else [part[2]]))
+    seen = (value for _, part in reads() for value in (part[2] if type(part[2]) is list else [part[2]]))
     if not all(type(one) is str and _NUMBER.fullmatch(one) for one in seen):
         return
-    if all(type(part[2]) is int for part in parts(None) if part[0] != READ_PART):
-        for part in reads():
+    if all(type(part[2]) is int for _, part in parts(None) if part[0] != READ_PART):
+        for op, part in reads():
+            yield from ((op, one, int(one)) for one in (part[2][:1] if type(part[2]) is list else [part[2]]))
             part[2] = [int(one) for one in part[2]] if type(part[2]) is list else int(part[2])
 
 

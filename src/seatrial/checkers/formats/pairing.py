@@ -24,6 +24,7 @@ from seatrial.checkers.txn.ops import TRANSACTION, shown
 from seatrial.history import Json, OpType
 
 _REPEATED: Final = frozenset({"write", "cas", "delete", "append"})  # the completion repeats the invocation's value
+_STORING: Final = frozenset({"write", "put", "append", "add", "broadcast", "enqueue"})
 
 
 @dataclass(slots=True)
@@ -57,6 +58,7 @@ def pair(ops: Sequence[StoredOp]) -> Pairs:
     If a client's overlapping invocations cannot be told apart, they all get the time of the earliest one. This only
     allows more orders, so any violation that is found is still real. Raises UnreadableHistory.
     """
+    _require_values(ops)
     pairs = Pairs([-1] * len(ops))
     requests, invoke = pairs.requests, OpType.INVOKE
     latest: dict[Json, int] = {}
@@ -93,6 +95,31 @@ def pair(ops: Sequence[StoredOp]) -> Pairs:
     return pairs
 
 
+def pair_by_line(ops: Sequence[StoredOp]) -> Pairs:
+    """Match the events of a file with one record for each operation. Raises UnreadableHistory."""
+    begun: dict[Json, int] = {}
+    for place, op in enumerate(ops):
+        if op.type is OpType.INVOKE:
+            begun[op.line] = place
+        elif op.line not in begun:
+            raise UnreadableHistory("the operation returns before it is called", op.line)
+    requests = [-1 if op.type is OpType.INVOKE else begun[op.line] for op in ops]
+    return Pairs(requests, several={op.client for op in ops})
+
+
+def _require_values(ops: Sequence[StoredOp]) -> None:
+    """Raise UnreadableHistory if the operations that store a value have it only in their completions."""
+    for f in {op.f for op in ops} & _STORING:
+        requests = [op for op in ops if op.f == f and op.type is OpType.INVOKE]
+        is_bare = requests and all(op.value is None for op in requests)
+        if is_bare and any(op.f == f and op.value is not None for op in ops):
+            raise UnreadableHistory(
+                f"the invocation of {'an' if f[0] in 'ae' else 'a'} {f} has no value; record the written value in the "
+                "invocation, not only in the completion",
+                requests[0].line,
+            )
+
+
 def _pair_several(ops: Sequence[StoredOp], pairs: Pairs, clients: Collection[Json]) -> bool:
     """Match the completions of these clients by `f`, key and value, and store the result in `pairs`.
 
@@ -110,17 +137,9 @@ def _repeats(ops: Sequence[StoredOp], differing: Sequence[StoredOp], repeated: i
     """Return whether this file's completions usually repeat the values of their invocations.
 
     `differing` holds the completions whose value differs from that of their client's latest invocation. `repeated` is
-    the number of completions with the same value. Raises UnreadableHistory if writes have a value only in their
-    completions.
+    the number of completions with the same value.
     """
     requests = [op for op in ops if op.type is OpType.INVOKE]
-    writes = [op for op in requests if op.f == "write"]
-    if any(op.f == "write" for op in differing) and all(op.value is None for op in writes):
-        raise UnreadableHistory(
-            "the invocation of a write has no value; record the written value in the invocation, not only in "
-            "the completion",
-            writes[0].line,
-        )
     clients = {op.client for op in differing}
     asked = {(op.client, op.f, op.key, repr(op.value)) for op in requests if op.client in clients}
     of_others = sum((op.client, op.f, op.key, repr(_echoed(op))) in asked for op in differing)

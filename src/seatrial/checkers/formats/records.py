@@ -16,8 +16,8 @@ from typing import Final, Literal, TypeAlias
 
 import msgspec
 
-from seatrial.checkers.formats import csv_table, edn, jepsen_log
-from seatrial.checkers.formats.decoding import DEPTH_MAX, TOO_DEEP, StoredText, UnreadableHistory
+from seatrial.checkers.formats import csv_table, edn, intervals, jepsen_log
+from seatrial.checkers.formats.decoding import DEPTH_MAX, TOO_DEEP, TOO_LONG, StoredText, UnreadableHistory
 from seatrial.checkers.formats.fast_transactions import Part, PartDecoder, Scalar
 from seatrial.checkers.formats.transaction_values import TransactionValues, is_transaction
 from seatrial.history import Json, OpType
@@ -28,6 +28,7 @@ _NOT_CLIENTS: Final = ("nemesis", ":nemesis")  # Jepsen records its faults among
 _Decode: TypeAlias = Callable[[str, int], tuple[Json, int]]  # (text, position) -> (value, end position)
 _NOT_BRACKETS: Final = bytes(set(range(256)) - set(b"[]{}"))
 _AS_SQUARE: Final = bytes.maketrans(b"{}", b"[]")
+_FIELDS_OF: Final = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 _BETWEEN: Final = re.compile(r"[\s,\[\]]*")
 
 
@@ -115,6 +116,9 @@ class StoredRecords:
     ops: list[StoredOp] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
     fields: tuple[str, ...] = ()  # field names of the first record
+    faults: list[StoredOp] = field(default_factory=list)  # the events of Jepsen's nemesis
+    has_intervals: bool = False  # each record was a whole operation, so its two events have the same line
+    edn_strings: set[str] | None = None  # None unless the file is EDN, in which any other text was a keyword
     _names: dict[str, str] = field(default_factory=dict)
     _keys: dict[str, str] = field(default_factory=dict)
     _transactions: TransactionValues = field(default_factory=TransactionValues)
@@ -134,8 +138,7 @@ class StoredRecords:
                 op.key = keys.setdefault(key, key)
             if op.client is None:
                 op.client = op.process
-            if op.client not in _NOT_CLIENTS:
-                self.ops.append(op)
+            (self.faults if op.client in _NOT_CLIENTS else self.ops).append(op)
 
     def drop_repeats(self) -> None:
         """Remove duplicated records, which occur if exports overlap or a log is shipped twice.
@@ -144,7 +147,7 @@ class StoredRecords:
         coarse, and equal records may be separate operations.
         """
         indexes = [op.index for op in self.ops]
-        if set(map(type, indexes)) <= {int} and len(set(indexes)) == len(indexes):
+        if self.has_intervals or (set(map(type, indexes)) <= {int} and len(set(indexes)) == len(indexes)):
             return
         try:
             stamps = {_stamp(op) for op in self.ops}
@@ -200,7 +203,10 @@ def read_records(path: Path) -> StoredRecords:
             for op, number in zip(ops, lines, strict=True):
                 _require_shallow(msgspec.structs.astuple(op), number)
         if not records.fields and ops:
-            records.fields = tuple(json.loads(whole.split(b"\n", lines[0] - line + 1)[lines[0] - line]))
+            records.fields = tuple(_FIELDS_OF(whole.split(b"\n", lines[0] - line + 1)[lines[0] - line]))
+            if intervals.has_interval(records.fields):
+                rest = [whole, after, *blocks]
+                break
         records.add(ops, lines, is_normalized=decoder.is_normalized)
         line, rest = line + count, [after]
     _scan(b"".join(rest), line, records)
@@ -236,7 +242,7 @@ def _unknown_fields(records: StoredRecords) -> str:
     missing one under another name.
     """
     unknown = [name for name in records.fields if name and name not in StoredOp.__struct_encode_fields__]
-    if not unknown:
+    if not unknown or records.has_intervals:
         return ""
     lacking = [
         name
@@ -264,33 +270,45 @@ def _scan(text: bytes, line: int, records: StoredRecords) -> None:
             records.fields = records.fields or tuple(value)
             if may_be_deep:
                 _require_shallow(value.values(), number)
-            if value.get("f") is None and (is_transaction(value.get("value")) or value.get("process") in _NOT_CLIENTS):
-                value["f"] = ""
-            if lacking := [name for name in ("type", "f") if name not in value]:
-                why = f"not an operation record: it has no {lacking[0]} (its fields: {', '.join(value) or 'none'})"
-                raise UnreadableHistory(
-                    f"{why}. An operation has two records, its invocation and its completion", number
-                )
-        try:
-            op = msgspec.convert(value, StoredOp)
-        except msgspec.ValidationError as error:
-            why = str(error)
-            if why.endswith("`$.type`") and isinstance(value, dict):
-                why = f"its type must be one of {', '.join(OpType)}, not {value['type']!r:.80}"
-            raise UnreadableHistory(f"not an operation record: {why}", number) from error
-        records.add([op], [number if number != before else f"{number}, record {count}"])
+            if count == 1 and not records.ops:
+                records.has_intervals = intervals.has_interval(value) and value.get("type") != "invoke"
+        events = intervals.events(value, number) if records.has_intervals and isinstance(value, dict) else [value]
+        place = number if number != before else f"{number}, record {count}"
+        records.add([_event(one, number) for one in events], [place] * len(events))
         before = number
+
+
+def _event(value: Json, line: int) -> StoredOp:
+    if isinstance(value, dict):
+        if value.get("f") is None and (is_transaction(value.get("value")) or value.get("process") in _NOT_CLIENTS):
+            value["f"] = ""
+        if lacking := [name for name in ("type", "f") if name not in value]:
+            why = f"not an operation record: it has no {lacking[0]} (its fields: {', '.join(value) or 'none'})"
+            raise UnreadableHistory(
+                f"{why}. An operation has two records, its invocation and its completion, or one with the times call "
+                "and return",
+                line,
+            )
+    try:
+        return msgspec.convert(value, StoredOp)
+    except (msgspec.ValidationError, UnicodeError) as error:
+        why = str(error)
+        if why.endswith("`$.type`") and isinstance(value, dict):
+            why = f"its type must be one of {', '.join(OpType)}, not {value['type']!r:.80}"
+        raise UnreadableHistory(f"not an operation record: {why}", line) from error
 
 
 def _values(text: bytes, line: int, records: StoredRecords) -> Iterator[tuple[int, Json]]:
     decoded = _decoded(text, line)
     if edn.is_edn(decoded):
+        records.edn_strings = edn.strings(decoded)
         return _objects(decoded, line, records, edn.BETWEEN, edn.decode)
     if decoded and not records.ops and not decoded.lstrip().startswith(("{", "[")):
         rows = csv_table.rows(decoded)
         if rows is not None:
             return rows
         if jepsen_log.is_log(decoded):
+            records.edn_strings = edn.strings(decoded)
             return jepsen_log.events(decoded, records.warnings)
         why = "the file is not JSON, EDN, a Jepsen log, or a table with the columns type, f and client"
         raise UnreadableHistory(why, line)
@@ -322,9 +340,9 @@ def _objects(
         counted = position
         try:
             value, position = decode(text, position)
-        except (json.JSONDecodeError, RecursionError) as error:
+        except (ValueError, RecursionError) as error:
             if not records.ops or not _is_torn(text[position:], decode):
-                why = error.msg if isinstance(error, json.JSONDecodeError) else TOO_DEEP
+                why = getattr(error, "msg", TOO_LONG if isinstance(error, ValueError) else TOO_DEEP)
                 raise UnreadableHistory(f"damaged: {why}", line) from error
             records.warnings.append(f"line {line} is truncated; the lines before it were checked")
             return
@@ -340,7 +358,7 @@ def _is_torn(text: str, decode: _Decode) -> bool:
         return False
     _, _, later = text.partition("\n")
     for line in later.splitlines():
-        with contextlib.suppress(ValueError):
+        with contextlib.suppress(ValueError, RecursionError):
             if isinstance(decode(line.strip(" \t,]"), 0)[0], dict):
                 return False
     return True

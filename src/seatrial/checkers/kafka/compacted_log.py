@@ -18,6 +18,7 @@ from itertools import pairwise
 from typing import Any, Final, NamedTuple, TypeAlias, TypedDict
 
 from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
+from seatrial.checkers.notation import whole
 from seatrial.checkers.schemas import Shape, first_misfit
 from seatrial.history import History, Json, OpType
 
@@ -180,11 +181,11 @@ def _last_of_key(
     for put in puts:  # a put that the scan missed may have superseded the last record
         if put.begun < scan.over and (put.offset > last.offset or put.offset < 0):
             return
-    instead = "nothing" if shown is None else f"{shown[1]!r} at offset {shown[0]}"
+    instead = "nothing" if shown is None else f"{whole(shown[1])} at offset {shown[0]}"
     where = "" if scan.node is None else f" on node {scan.node}"
     if last.value is not None:
         message = (
-            f"the last record of {key} is {last.value!r} at offset {last.offset} of {partition.key}, and there is "
+            f"the last record of {key} is {whole(last.value)} at offset {last.offset} of {partition.key}, and there is "
             f"{instead}{where}"
         )
         yield Anomaly(name="lost-write", message=message, ops=(last.over, scan.over), key=partition.key, node=scan.node)
@@ -216,7 +217,9 @@ def _places(partition: _Partition) -> Iterator[Anomaly]:
         for offset, key, value in scan.records:
             known = at.setdefault(offset, (key, value, scan.over))
             if known[:2] != (key, value):
-                message = f"offset {offset} of {partition.key} held {known[0]}={known[1]!r} and {key}={value!r}"
+                message = (
+                    f"offset {offset} of {partition.key} held {known[0]}={whole(known[1])} and {key}={whole(value)}"
+                )
                 yield Anomaly(
                     name="inconsistent-offsets", message=message, ops=(known[2], scan.over), key=partition.key
                 )
@@ -224,11 +227,11 @@ def _places(partition: _Partition) -> Iterator[Anomaly]:
                 continue
             if places.setdefault(value, offset) != offset:
                 message = (
-                    f"{value!r} was written once to {partition.key}, but appears at offsets {places[value]} "
+                    f"{whole(value)} was written once to {partition.key}, but appears at offsets {places[value]} "
                     f"and {offset}"
                 )
                 yield Anomaly(name="duplicate", message=message, ops=(scan.over,), key=partition.key)
             if (key, value) not in written:
                 what = "its write had definitely failed" if value in partition.refused else "no client had written it"
-                message = f"a scan of {partition.key} returned {key}={value!r} at offset {offset}, but {what}"
+                message = f"a scan of {partition.key} returned {key}={whole(value)} at offset {offset}, but {what}"
                 yield Anomaly(name="phantom", message=message, ops=(scan.over,), key=partition.key)

@@ -17,6 +17,7 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple, TypeAlias
 
 from seatrial.checkers.linear.columns import NEVER, MalformedHistory
+from seatrial.checkers.notation import whole
 from seatrial.history import History, Json, Op, OpType
 
 LOG_OPERATIONS: Final = frozenset({"append", "poll", "final-read", "assign", "delete-records", "log-start"})
@@ -116,10 +117,12 @@ class _Collector:
     def _add_append(self, records: PartitionRecords, invoked: Op, completed: Op | None) -> None:
         value = invoked.value
         if not isinstance(value, int | str):
-            raise MalformedHistory(f"{invoked.place}: an append needs a number or text as its value, not {value!r}")
+            raise MalformedHistory(
+                f"{invoked.place}: an append needs a number or text as its value, not {whole(value)}"
+            )
         if value in records.appends:
             raise MalformedHistory(
-                f"{invoked.place}: {value!r} was sent to {records.key} before. Give each append its own value, "
+                f"{invoked.place}: {whole(value)} was sent to {records.key} before. Give each append its own value, "
                 "so that duplicated records can be detected"
             )
         outcome = OpType.INFO if completed is None else completed.type
@@ -162,14 +165,14 @@ def _add_start(records: PartitionRecords, invoked: Op, completed: Op | None) -> 
 
 def _offset(op: Op) -> Offset:
     if type(op.value) is not int:
-        raise MalformedHistory(f"{op.place}: the value of {op.f} must be an offset, not {op.value!r}")
+        raise MalformedHistory(f"{op.place}: the value of {op.f} must be an offset, not {whole(op.value)}")
     return op.value
 
 
 def _acknowledged_offset(completed: Op) -> Offset | None:
     answer = completed.value
     if not isinstance(answer, list | tuple) or len(answer) != 2 or not isinstance(answer[0], int | None):
-        raise MalformedHistory(f"{completed.place}: an acknowledged append needs [offset, value], not {answer!r}")
+        raise MalformedHistory(f"{completed.place}: an acknowledged append needs [offset, value], not {whole(answer)}")
     # Clients report -1 if the broker returned no offset (acks=0).
     return answer[0] if answer[0] is not None and answer[0] >= 0 else None
 

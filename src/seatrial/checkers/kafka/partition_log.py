@@ -22,6 +22,7 @@ from seatrial.checkers.durability import with_loss_summary
 from seatrial.checkers.kafka.log_columns import LogColumns, LogHistory
 from seatrial.checkers.kafka.log_order import VersionOrder
 from seatrial.checkers.kafka.log_records import Append, PartitionRecords, Read, Value, partitions
+from seatrial.checkers.notation import whole
 from seatrial.history import History, Json, OpType
 from seatrial.inputs.wording import plural
 
@@ -200,8 +201,8 @@ class _Partition:
                 if index is not None and index <= bound:
                     yield self._anomaly(
                         "lost-write",
-                        f"value {append.value!r} was acknowledged at offset {append.offset} of {self.key}, but was "
-                        "never read, although consumers read beyond that offset",
+                        f"value {whole(append.value)} was acknowledged at offset {append.offset} of {self.key}, "
+                        "but was never read, although consumers read beyond that offset",
                         append.start,
                         append.end,
                         witness.end,
@@ -215,7 +216,7 @@ class _Partition:
         at = " in" if append.offset is None else f" at offset {append.offset} of"
         return self._anomaly(
             "lost-write",
-            f"value {append.value!r} was acknowledged{at} {self.key}, but is missing from the final read{where}",
+            f"value {whole(append.value)} was acknowledged{at} {self.key}, but is missing from the final read{where}",
             append.start,
             append.end,
             missing[0].end,
@@ -238,7 +239,7 @@ class _Partition:
     def _inconsistent_offsets(self) -> Iterator[Anomaly]:
         for offset, sightings in sorted(self.order.by_offset.items()):
             if len(sightings) > 1:
-                said = " and ".join(f"{value!r} ({self._who(op)})" for value, op in list(sightings.items())[:3])
+                said = " and ".join(f"{whole(value)} ({self._who(op)})" for value, op in list(sightings.items())[:3])
                 yield self._anomaly(
                     "inconsistent-offsets",
                     f"offset {offset} of {self.key} held different records: {said}",
@@ -252,7 +253,7 @@ class _Partition:
                 places = sorted(offsets)
                 yield self._anomaly(
                     "duplicate",
-                    f"{value!r} was sent once but appears at {len(places)} offsets of {self.key}: "
+                    f"{whole(value)} was sent once but appears at {len(places)} offsets of {self.key}: "
                     f"{', '.join(map(str, places[:5]))}",
                     *offsets.values(),
                 )
@@ -268,7 +269,7 @@ class _Partition:
                 if append is None or append.start > read.end:
                     yield self._anomaly(
                         "phantom",
-                        f"a read of {self.key} returned {value!r} at offset {offset}, which no client had sent",
+                        f"a read of {self.key} returned {whole(value)} at offset {offset}, which no client had sent",
                         read.start,
                         read.end,
                         node=read.node,
@@ -276,7 +277,7 @@ class _Partition:
                 elif append.outcome is OpType.FAIL:
                     yield self._anomaly(
                         "G1a",
-                        f"a read of {self.key} returned {value!r} at offset {offset}, although its append had "
+                        f"a read of {self.key} returned {whole(value)} at offset {offset}, although its append had "
                         "definitely failed",
                         append.start,
                         append.end,
@@ -292,7 +293,8 @@ class _Partition:
             if before is not None and self.order.delta(before.offset, append.offset) < 1:
                 yield self._anomaly(
                     "nonmonotonic-send",
-                    f"client {append.client} appended {before.value!r} and then {append.value!r} to {self.key}, "
+                    f"client {append.client} appended {whole(before.value)} and then {whole(append.value)} "
+                    f"to {self.key}, "
                     f"but they received the offsets {before.offset} and {append.offset}",
                     before.start,
                     before.end,
@@ -308,7 +310,7 @@ class _Partition:
             if latest is not None and append.end < latest.start and append.client != latest.client:
                 yield self._anomaly(
                     "G0-realtime",
-                    f"the append of {append.value!r} to {self.key} completed before that of {latest.value!r} "
+                    f"the append of {whole(append.value)} to {self.key} completed before that of {whole(latest.value)} "
                     "began, but it has a higher offset",
                     append.start,
                     append.end,
@@ -361,7 +363,7 @@ class _Partition:
             yield self._anomaly(
                 "unseen",
                 f"{plural(len(missed), 'acknowledged record')} of {self.key} "
-                f"{'was' if len(missed) == 1 else 'were'} never read, starting with {missed[0].value!r}",
+                f"{'was' if len(missed) == 1 else 'were'} never read, starting with {whole(missed[0].value)}",
                 missed[0].start,
                 missed[0].end,
             )

@@ -12,6 +12,7 @@ from dataclasses import replace
 from seatrial.checkers.base import Anomaly, Validity, Verdict
 from seatrial.checkers.findings import LISTED_MAX
 from seatrial.checkers.formats.records import StoredOp
+from seatrial.checkers.notation import whole
 from seatrial.checkers.txn.cycles import cycles
 from seatrial.checkers.txn.graph import WR, Dependencies, Edge
 from seatrial.history import Json, OpType
@@ -51,7 +52,9 @@ def _anomaly(cycle: Sequence[Edge], reads: dict[tuple[int, int], tuple[StoredOp,
     for edge in cycle:
         poll, value = reads[edge.source, edge.target]
         source, target = names[edge.source], names[edge.target]
-        why = f"{target} (client {poll.client}, {poll.place}) polled {value!r} from {poll.key}, which {source} sent"
+        why = (
+            f"{target} (client {poll.client}, {poll.place}) polled {whole(value)} from {poll.key}, which {source} sent"
+        )
         polls.append(poll)
         edges.append({"from": source, "to": target, "kind": "wr", "why": why})
     because = [f"{edge['from']} comes before {edge['to']}: {edge['why']}" for edge in edges]

@@ -16,6 +16,7 @@ from itertools import chain, starmap
 from operator import lt
 from typing import Final, NamedTuple
 
+from seatrial.checkers.notation import whole
 from seatrial.history import History, Json, Op, OpType
 
 # Kinds of operation.
@@ -157,7 +158,7 @@ class _Builder:
     def _add_cas(self, invoked: Op, end: int, status: int, *, mismatched: bool) -> None:
         pair = invoked.value
         if not isinstance(pair, list | tuple) or len(pair) != 2:
-            raise MalformedHistory(f"{invoked.place}: the value of a cas must be [expected, new], not {pair!r}")
+            raise MalformedHistory(f"{invoked.place}: the value of a cas must be [expected, new], not {whole(pair)}")
         old, new = self.identify(pair[0]), self.identify(pair[1])
         if status == FAIL and mismatched:
             self.add_row([MISMATCH, old, NO_VALUE, invoked.index, end, OK])

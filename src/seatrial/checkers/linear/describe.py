@@ -12,6 +12,7 @@ from typing import Final
 from seatrial.checkers.linear.columns import CAS, FAIL, INITIAL, MISMATCH, OK, READ, WRITE, Columns, Row
 from seatrial.checkers.linear.minimize import Core
 from seatrial.checkers.linear.weakening import ANY_STATE
+from seatrial.checkers.notation import whole
 from seatrial.history import History, Json
 
 _LISTED_MAX: Final = 8
@@ -61,7 +62,7 @@ def describe(core: Core, columns: Columns, history: History) -> list[dict[str, J
 
 def show(value: Json) -> str:
     """Format a value for a message."""
-    return "no value" if value is None else repr(value)
+    return "no value" if value is None else whole(value)
 
 
 class _Teller:

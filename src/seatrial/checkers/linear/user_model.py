@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from typing import Any, Final, NamedTuple, TypeAlias
 
 from seatrial.checkers.base import Anomaly, Checker, Evidence, Validity, Verdict
+from seatrial.checkers.notation import shown
 from seatrial.history import Json, OpType
 
 # (state, operation name, value, result) -> the next state, or None if the model does not allow the result.
@@ -85,8 +86,9 @@ class _Model:
             if isinstance(blocked, str):
                 undecided.append(f"key {key}: {blocked}")
             elif blocked is not None:
+                given = "" if blocked.value is None else shown(blocked.value)
                 message = (
-                    f"no order of the operations explains why {blocked.f}({blocked.value}) returned {blocked.answer}"
+                    f"no order of the operations explains why {blocked.f}({given}) returned {shown(blocked.answer)}"
                 )
                 anomalies.append(Anomaly(name="nonlinearizable", message=message, key=key, ops=blocked.ops))
         if not any(operation.answer is not ... for operations in by_key.values() for operation in operations):

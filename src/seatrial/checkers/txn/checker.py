@@ -48,7 +48,7 @@ class Objects(Protocol):
     undecided: list[str]
     reads: int
 
-    def connect(self, graph: Dependencies) -> None: ...
+    def connect(self, graph: Dependencies, *, has_real_time: bool) -> None: ...
 
     def why(self, edge: Edge, source: str, target: str) -> str: ...
 
@@ -69,6 +69,7 @@ class Transactional:
     operations: frozenset[str]
     objects: Callable[[Transactions, Find], Objects]
     consistency: str = STRONGEST
+    has_real_time: bool = True  # False if only the order within each session is known
 
     def check(self, evidence: Evidence) -> Verdict:
         verdict = partial(Verdict, checker=self.name)
@@ -79,7 +80,7 @@ class Transactional:
                 found.examined = len(known.possible) + len(known.aborted)
                 objects = self.objects(known, found.add)
                 found.undecided += objects.undecided
-                found.analyze(known.possible, objects)
+                found.analyze(known.possible, objects, has_real_time=self.has_real_time)
             if not objects.reads:
                 found.undecided.append("nothing to check: no transaction with a read committed")
         except MalformedTransaction as error:
@@ -134,23 +135,25 @@ class _Found:
     def _is_listed(self, name: str, count: int) -> bool:
         return count <= _SHOWN_MAX and forbids(self._consistency, name)
 
-    def analyze(self, possible: Sequence[Transaction], objects: Objects) -> None:
+    def analyze(self, possible: Sequence[Transaction], objects: Objects, *, has_real_time: bool) -> None:
         self._transactions = len(possible)
         graph = Dependencies(len(possible))
-        objects.connect(graph)
+        objects.connect(graph, has_real_time=has_real_time)
         begins, ends = [one.begin for one in possible], [one.end for one in possible]
         tangled: list[int] = []
         if not graph.has_order_in_time(begins, ends):
             for before, after in _successive(possible):
                 graph.add(before, after, PROCESS)
-            graph.add_times([*zip(begins, ends, strict=True)])
+            graph.add_times([*zip(begins, ends, strict=True)] if has_real_time else [])
             tangled = graph.tangled()
         self._add_cycles(graph, tangled, possible, objects)
         # A fractured read also forms a cycle. If a cycle is already listed, only count the fractured read.
         objects.find_fractured_reads([n for n in tangled if n < graph.count], self._count if self.shown else self.add)
         orders = VersionOrders(possible, objects.footprint)
         self._unproven = orders.unproven
-        for refutation in orders.refutations(objects.levels_to_search(has_cycles=bool(tangled)), [*self._counts]):
+        wanted = objects.levels_to_search(has_cycles=bool(tangled))
+        wanted = [level for level in wanted if has_real_time or not levels.uses_real_time(level)]
+        for refutation in orders.refutations(wanted, [*self._counts]):
             if self.shown:
                 self._count(refutation.name)
             else:

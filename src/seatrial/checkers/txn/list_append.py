@@ -249,7 +249,7 @@ class ListAppend(TransactionObjects[_List]):
                 message = f"T1 read {shown(here.key)} as {read} and then appended to it, but T2 appended in between"
                 self._find("lost-update", message, here, self._all[number], self._all[other])
 
-    def connect(self, graph: Dependencies) -> None:
+    def connect(self, graph: Dependencies, *, has_real_time: bool) -> None:
         """Add the dependency edges to the graph."""
         for here in self._objects.values():
             self._connect(here, graph)

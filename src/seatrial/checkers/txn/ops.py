@@ -14,13 +14,12 @@ from typing import Final, TypeAlias
 
 import msgspec
 
+from seatrial.checkers.notation import shown as shown
 from seatrial.history import History, Json, Op, OpType
 
 TRANSACTION: Final = "txn"
 READ: Final = "r"
 Identity: TypeAlias = int | str | tuple[str]  # the hashable form of a key or value
-_SHOWN_MAX: Final = 8  # a longer list is abbreviated to its last _LAST_SHOWN elements
-_LAST_SHOWN: Final = 4
 
 
 class MalformedTransaction(ValueError):
@@ -104,16 +103,9 @@ def identity(value: Json) -> Identity:
     return value if kind is int or kind is str else (json.dumps(value, sort_keys=True),)
 
 
-def shown(value: Json) -> str:
-    """Format a value for a message. Only the end of a long list is shown."""
-    if type(value) is list and len(value) > _SHOWN_MAX:
-        return f"[… {json.dumps(value[-_LAST_SHOWN:], ensure_ascii=False)[1:]}"
-    return json.dumps(value, ensure_ascii=False)
-
-
 def shown_identity(name: Identity) -> str:
     """Format a key or value for a message, given the hashable form that `identity` returned for it."""
-    return name[0] if isinstance(name, tuple) else shown(name)
+    return shown(json.loads(name[0]) if isinstance(name, tuple) else name)
 
 
 def described(transaction: Transaction) -> str:

@@ -133,7 +133,7 @@ class RwRegister(TransactionObjects[_Register]):
                 message = f"T1 and T2 both read {shown_identity(value)} from {shown(here.key)}, and then both wrote it"
                 self._find("lost-update", message, here, self._all[updating[0]], self._all[other])
 
-    def connect(self, graph: Dependencies) -> None:
+    def connect(self, graph: Dependencies, *, has_real_time: bool) -> None:
         """Add the dependency edges to the graph."""
         for here in self._objects.values():
             for value, readers in here.readers.items():
@@ -146,7 +146,8 @@ class RwRegister(TransactionObjects[_Register]):
                 graph.add_all(readers, here.updates.get(value, ()), RW)
             writers = sorted({writer for writer in here.writers.values() if self._happened[writer]})
             graph.add_all(here.readers.get(self._initial, ()), writers, RW)
-            self._connect_by_time(here, graph)
+            if has_real_time:
+                self._connect_by_time(here, graph)
             self._connect_by_session(here, graph)
 
     def _connect_by_session(self, here: _Register, graph: Dependencies) -> None:

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
+from seatrial.checkers.notation import whole
 from seatrial.harness.report.client_errors import is_mismatch
 from seatrial.harness.report.loading import Operation
 from seatrial.harness.report.summary import AnomalySummary
@@ -202,5 +203,5 @@ def _show(value: Json) -> str:
 
     The end is kept because the last elements of a list show which writes a transaction has read.
     """
-    text = "nothing" if value is None else str(value)
+    text = "nothing" if value is None else value if type(value) is str else whole(value)
     return text if len(text) <= VALUE_MAX else f"{text[: VALUE_MAX // 2]} … {text[-VALUE_MAX // 2 :]}"

@@ -26,7 +26,7 @@ from seatrial.harness.trial.model import BadTrial
 from seatrial.history import Json
 from seatrial.inputs.plugins import BadExtension
 from seatrial.inputs.screen import first_screen
-from seatrial.inputs.terminal import printable
+from seatrial.inputs.terminal import printable, printable_line
 
 if TYPE_CHECKING:
     from seatrial.harness.workloads.key_scope import ScopedChecker
@@ -86,7 +86,7 @@ def check_command(
     except (OSError, UnreadableHistory) as error:
         return _unreadable(path, error, json=json)
     for warning in warnings:
-        print(printable(f"seatrial: {path}: {warning}"), file=sys.stderr)
+        print(printable_line(f"seatrial: {path}: {warning}"), file=sys.stderr)
     if merge([verdict]) is not verdict.validity:  # the only checker had nothing to examine
         verdict = replace(verdict, validity=Validity.UNKNOWN, reason=f"not checked: {verdict.not_checked}")
     if json:
@@ -107,7 +107,7 @@ def _unreadable(path: Path, error: OSError | UnreadableHistory, *, json: bool) -
     line = f":{error.line}" if isinstance(error, UnreadableHistory) and error.line is not None else ""
     why = error.strerror if isinstance(error, OSError) and error.strerror else str(error)
     reason = f"cannot check {path}{line}: {why}"
-    print_error(reason)
+    print_error(printable_line(reason))
     if json:
         print(json_library.dumps({"validity": Validity.UNKNOWN.name, "reason": reason, "history": str(path)}))
     return UNKNOWN
@@ -212,7 +212,7 @@ def _initial_value(text: str, checker: Checker) -> Json:
 def _describe(path: Path, events: int, verdict: Verdict) -> str:
     lines = [f"{verdict.validity.name}  {verdict.checker}: {path} ({events:,} events)"]
     if verdict.reason:
-        lines.append(f"  {verdict.reason}")
+        lines += [f"  {line}" for line in (verdict.reason.splitlines() if verdict.crashed else [verdict.reason])]
     if verdict.ignored:
         names = ", ".join(verdict.unknown_operations)
         lines.append(f"  Operations examined: {verdict.examined or 0:,}. Ignored: {verdict.ignored:,} ({names}).")
@@ -224,10 +224,9 @@ def _describe(path: Path, events: int, verdict: Verdict) -> str:
         message = "" if "because" in anomaly.detail else f" {anomaly.message}"
         lines.append(f"  {verdict_text.title(anomaly.name, anomaly.detail)}{where}:{message}")
         lines += [f"    {line}" for line in verdict_text.argument(anomaly.detail)]
-        if anomaly.ops:
-            lines.append(f"    operations {_listed(anomaly.ops)}")
-            lines.append(f"    lines {_listed(anomaly.detail['lines'])}")
-    return printable("\n".join(lines))
+        if anomaly.ops and not verdict_text.argument(anomaly.detail):
+            lines.append(f"    lines {_listed([*dict.fromkeys(anomaly.detail['lines'])])}")
+    return "\n".join(map(printable_line, lines))
 
 
 def _listed(numbers: Sequence[int | str]) -> str:

@@ -124,6 +124,8 @@ def read_plan(path: Path) -> tuple[dict[str, Json], ...]:
         written = json_library.loads(text_of(data)) if path.suffix.lower() == ".json" else toml_of(data)
     except (OSError, ValueError) as error:
         raise BadTrial(f"cannot read the plan {path}: {error}") from error
+    except RecursionError:
+        raise BadTrial(f"cannot read the plan {path}: its objects or lists are nested too deeply") from None
     faults = written if isinstance(written, list) else written.get("plan")
     if not isinstance(faults, list) or not faults:
         raise BadTrial(f"{path} has no faults: write [[plan]] tables with at_us, duration_us, kind and target")
