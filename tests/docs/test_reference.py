@@ -86,8 +86,8 @@ INTERNAL = {
     name: members.split()
     for name, members in {
         "cluster": "allow_late_exit close connected_majority draw_from excuse_exit excuse_exits exits_of filtered "
-        "last_state links member_came member_left overdue_nodes poll record_messages sent_messages still_serving "
-        "unsupported_reason",
+        "last_state leaders_in links member_came member_left overdue_nodes poll record_messages sent_messages "
+        "still_serving unsupported_reason",
         "Driver": "companion_ports gives_digests implements linked_ports tells_leader",
         "Node": "as_node at node",
         "cluster.kv": "close",

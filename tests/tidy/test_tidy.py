@@ -47,7 +47,7 @@ MAY_IMPORT = {
     "harness.cluster": "harness.node harness.proxy",
     "harness.workloads": "harness.node harness.program checkers",
     "harness.faults": "harness.cluster harness.workloads.kafka",
-    "harness.systems": "harness.cluster harness.node",
+    "harness.systems": "harness.cluster harness.node harness.workloads.program_client",
     "harness.local": "harness.cluster harness.node harness.proxy harness.rundir harness.systems",
     "harness.simulated": "harness.cluster harness.node harness.proxy harness.systems harness.workloads server sim",
     "harness.report": "harness.record_file harness.rundir checkers",

@@ -10,13 +10,13 @@ import pytest
 
 from seatrial.harness.cluster.driver import NoAnswer
 from seatrial.harness.cluster.driver_calls import statuses_of
-from seatrial.harness.cluster.errors import Unavailable
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.local.nodes import command_of
 from seatrial.harness.local.spawn import spawn_cluster
 from seatrial.harness.node import Address, Node
 from seatrial.harness.systems.registry import by_name
-from seatrial.harness.systems.toml_driver import TomlDriver, find
+from seatrial.harness.systems.toml_driver import TomlDriver
+from seatrial.harness.systems.toml_status import find
 
 DUMMY = Path(__file__).parent / "testdata" / "dummy.toml"
 DUMMY_ONE_ADDRESS = Path(__file__).parent / "testdata" / "dummy_one_address.toml"
@@ -119,9 +119,15 @@ def test_a_number_may_stand_in_quotes_or_without(tmp_path: Path) -> None:
     assert (driver.start_timeout, driver.ports) == (90, {"peer": 7000})
 
 
-def test_an_unknown_placeholder_is_refused_with_those_that_there_are(tmp_path: Path) -> None:
-    with pytest.raises(Unavailable, match=r"cannot fill in '\{nod\}'.*mean '\{node\}'.* There are: .*\{node\}"):
-        command_of(driver_of(tmp_path, SMALLEST.replace("{node}", "{nod}")), place(tmp_path))
+def test_all_unknown_placeholders_are_reported_when_the_file_is_read(tmp_path: Path) -> None:
+    text = (
+        SMALLEST.replace("{node}", "{nod}")
+        + '[peers]\nformat = "{data_dir}"\n[files]\na = "{{}} {"\n[health]\nuri = ""'
+    )
+    with pytest.raises(ValueError) as refused:
+        driver_of(tmp_path, text)
+    for part in ("did you mean '{node}'", "no placeholder '{data_dir}'", "literal brace", "did you mean 'url'"):
+        assert part in str(refused.value)
 
 
 def test_a_missing_program_is_unavailable_and_says_what_to_install(tmp_path: Path) -> None:

@@ -19,12 +19,20 @@ from typing import Any, Literal, Protocol, TypeAlias, TypeVar
 from seatrial.former_names import sync_renamed_methods
 from seatrial.harness.cluster.connectivity import Cuts, Link, connected_majority, links_between_groups, links_of
 from seatrial.harness.cluster.driver import DRIVER_NEEDS, Driver, NoAnswer, driver_lacks
+from seatrial.harness.cluster.driver_calls import encodable
 from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded, NodeExited, Unavailable
 from seatrial.harness.cluster.links import LinkFault, Message
 from seatrial.harness.cluster.machine_faults import Machines
 from seatrial.harness.cluster.message_filters import FilterFault
 from seatrial.harness.cluster.node_group import NodeGroup
-from seatrial.harness.cluster.status import NodeStatus, StatusByNode, agreed_leader, disagreement, majority_of
+from seatrial.harness.cluster.status import (
+    NodeStatus,
+    StatusByNode,
+    agreed_leader,
+    disagreement,
+    majority_of,
+    shard_leaders,
+)
 
 T = TypeVar("T")
 CutMode: TypeAlias = Literal["hold", "reset"]
@@ -75,7 +83,7 @@ class Cluster(NodeGroup):
 
     def __init__(self) -> None:
         self._links: LinkControl | None = None
-        self.companions: dict[str, Cluster] = {}  # The companion services by name. Each has a member on every node.
+        self.companions: dict[str, Cluster] = {}  # The companion services by name. Their members have the nodes' ids.
         # The exits that a fault explains, as (process name, number of its exit).
         self._excused: set[tuple[str, int]] = set()
         self.may_exit: Counter[int] = Counter()  # For each node, the number of active faults that allow it to exit.
@@ -373,7 +381,7 @@ class Cluster(NodeGroup):
                 async with asyncio.timeout(timeout):
                     answers = await self._ask(node, digest=digest)
         except NoAnswer as error:
-            answers = (NodeStatus(node=node, group=self.driver.group, error=str(error)),)
+            answers = (NodeStatus(node=node, group=self.driver.group, error=encodable(str(error))),)
         except TimeoutError:
             answers = (NodeStatus(node=node, group=self.driver.group, error=f"no answer within {timeout:g} s"),)
         return tuple(
@@ -400,12 +408,19 @@ class Cluster(NodeGroup):
         """Find the node that claims to lead and that a majority confirms.
 
         Args:
-            group: The Raft group. None means the system's default group.
+            group: The Raft group. None means the system's default group, or any shard.
 
         Returns:
             The leader's id, or None if there is none.
         """
-        return agreed_leader(await self.statuses(), group or self.driver.group, self.nodes)
+        return next(iter(self.leaders_in(await self.statuses(), group).values()), None)
+
+    def leaders_in(self, statuses: StatusByNode, group: str | None = None) -> dict[str, int]:
+        """Return the confirmed leader of `group`, or else of the default group or of each shard, by group."""
+        if self.driver.sharded:
+            return {name: leader for name, leader in shard_leaders(statuses).items() if group in (None, name)}
+        name = group or self.driver.group
+        return {} if (leader := agreed_leader(statuses, name, self.nodes)) is None else {name: leader}
 
     async def wait_for_leader(
         self,
@@ -421,7 +436,7 @@ class Cluster(NodeGroup):
             timeout: The time limit in seconds.
             among: Accept only one of these nodes.
             other_than: Do not accept these nodes.
-            group: The Raft group. None means the system's default group.
+            group: The Raft group. None means the system's default group, or any shard.
 
         Returns:
             The leader's id.
@@ -436,8 +451,7 @@ class Cluster(NodeGroup):
         name = group or self.driver.group
 
         def decide(statuses: StatusByNode) -> int | None:
-            leader = agreed_leader(statuses, name, self.nodes)
-            return leader if leader in allowed else None
+            return next((one for one in self.leaders_in(statuses, group).values() if one in allowed), None)
 
         whom = "" if allowed == set(self.nodes) else f" among {sorted(allowed)}"
         return await self.wait_until(f"leader of group {name}{whom}", timeout, decide)
@@ -479,6 +493,8 @@ class Cluster(NodeGroup):
             decision = decide(statuses)
             if decision is not None:
                 return decision
+            if self.driver.description_error:
+                raise ClusterError(self.driver.description_error)
             if loop.time() >= deadline:
                 raise DeadlineExceeded(what, timeout, self._last_said(statuses))
             await asyncio.sleep(POLL_S)

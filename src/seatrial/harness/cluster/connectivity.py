@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Iterable, Sequence
-from itertools import combinations, permutations
+from itertools import permutations
 from typing import TypeAlias
 
 from seatrial.harness.cluster.status import majority_of
@@ -48,12 +48,18 @@ def connected_majority(nodes: Collection[int], up: Collection[int], cuts: Cuts) 
 
     Ties go to the set with the lowest node numbers.
     """
-    candidates = sorted(up)
-    for size in range(len(candidates), majority_of(len(nodes)) - 1, -1):
-        for group in combinations(candidates, size):
-            if all(cuts.connected(a, b) for a, b in combinations(group, 2)):
-                return group
-    return None
+    best: tuple[int, ...] = ()
+
+    def extend(group: tuple[int, ...], candidates: Sequence[int]) -> None:
+        nonlocal best
+        best = max(best, group, key=len)
+        for place, node in enumerate(candidates):
+            if len(group) + len(candidates) - place < max(len(best) + 1, majority_of(len(nodes))):
+                return
+            extend((*group, node), [other for other in candidates[place + 1 :] if cuts.connected(node, other)])
+
+    extend((), sorted(up))
+    return best if len(best) >= majority_of(len(nodes)) else None
 
 
 def links_between_groups(nodes: Collection[int], groups: Sequence[Collection[int]]) -> tuple[Link, ...]:

@@ -44,17 +44,22 @@ class NotReady(NoAnswer):
 
 
 class Companion(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A service of which one member runs beside each node. All members start before the first node.
+    """A service that is not a replica, such as a coordinator, a router or a job. Its members run beside the nodes.
 
     Attributes:
         system: The service's driver: the name of a built-in system, a TOML file, or a subclass of `Driver`.
         version: The version to run. None uses the driver's default.
         options: The options of the service's driver.
+        count: The number of members, which run beside the first nodes. None means one beside each node.
+        start: "before" starts the members before the nodes, and "after" once the cluster is formed. "once" also starts
+            them then, but as a job that must exit with status 0 before the test begins.
     """
 
     system: Any
     version: str | None = None
     options: dict[str, Any] = {}
+    count: int | None = None
+    start: Literal["before", "after", "once"] = "before"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -63,11 +68,12 @@ class Status:
 
     Attributes:
         leader: The id of the leader, as this node sees it.
-        role: The node's role if it does not lead, such as "candidate". The default is "follower".
+        role: The node's role if it does not lead, such as "candidate". The default is "follower". If nodes know only
+            their own role, return "leader" or "replica".
         term: The election term or epoch. It must never decrease, even across a restart.
         applied: The position up to which this replica has applied the log. Idle replicas must converge on it.
         digest: A hash of this replica's state at `applied`. Implement `Driver.digest` instead if it is expensive.
-        group: The name of the replication group, if a node belongs to several.
+        group: The name of the shard or replication group, if the system has several.
         commit_index, last_index: The last committed and the last stored position of the log.
     """
 
@@ -94,6 +100,9 @@ class Driver:
     unprivileged: bool = False  # run the nodes as the user `nobody` if the harness is root
 
     client_ports: Sequence[str] = ()  # the `ports` that only clients use
+    node_ports: Sequence[str] = ()  # the `ports` to whose number each node adds its id
+    # "netns" if the system needs network namespaces, because it uses UDP or listens on 0.0.0.0.
+    required_environment: Literal["netns"] | None = None
     start_timeout: float | None = None  # seconds for a node to become ready; None means 20
     # The names of other programs of the node whose exit also counts as a crash.
     critical_processes: Sequence[str] = ()
@@ -104,6 +113,8 @@ class Driver:
     restart_needs_all_nodes: bool = False
     # True if the system has no leader. `status` then reports only the state of each replica.
     leaderless: bool = False
+    # True if `status` returns one Status for each shard of the node, with the shard's name as its `group`.
+    sharded: bool = False
     companions: Mapping[str, Companion] = {}  # name -> a service that runs beside each node; its ports are NAME_PORT
     clients: Mapping[str, type] = {}  # workload -> its client; the first is the default workload
 
@@ -130,6 +141,8 @@ class Driver:
     default_workloads: Sequence[str] = ()  # for a run that names none; empty means the first of `clients`
     status_is_atomic: bool = False  # True if a status is one snapshot of the node's leader, term and indexes.
     test_hooks: bool = False  # True if the nodes filter messages on request, as `seatrial serve --test-hooks` does.
+
+    description_error: str | None = None  # If the driver sets this, waits for the cluster fail at once with it.
 
     # The harness fills these in: the drivers of `companions`, and the variables that make `packages` available.
     companion_drivers: Mapping[str, Driver] = {}
@@ -337,6 +350,16 @@ async def accepts(address: Address) -> None:
     except OSError as error:
         raise NoAnswer(f"{address} does not accept connections: {error.strerror or error}") from error
     writer.close()
+
+
+def port_number(driver: Driver, port: str, node: int) -> int:
+    """Return the number of a node's port, which may belong to a companion."""
+    for name, other in driver.companion_drivers.items():
+        if port not in driver.ports and (its := port.removeprefix(companion_port(name, ""))) in other.ports.keys() - {
+            port
+        }:
+            return port_number(other, its, node)
+    return driver.ports[port] + (node if port in driver.node_ports else 0)
 
 
 def companion_port(service: str, port: str) -> str:

@@ -68,8 +68,10 @@ async def statuses_of(
         await ask(http, driver.ready, node)
         return (NodeStatus(node=node.id, group=driver.group, role=UP),)
     statuses = await _reported(http, driver, node, nodes)
+    if not statuses and driver.sharded:
+        return (NodeStatus(node=node.id, group=driver.group, role=UP),)
     if digest and driver.implements("digest"):
-        value = str(await ask(http, driver.digest, node))
+        value = encodable(str(await ask(http, driver.digest, node)))
         applied = {status.group: status.applied for status in statuses}
         # A committed entry may change the state before the node reports it as applied.
         statuses = [
@@ -111,18 +113,30 @@ async def _reported(http: httpx.AsyncClient, driver: Driver, node: Node, nodes: 
     result = await ask(http, driver.status if name == "status" else driver.leader, node)
     if name == "leader":
         result = Status(leader=result)
-    statuses = list(result) if isinstance(result, list | tuple) else [result]
+    is_list = isinstance(result, list | tuple) and (result or driver.sharded or driver.status_is_atomic)
+    statuses = list(result) if is_list else [result]
     for status in statuses:
         if not isinstance(status, Status):
             raise NoAnswer(f"{kind.__name__}.status returned {result!r:.100} instead of a seatrial.api.Status")
         # The built-in server can have members that were started outside the harness.
         if status.leader is not None and status.leader not in list(nodes) and not driver.status_is_atomic:
             raise NoAnswer(f"{kind.__name__}.{name} gave {status.leader!r:.100}, which is not the id of a node")
-        numbers = (status.term, status.applied, status.commit_index, status.last_index)
+        numbers = (status.leader, status.term, status.applied, status.commit_index, status.last_index)
         texts = (status.role, status.digest, status.group)
-        if not all(isinstance(one, int | None) for one in numbers) or not all(isinstance(t, str | None) for t in texts):
+        if not all(one is None or (_is_integer(one) and abs(one) < 1 << 63) for one in numbers) or not all(
+            one is None or (isinstance(one, str) and one == encodable(one)) for one in texts
+        ):
             raise NoAnswer(
-                f"{kind.__name__}.status: the term and the positions must be integers, and role, digest and group "
-                f"must be strings; got {status!r:.300}"
+                f"{kind.__name__}.status: the leader, the term and the positions must be integers of at most 63 bits, "
+                f"and role, digest and group must be text; got {status!r:.300}"
             )
     return statuses
+
+
+def _is_integer(value: object) -> bool:
+    return isinstance(value, int) and not isinstance(value, bool)
+
+
+def encodable(text: str) -> str:
+    """Escape the lone surrogates that JSON can contain, because they cannot be written to a file."""
+    return text.encode(errors="backslashreplace").decode()

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from typing import Final, TypeAlias
 
 UP: Final = "up"  # the role of a responding node if the system does not report leaders
+REPLICA: Final = "replica"  # the role of a node that does not lead, if the system does not report whom it follows
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -71,10 +72,22 @@ def agreed_leader(statuses: StatusByNode, group: str, nodes: Collection[int]) ->
     for node, status in answers.items():
         if status.role != "leader":
             continue
-        followers = [n for n, s in answers.items() if s.leader == node and s.term == status.term]
+        is_alone = all(s.role != "leader" or s.term != status.term for n, s in answers.items() if n != node)
+        followers = [
+            n
+            for n, s in answers.items()
+            if (s.leader == node or (s.role == REPLICA and is_alone)) and s.term == status.term
+        ]
         if len(followers) >= majority_of(len(nodes)):
             return node
     return None
+
+
+def shard_leaders(statuses: StatusByNode) -> dict[str, int]:
+    """Return the leader of each group that has one. A majority of the nodes that report the group must confirm it."""
+    groups = sorted({status.group for answers in statuses.values() for status in answers})
+    leaders = {group: agreed_leader(statuses, group, of_group(statuses, group)) for group in groups}
+    return {group: leader for group, leader in leaders.items() if leader is not None}
 
 
 def disagreement(statuses: StatusByNode, nodes: Collection[int]) -> str | None:
@@ -100,7 +113,7 @@ def disagreement(statuses: StatusByNode, nodes: Collection[int]) -> str | None:
         if len(leaders) != 1:
             return f"group {group} has {len(leaders)} leaders"
         for name in ("leader", "term", "commit_index", "last_applied"):
-            values = {s.node: getattr(s, name) for s in answers_of_group}
+            values = {s.node: getattr(s, name) for s in answers_of_group if (name, s.role) != ("leader", REPLICA)}
             if len(set(values.values())) > 1:
                 return f"group {group}: {name} differs: {values}"
         for status in answers_of_group:

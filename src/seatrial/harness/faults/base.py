@@ -30,6 +30,7 @@ from seatrial.env import Rng
 from seatrial.former_names import link_renamed_attributes
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded, NodeExited
+from seatrial.harness.cluster.status import StatusByNode, of_group
 from seatrial.harness.faults.roles import node_with
 from seatrial.harness.faults.targets import NEED_LEADER, Role, Target, View, choose
 from seatrial.inputs import cancellation, plugins
@@ -321,17 +322,35 @@ async def choose_nodes(
         return target
     if isinstance(target, Role):
         return (await node_with(target, cluster),)
-    leader = None
+    leader, running = None, cluster.running()
     if target in NEED_LEADER:
         try:
-            leader = await cluster.wait_for_leader(LEADER_TIMEOUT_S, among=cluster.running())
+            _, leader, running = await choose_group(cluster, rng, LEADER_TIMEOUT_S)
         except DeadlineExceeded as error:
             raise NoTarget(f"there was no leader for {LEADER_TIMEOUT_S:g} s") from error
-    view = View(nodes=cluster.nodes, running=cluster.running(), leader=leader, room=room)
+    view = View(nodes=cluster.nodes, running=running, leader=leader, room=room)
     targets = choose(target, view, rng)
     if not targets:
         raise NoTarget(f"no node matches the target {target}; the running nodes are {list(cluster.running())}")
     return targets
+
+
+async def choose_group(cluster: Cluster, rng: Rng, timeout: float) -> tuple[str | None, int, tuple[int, ...]]:
+    """Wait for a running leader. Return its group, its id and the group's running nodes. Raises DeadlineExceeded.
+
+    The group is a random shard, or None if the system has no shards.
+    """
+    if not cluster.driver.sharded:
+        return None, await cluster.wait_for_leader(timeout, among=cluster.running()), cluster.running()
+
+    def decide(statuses: StatusByNode) -> tuple[str, int, tuple[int, ...]] | None:
+        # Sort by node, because the names of shards can be random.
+        if not (leaders := sorted(cluster.leaders_in(statuses).items(), key=lambda shard: shard[1])):
+            return None
+        shard, leader = rng.choice(leaders)
+        return shard, leader, tuple(of_group(statuses, shard))
+
+    return await cluster.wait_until("leader of any shard", timeout, decide)
 
 
 def node_names(targets: Sequence[int]) -> str:

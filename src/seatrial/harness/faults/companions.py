@@ -26,6 +26,8 @@ class OnCompanion(Fault):
 
     async def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
         service = self.service or rng.choice(list(cluster.companions))
+        members = cluster.companions[service].nodes
+        nodes = tuple(sorted({members[(node - 1) % len(members)] for node in nodes}))  # the members that they use
         effect = Effect(description=f"{self.applies.name} {service} on {node_names(nodes)}")
         async with injected(self.applies(), cluster.companions[service], nodes, rng) as injection:
             yield effect

@@ -15,7 +15,7 @@ from seatrial.env import Rng
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.driver import NoAnswer
 from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded
-from seatrial.harness.faults.base import LEADER_TIMEOUT_S, Effect, Fault, Period, node_names, start_again
+from seatrial.harness.faults.base import LEADER_TIMEOUT_S, Effect, Fault, Period, choose_group, node_names, start_again
 from seatrial.harness.faults.targets import Target
 from seatrial.inputs.cancellation import cancel_and_wait
 from seatrial.inputs.suggestions import unknown_name_message
@@ -125,11 +125,11 @@ class TransferLeadership(Fault):
         effect = Effect(description="transfer the leadership")
 
         async def transfer() -> None:
-            leader = await cluster.wait_for_leader(LEADER_TIMEOUT_S)
-            if not (others := [node for node in cluster.running() if node != leader]):
+            group, leader, running = await choose_group(cluster, rng, LEADER_TIMEOUT_S)
+            if not (others := [node for node in running if node != leader]):
                 raise ClusterError("no other node is running")
             await cluster.operate("transfer_leadership", leader, rng.choice(others))
-            await cluster.wait_for_leader(TRANSFER_S, other_than=leader)
+            await cluster.wait_for_leader(TRANSFER_S, other_than=leader, group=group)
             effect.counted["leader_changes"] += 1
 
         async with _repeated(transfer, self.every_ms, effect):

@@ -21,7 +21,7 @@ import msgspec
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.errors import Unavailable
 from seatrial.harness.cluster.machine_faults import FileCall
-from seatrial.harness.cluster.status import agreed_leader, of_group
+from seatrial.harness.cluster.status import of_group
 from seatrial.harness.faults.base import CENTURY_MS, node_names
 from seatrial.harness.faults.targets import Target
 from seatrial.inputs.structs import parse_struct
@@ -198,23 +198,22 @@ class _Leaders:
     def __init__(self, cluster: Cluster, nth: int) -> None:
         self._cluster = cluster
         self._left = nth
-        self._leader: int | None = None
-        self._term: int | None = None
+        self._known: dict[str, tuple[int | None, int | None]] = {}  # the leader and term of each group
 
     async def start(self) -> None:
         """Remember the leader and term that most nodes report now, even if that leader is already down."""
-        statuses = of_group(await self._cluster.statuses(), self._cluster.driver.group).values()
-        for (leader, term), _ in Counter((one.leader, one.term) for one in statuses if one.leader).most_common(1):
-            self._leader, self._term = leader, term
+        reports = [one for answers in (await self._cluster.statuses()).values() for one in answers if one.leader]
+        for (group, leader, term), _ in Counter((one.group, one.leader, one.term) for one in reports).most_common():
+            self._known.setdefault(group, (leader, term))
 
     async def wait(self) -> Event:
-        group = self._cluster.driver.group
         while True:
             statuses = await self._cluster.statuses()
-            if (leader := agreed_leader(statuses, group, self._cluster.nodes)) is not None:
+            for group, leader in self._cluster.leaders_in(statuses).items():
                 term = of_group(statuses, group)[leader].term
-                self._left -= leader != self._leader or (term or 0) > (self._term or 0)
-                self._leader, self._term = leader, term
+                last_leader, last_term = self._known.get(group, (None, None))
+                self._left -= leader != last_leader or (term or 0) > (last_term or 0)
+                self._known[group] = leader, term
                 if not self._left:
                     return Event(leader, f"node {leader} became the leader" + (f" in term {term}" if term else ""))
             await asyncio.sleep(LEADER_POLL_S)

@@ -15,7 +15,7 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
-from seatrial.harness.cluster.driver import Driver, LinkStyle, NoAnswer
+from seatrial.harness.cluster.driver import Driver, LinkStyle, NoAnswer, companion_port, port_number
 from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded, Unavailable
 from seatrial.harness.cluster.links import Links, client_proxy, proxy_names, suffix_of
 from seatrial.harness.cluster.ports import AddressLease, claim_for_clients, lease_addresses, split_address
@@ -31,6 +31,7 @@ from seatrial.harness.node import Address, Node
 from seatrial.harness.proxy.client import ProxyClient, ProxyError
 from seatrial.harness.rundir import RunDirectory
 from seatrial.harness.systems import installer, registry
+from seatrial.harness.systems.companions import members_of
 from seatrial.inputs.cancellation import run_shielded
 
 # The last byte of each address in the cluster's subnet: i for node i, 100 + i for its peer proxies, 150 + i for its
@@ -64,6 +65,11 @@ async def spawn_cluster(
     driver = driver or registry.by_name(spec.system, spec.version, spec.options)
     if sys.platform != "linux":
         raise Unavailable(f"clusters of real processes require Linux, and this is {sys.platform}")
+    spec = replace(spec, environment=driver.required_environment or spec.environment)
+    if not boot and (late := [name for name, one in driver.companions.items() if one.start != "before"]):
+        raise Unavailable(
+            f"the companion {late[0]} starts after the nodes, so the cluster cannot begin with stopped nodes"
+        )
     if spec.environment == "netns" and (reason := await asyncio.to_thread(without_namespaces)):
         raise Unavailable(reason)
     await installer.interruptibly(partial(registry.prepare, driver))
@@ -88,10 +94,12 @@ async def spawn_cluster(
             cluster.attach(await _links(cluster, lease))
         if spec.links or spec.environment == "netns":
             cluster.make_place = partial(_newcomer, cluster, lease)
-        for name in driver.companion_drivers:
+        for name in (name for name, one in driver.companions.items() if one.start == "before"):
             await _start_companion(cluster, name, stack)
         if boot:
             await _boot(cluster)
+        for name in (name for name, one in driver.companions.items() if one.start != "before"):
+            await _start_companion(cluster, name, stack)
         yield cluster
 
 
@@ -103,9 +111,12 @@ async def _boot(cluster: ProcessCluster) -> None:
 
 async def _start_companion(main: ProcessCluster, name: str, stack: AsyncExitStack) -> None:
     """Start every member of a companion service, and wait until they agree on a leader if they have one."""
-    companion = main.companions[name] = CompanionCluster(name, main.driver.companion_drivers[name], main)
+    companion = CompanionCluster(name, main.driver.companion_drivers[name], main)
     stack.push_async_callback(lambda: run_shielded(companion.close()))
     try:
+        if main.driver.companions[name].start == "once":
+            return await companion.start_all()
+        main.companions[name] = companion
         await _boot(companion)
         await companion.unless_exited(companion.wait_for_consensus(main.spec.start_timeout))
     except ClusterError as error:
@@ -134,24 +145,28 @@ def node_places(spec: ClusterSpec, driver: Driver, run: RunDirectory, lease: Add
 
     If the cluster uses proxies, the peer addresses are those of the proxies.
     """
-    nodes = range(1, spec.nodes + 1)
-    return {
-        node: replace(
-            _place(driver, run, lease, node),
-            peers={peer: _peer_address(spec, driver, lease, node, peer) for peer in nodes},
-            reached={
-                port: {peer: _peer_address(spec, driver, lease, node, peer, port) for peer in nodes}
-                for port in driver.linked_ports
-                if port != "peer"
-            },
-        )
-        for node in nodes
-    }
+    everywhere = range(1, spec.nodes + 1)
+    hosts = dict.fromkeys(driver.ports, everywhere)
+    for name, companion in driver.companion_drivers.items():
+        hosts |= {
+            companion_port(name, port): members_of(driver.companions[name], spec.nodes) for port in companion.ports
+        }
+    places = {}
+    for node in everywhere:
+        place = _place(driver, run, lease, node)
+        reached = {
+            port: {peer: _peer_address(spec, driver, lease, node, peer, port) for peer in peers}
+            for port, peers in hosts.items()
+        }
+        # The nodes that have no member of a companion take turns to use those of the others.
+        remote = {port: reached[port][(node - 1) % len(on) + 1] for port, on in hosts.items() if node not in on}
+        places[node] = replace(place, ports={**place.ports, **remote}, peers=reached.pop("peer"), reached=reached)
+    return places
 
 
 def _place(driver: Driver, run: RunDirectory, lease: AddressLease, node: int) -> Node:
-    ports = {**driver.ports, **driver.companion_ports}
-    listen = {name: Address.of(lease.address(node, port)) for name, port in ports.items()}
+    ports = (*driver.ports, *driver.companion_ports)
+    listen = {port: Address.of(lease.address(node, port_number(driver, port, node))) for port in ports}
     return Node(id=node, directory=run.node(node) / "data", ports=listen)
 
 
@@ -183,15 +198,19 @@ def _peer_address(
     spec: ClusterSpec, driver: Driver, lease: AddressLease, node: int, peer: int, name: str = "peer"
 ) -> Address:
     """Return the address at which a node reaches this port of a peer."""
-    port = {**driver.ports, **driver.companion_ports}[name]
-    if not spec.links or spec.nodes == 1 or spec.environment == "netns":
+    port = port_number(driver, name, peer)
+    if not spec.links or spec.nodes == 1 or spec.environment == "netns" or name not in driver.linked_ports:
         return Address.of(lease.address(peer, port))
     if driver.links == "per_destination":
         return Address.of(lease.address(PROXY_SLOT + peer, port))
     if node == peer:
         return Address.of(lease.address(node, port))
     # Give each port its own range, so that a system's adjacent ports do not collide.
-    first = port if name == "peer" else FURTHER_PORTS + 100 * driver.linked_ports.index(name)
+    first = (
+        port
+        if name == "peer" and name not in driver.node_ports
+        else FURTHER_PORTS + 100 * driver.linked_ports.index(name)
+    )
     return Address.of(lease.address(PROXY_SLOT + node, first + peer))
 
 
@@ -268,13 +287,13 @@ async def _until_proxy_answers(url: str, process: NodeProcess) -> None:
 async def _links(cluster: ProcessCluster, lease: AddressLease) -> Links:
     """Create the proxies that carry the traffic between nodes and, if requested, between clients and nodes."""
     client = ProxyClient(await _proxy_url(cluster, lease))
-    style, places = LinkStyle(cluster.driver.links), {place.id: place for place in cluster.places}
+    style = LinkStyle(cluster.driver.links)
     ports = cluster.driver.linked_ports if cluster.network is None else ()
     proxies = [
         {
             "name": name + suffix_of(port),
-            "listen": str(places[source or target].peer(target, port)),
-            "upstream": str(places[target].address(port)),
+            "listen": str(_peer_address(cluster.spec, cluster.driver, lease, source or target, target, port)),
+            "upstream": lease.address(target, port_number(cluster.driver, port, target)),
             "enabled": True,
         }
         for name, (source, target) in proxy_names(style, cluster.nodes).items()

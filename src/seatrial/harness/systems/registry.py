@@ -8,6 +8,7 @@ import shlex
 import sys
 from collections.abc import Mapping
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -105,7 +106,9 @@ def by_name(system: str, version: str | None, options: Mapping[str, Any]) -> Dri
     Raises ValueError. For an unknown name, the message lists the known ones.
     """
     driver = _create(system, version, options)
-    companions.attach(driver, _create)
+    if "peer" not in driver.ports:
+        raise ValueError(f"{driver.name}: ports needs `peer`, the port over which the nodes communicate")
+    companions.attach(driver, partial(_create, is_companion=True))
     return driver
 
 
@@ -131,8 +134,8 @@ def _packages(driver: Driver) -> installer.Packages:
     return parse_struct(dict(driver.packages()), installer.Packages)
 
 
-def _create(system: object, version: str | None, options: Mapping[str, Any]) -> Driver:
-    driver = _instance(system, version, options)
+def _create(system: object, version: str | None, options: Mapping[str, Any], *, is_companion: bool = False) -> Driver:
+    driver = _instance(system, version, options, is_companion)
     if not all(isinstance(name, str) for name in (driver.name, driver.group)):
         driver = _without_own_names(driver)
     try:
@@ -154,8 +157,6 @@ def _without_own_names(driver: Driver) -> Driver:
 
 
 def _check_declarations(driver: Driver) -> None:
-    if "peer" not in driver.ports:
-        raise ValueError("ports needs `peer`, the port over which the nodes communicate")
     if isinstance(driver.critical_processes, str):
         raise ValueError("critical_processes must be a list of names, not a string")
     LinkStyle(driver.links)
@@ -174,7 +175,7 @@ def _check_declarations(driver: Driver) -> None:
             ) from error
 
 
-def _instance(system: object, version: str | None, options: Mapping[str, Any]) -> Driver:
+def _instance(system: object, version: str | None, options: Mapping[str, Any], is_companion: bool) -> Driver:
     if isinstance(system, type) and issubclass(system, Driver):
         return system(version, options)
     if not isinstance(system, str):
@@ -190,7 +191,7 @@ def _instance(system: object, version: str | None, options: Mapping[str, Any]) -
     if system.endswith(".toml"):
         if version is not None:
             raise ValueError(f"a system from a file does not accept a version; set it in {system}")
-        return TomlDriver(Path(system), options)
+        return TomlDriver(Path(system), options, is_companion=is_companion)
     known = sorted((*DRIVERS, *BUILT_IN))
     raise ValueError(unknown_name_message("system", system, known, more=", or FILE.toml or FILE.py:NAME for your own"))
 

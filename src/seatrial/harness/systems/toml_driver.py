@@ -1,82 +1,84 @@
 """The driver for any system described by a TOML file with its command line, ports and status endpoints.
 
-These placeholders are filled in: {node}, {data_dir}, {peers}, {here} (the file's directory) and {advertised_address}
-(where the other nodes reach this one). Each port, such as `peer`, also provides {peer_address} ("host:port"),
-{peer_host} and {peer_port}. If the nodes communicate over a second port too, such as `gossip`, use {gossip_peers} and
-{gossip_advertised_address}, and network faults apply to that port as well. `./program` and the script in `python
-node.py` are looked up beside the file. Each node runs in its own directory.
+# Only name, command and the port `peer` are required. ./FILE is a file beside this one.
+name = "mystore"
+command = ["mystore", "--id", "{node}", "--data", "{data_dir}", "--listen", "{peer_address}", "{peers}"]
+first_command = ["mystore", "--create", "{data_dir}"]   # replaces `command` while the data directory is empty
+join_arguments = ["--join", "{first_address}"]          # appended for every node but the first
+join_command = ["mystore-cli", "join", "{first_address}"]   # run for each of those nodes, once all are ready
+form_command = ["mystore-cli", "init", "{*peers}"]      # run once after that; {*peers} is one argument per node
+version_command = ["mystore", "--version"]
+install = "apt-get install mystore"     # shown if the program is missing; [packages] can install it instead
+links = "per_link"                      # each node gets its own list of peers; "per_destination": all get the same
+env = "netns"                           # the system needs network namespaces, because of UDP or fixed addresses
+start_timeout = "60s"                   # the time for a node to become ready (20s)
+failover_time = "8s"                    # until a silent leader is replaced; generated faults scale with it
+client_ports = ["http"]                 # the other attributes of a Driver, such as rolls_back, are keys too
 
-    name = "mystore"
-    command = ["mystore", "--id", "{node}", "--data", "{data_dir}", "--listen", "{peer_address}",
-               "--http", "{http_address}", "--cluster", "{peers}"]
-    links = "per_link"            # each node gets its own list of peers; "per_destination": all get the same
-    first_command = ["mystore", "--create", "--data", "{data_dir}"]   # optional: used for a node's first start
-    version_command = ["mystore", "--version"]  # optional: its output appears in the summary and the report
-    install = "apt-get install mystore"         # shown if the program is missing
-    start_timeout = "60s"         # optional: the time for a node to become ready (20s)
-    failover_time = "8s"          # optional: until a silent leader is replaced; generated faults scale with it
-    rolls_back = true             # optional: a running replica may discard entries that it has applied
-    critical_processes = ["mystore-worker"]     # optional: the exit of these programs is a crash of the node too
-    client_ports = ["http"]       # optional, like the other attributes of a Driver, such as leaderless and [packages]
+[ports]
+peer = 7000                             # for traffic between nodes
+http = 8000
+admin = "10000 + {node}"
 
-    [ports]                       # the nodes communicate over `peer`
-    peer = 7000
-    http = 8000
+[environment]
+MYSTORE_SIZE = "{nodes}"
 
-    [environment]                 # optional
-    MYSTORE_LOG = "debug"
+[peers]                                 # how {peers} and {PORT_peers} are written
+format = "{node}={address}"             # also {host}, {port}, and each port of that node, as in {http_address}
+separator = ","
+include_self = true
 
-    [peers]                       # optional: how {peers} is written
-    format = "{node}={address}"
-    separator = ","
-    include_self = true
+[files]                                 # written below {data_dir} before a node's first start
+"mystore.conf" = "port = {peer_port}"
+"more.conf" = { template = "more.conf.in" }    # a file beside this one, filled in likewise
 
-    [files]                       # optional: written below {data_dir} before a node's first start
-    "mystore.conf" = "port = {peer_port}"
-    "more.conf" = { template = "more.conf.in" }    # a file beside this one, filled in likewise
+[health]                                # by default, a node is ready when `peer` accepts connections
+url = "http://{http_address}/health"    # returns 200; or command = [...], which exits with 0
 
-    [health]                      # optional: returns 200 when the node is ready; the default is to connect to `peer`
-    url = "http://{http_address}/health"
+[status]                                # required for faults that target leaders
+url = "http://{http_address}/status"    # or command = [...]; the answer is JSON, or lines such as `key: value`
+leader = "raft.leader"                  # keys and list indexes, joined by dots; a command may print just the name
+leader_format = "{node}"                # how the system names a node; takes the placeholders of [peers] format
+role = "raft.state"                     # instead of `leader`, if a node reports only its own role
+leader_role = "leader"                  # the value of `role` on the leader
+term = "raft.term"                      # and likewise commit_index, last_applied and digest
+shards = "ranges"                       # a list or object with one entry per shard; the paths above start there
+shard = "id"                            # the shard's name; use it alone if each node belongs to one shard
 
-    [status]                      # optional: the leader as this node sees it; required for faults that target leaders
-    url = "http://{http_address}/status"
-    leader = "raft.leader"        # path in the JSON response; keys and list indexes, joined by dots
-    leader_format = "{node}"      # how the system names a node: "node-{node}", "{peer_address}", ...
-    term = "raft.term"            # optional, and likewise commit_index, last_applied and digest
-    # or command = ["mystore", "leader"]   its output is JSON; without `leader`, the leader's name
+[endpoints]                             # client addresses; your own client finds them in `node.endpoints`
+http = "http://{http_address}"
+kafka = "{kafka_address}"
+sessions = true                         # only if a write repeated with the same Seatrial-Client-Id is applied once
 
-    [maintenance]                 # optional: the fault `maintenance` and `seatrial explore` POST to each URL
-    snapshot = "http://{http_address}/snapshot"
+[client]                                # a client program; optional: timeout, consistency, any_node, workloads
+command = ["./client", "{http_address}"]
 
-    [operations]                  # optional: a URL to POST to, or a command; both are filled in for the leader
-    transfer_leadership = "http://{http_address}/transfer?to={other_node}"    # {other_...}: the other node's values
-    remove_member = ["mystore", "remove", "{other_node}", "--via", "{http_address}"]     # and likewise add_member
+[maintenance]                           # for the fault `maintenance` and explore: a URL to POST to, or a command
+snapshot = "http://{http_address}/snapshot"
 
-    [tunables]                    # optional: placeholders whose value the seed or --option picks; the default is first
-    snapshot_count = [10000, 20]
+[operations]                            # likewise; filled in for the leader, and {other_...} for the other node
+transfer_leadership = "http://{http_address}/transfer?to={other_node}"
+remove_member = ["mystore-cli", "remove", "{other_node}"]     # also add_member and send_invalid_requests
 
-    [log_events]                  # optional: snapshot-transfer and snapshot-installed, as regular expressions
-    snapshot-installed = "restored snapshot"
+[tunables]                              # placeholders whose value the seed or --option picks; the default is first
+snapshot_count = [10000, 20]
 
-    [companions.etcd]             # optional: a service beside each node; its ports are {etcd_client_address}, ...
-    system = "etcd"               # a built-in system or a TOML file beside this one; optional: version, options
+[log_events]                            # snapshot-transfer and snapshot-installed, as regular expressions
+snapshot-installed = "restored snapshot"
 
-    [endpoints]                   # optional: client addresses; your own client finds them by name in `node.endpoints`
-    http = "http://{http_address}"
-    kafka = "{kafka_address}"
-    nats = "nats://{client_address}"
-    sessions = true               # only if a write repeated with the same Seatrial-Client-Id is applied once
-
-All errors in the file are reported together, each with its key and the expected value.
+[companions.etcd]                       # a service that is not a replica; its ports are {etcd_client_address}, ...
+system = "etcd"                         # a name or a TOML file; optional: version, options, count, start
 """
 
 from __future__ import annotations
 
 import asyncio
-import json
+import os
 import shutil
+import signal
 import subprocess
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -84,133 +86,169 @@ from typing import Any
 from msgspec import structs
 
 from seatrial.harness.cluster.driver import Driver, NoAnswer, NotReady, Status, accepts
-from seatrial.harness.cluster.driver_calls import fetch, fetch_json, request
+from seatrial.harness.cluster.driver_calls import fetch, request
 from seatrial.harness.node import Address, Node
-from seatrial.harness.systems.toml_schema import Operations, load
+from seatrial.harness.systems.toml_placeholders import Placeholders, fill, problems_in
+from seatrial.harness.systems.toml_schema import Operations, StatusQuery, load
+from seatrial.harness.systems.toml_status import StatusReader
+from seatrial.harness.workloads.program_client import program_client
 from seatrial.inputs.durations import seconds
 from seatrial.inputs.files import text_of
 from seatrial.inputs.plugins import file_of
 from seatrial.inputs.suggestions import unknown_name_message
 
+PLACEHOLDERS_PAGE = "`seatrial docs your-own-system` lists the placeholders"
+
 
 class TomlDriver(Driver):
     """Any other system, described by a TOML file: command template, ports, health and status URLs."""
 
-    def __init__(self, file: Path, options: Mapping[str, Any] | None = None) -> None:
+    def __init__(self, file: Path, options: Mapping[str, Any] | None = None, *, is_companion: bool = False) -> None:
         super().__init__(None, options)
-        self._file = file
-        self._system, problems = load(file)
+        self._here = file.resolve().parent
+        self._system, problems = load(file, needs_peer=not is_companion)
+        self._set_attributes(file)
+        self._files = dict(self._read_files(problems))
+        defaults = {name: values[0] for name, values in self.tunables.items() if isinstance(values, list) and values}
+        per_link = self.links == "per_link"
+        self._words = Placeholders(self._here, defaults | self.options, self._system.peers, per_link=per_link)
+        self._reader = StatusReader(self._system.status or StatusQuery())
+        self._joined: set[int] = set()
+        # A companion can also use the ports of the other services, which are not known here.
+        if not is_companion and (unknown := list(dict.fromkeys(self._unknown_placeholders()))):
+            problems += [*unknown[:-1], f"{unknown[-1]} ({PLACEHOLDERS_PAGE})"]
         if problems:
             raise ValueError(f"{file}: " + "\n  ".join(problems))
-        system = self._system
-        for key, value in structs.asdict(system).items():
-            if key in vars(Driver) and not callable(vars(Driver)[key]):
-                setattr(self, key, value)
-        self.start_timeout = seconds(str(system.start_timeout)) or None
-        self.failover_time = seconds(str(system.failover_time)) or None
-        self.maintenance = tuple(system.maintenance)
-        here = {"here": str(self._here())}
-        self.program = self._program(system.command[0], here)
-        self.version_command = tuple(self._command(system.version_command, here)) if system.version_command else ()
-        self.companions = {
-            name: structs.replace(one, system=str(file.parent / one.system)) if file_of(str(one.system)) else one
-            for name, one in system.companions.items()
-        }
-        if system.links == "per_link":  # Only the ports whose proxies a node is told of can be between nodes.
-            written = repr(system) + "".join(map(self._content, system.files.values()))
-            self.client_ports = [port for port in self.ports if port != "peer" and f"{{{port}_peers}}" not in written]
         for name in self.options:
             if not self.tunables:
                 raise ValueError(f"a system from a file does not accept options; add them to the command in {file}")
             if name not in self.tunables:
                 raise ValueError(f"{file}: {unknown_name_message('tunable', name, self.tunables)}")
+        system, constants = self._system, self._words.constants
+        self.program = self._words.command(system.command[:1], constants)[0]
+        self.version_command = system.version_command and self._words.command(system.version_command, constants)
+        if per_link:  # Only the ports whose proxies a node is told of can be between nodes.
+            text = (repr(system) + "".join(self._files.values())).replace("{*", "{")
+            used = [p for p in self.ports if f"{{{p}_peers}}" in text or f"{{first_{p}_" in text]
+            used += [p for p in self.ports if f"{{{p}_" in system.peers.format]
+            self.client_ports = [p for p in self.ports if p != "peer" and (p in self.client_ports or p not in used)]
+        if client := system.client:
+            timeout = {"timeout": seconds(str(client.timeout))} if client.timeout else {}
+            level = {"consistency": client.consistency} if client.consistency else {}
+            argv = [word.replace("{here}", str(self._here)) for word in client.command]
+            kind = program_client(argv, directory=self._here, any_node=client.any_node, **timeout, **level)
+            self.clients = dict.fromkeys(client.workloads, kind)
+
+    def _set_attributes(self, file: Path) -> None:
+        system = self._system
+        for key, value in structs.asdict(system).items():
+            if key in vars(Driver) and not callable(vars(Driver)[key]):
+                setattr(self, key, value)
+        self.ports = {name: int(str(port).partition("+")[0]) for name, port in system.ports.items()}
+        self.node_ports = [name for name, port in system.ports.items() if "+" in str(port)]
+        self.required_environment = system.env
+        self.start_timeout = seconds(str(system.start_timeout)) or None
+        self.failover_time = seconds(str(system.failover_time)) or None
+        self.maintenance = tuple(system.maintenance)
+        self.sharded = system.status is not None and (system.status.shards is not None or bool(system.status.shard))
+        self.companions = {
+            name: structs.replace(one, system=str(file.parent / one.system)) if file_of(str(one.system)) else one
+            for name, one in system.companions.items()
+        }
+
+    def _read_files(self, problems: list[str]) -> Iterator[tuple[str, str]]:
+        for name, file in self._system.files.items():
+            try:
+                yield name, file if isinstance(file, str) else text_of((self._here / file["template"]).read_bytes())
+            except (OSError, ValueError) as error:
+                problems.append(f"[files] cannot read the template of {name}: {error}")
+
+    def _unknown_placeholders(self) -> Iterator[str]:
+        """Fill in every text of the file for an imaginary node, and yield the errors."""
+        system, at, later = self._system, Address("127.0.0.1", 1), tuple(self.companions)
+        later += tuple(f"{prefix}_{name}" for name in later for prefix in ("first", "other"))
+        ports = dict.fromkeys(["peer", *self.ports], at)
+        node = Node(id=1, ports=ports, peers={1: at}, reached={port: {1: at} for port in ports})
+        status, health = system.status or StatusQuery(), system.health
+        plain = Placeholders(self._here, self._words.constants, type(system.peers)(), per_link=False)
+        yield from problems_in([system.peers.format, status.leader_format], plain.of_peer(node, 1), later)
+        yield from problems_in([*system.command[:1], *system.version_command], plain.constants)
+        words = dict(plain.of_node(node))
+        texts: list[object] = [*system.command, *system.first_command, *system.join_arguments, *system.join_command]
+        texts += [*system.form_command, status.url, *status.command, *((health.url, *health.command) if health else ())]
+        texts += [*system.environment.values(), *self._files.values(), *system.endpoints.values()]
+        yield from problems_in(map(str, texts), words, later)
+        for action in (*system.maintenance.values(), *structs.astuple(system.operations)):
+            both = words | {f"other_{name}": value for name, value in words.items()}
+            yield from problems_in([action] if isinstance(action, str) else action, both, later)
 
     def implements(self, method: str) -> bool:
-        if method in Operations.__struct_fields__:
-            return bool(structs.asdict(self._system.operations)[method])
-        return self._system.status is not None if method == "status" else super().implements(method)
+        system = self._system
+        given = {"status": system.status, "form": system.join_command or system.form_command}
+        if method in Operations.__struct_fields__ or method in given:
+            return bool((structs.asdict(system.operations) | given)[method])
+        return super().implements(method)
 
     def packages(self) -> Mapping[str, Any]:
         return self._system.packages
 
-    def _content(self, file: str | Mapping[Any, str]) -> str:
-        """Return the text of a `[files]` entry, with its placeholders unfilled."""
-        if isinstance(file, str):
-            return file
-        try:
-            return text_of((self._here() / file["template"]).read_bytes())
-        except (OSError, ValueError) as error:
-            raise ValueError(f"{self._file}: cannot read the template {file['template']}: {error}") from error
-
     def unavailable(self) -> str | None:
-        program = self.program
-        if self._system.packages or shutil.which(program) is not None:
+        if self._system.packages or shutil.which(self.program) is not None:
             return None
-        if Path(program).is_file():
-            return f"{program} is not executable: chmod +x {program}"
-        install = self._system.install
-        return f"there is no program {program!r} here" + (f": {install}" if install else f"; {self._file} names it")
+        if Path(self.program).is_file():
+            return f"{self.program} is not executable: chmod +x {self.program}"
+        return f"there is no program {self.program!r} here: {self._system.install or 'install it, or correct command'}"
 
     def start(self, node: Node) -> Sequence[object]:
-        words = self._words(node)
+        system, words = self._system, self._words.of_node(node)
         is_first = not any(node.directory.iterdir())
-        for name, file in self._system.files.items() if is_first else ():
+        for name, content in self._files.items() if is_first else ():
             path = node.directory / name
             path.parent.mkdir(parents=True, exist_ok=True)
-            path.write_text(self._fill(self._content(file), words))
-        return list(self._command((is_first and self._system.first_command) or self._system.command, words))
+            path.write_text(fill(content, words))
+        command = (is_first and system.first_command) or system.command
+        return self._words.command([*command, *(system.join_arguments if node.id > 1 else ())], words)
 
     def environment(self, node: Node) -> Mapping[str, str]:
-        return {name: self._fill(str(value), self._words(node)) for name, value in self._system.environment.items()}
-
-    def _command(self, template: Sequence[str], words: Mapping[str, str]) -> Iterator[str]:
-        yield self._program(template[0], words)
-        yield from self._arguments(template[1:], words)
-
-    def _program(self, template: str, words: Mapping[str, str]) -> str:
-        """Return the program to run, with its placeholders replaced by the values in `words`.
-
-        A program beside the TOML file is returned as an absolute path, because nodes run in another directory.
-        """
-        program = str(Path(self._fill(template, words)).expanduser())
-        beside = self._here() / program
-        is_ours = "/" in program or shutil.which(program) is None
-        return str(beside) if is_ours and beside.is_file() else program
-
-    def _arguments(self, template: Sequence[str], words: Mapping[str, str]) -> Iterator[str]:
-        """Yield the command's arguments with their placeholders replaced by the values in `words`.
-
-        A path such as `./settings.conf`, or the script in `python node.py`, becomes absolute if that file exists
-        relative to the TOML file.
-        """
-        filled = [self._fill(word, words) for word in template]
-        script = next((word for word in filled if not word.startswith("-")), "")
-        for word in filled:
-            is_ours = word.startswith(("./", "../")) or (word is script and "." in word)
-            yield str(self._here() / word) if is_ours and (self._here() / word).is_file() else word
-
-    def _here(self) -> Path:
-        return self._file.resolve().parent
+        words = self._words.of_node(node)
+        return {name: fill(str(value), words) for name, value in self._system.environment.items()}
 
     def client_view(self, node: Node) -> Node:
-        words, given, health = self._words(node), self._system.endpoints, self._system.health
-        endpoints = {name: self._fill(text, words) for name, text in given.items() if isinstance(text, str)}
+        words, given, health = self._words.of_node(node), self._system.endpoints, self._system.health
+        endpoints = {name: fill(text, words) for name, text in given.items() if isinstance(text, str)}
         return replace(
             node,
             http=endpoints.get("http"),
             kafka=endpoints.get("kafka"),
             endpoints=endpoints,
-            ready=self._fill(health.url, words) if health else None,
+            ready=fill(health.url, words) if health and health.url else None,
             sessions=bool(given.get("sessions")),
         )
 
     async def ready(self, node: Node) -> None:
-        if self._system.health is None:
-            await accepts(node.address())
-            return
-        response = await request("GET", url := self._fill(self._system.health.url, self._words(node)))
-        if response.status_code != 200:
-            raise NotReady(f"HTTP status {response.status_code} from {url}")
+        if (health := self._system.health) is None:
+            for port in ["peer"] if "peer" in self.ports else self.ports:
+                await accepts(node.address(port))
+        elif health.command:
+            if "peer" in self.ports:  # A node that does not listen yet is not merely waiting for others.
+                await accepts(node.address())
+            try:
+                await self._perform(health.command, node)
+            except NoAnswer as error:
+                raise NotReady(str(error)) from error
+        else:
+            response = await request("GET", url := fill(health.url, self._words.of_node(node)))
+            if response.status_code != 200:
+                raise NotReady(f"HTTP status {response.status_code} from {url}")
+
+    async def form(self, nodes: Sequence[Node]) -> None:
+        for node in nodes[1:] if self._system.join_command else ():
+            if node.id not in self._joined:  # After a failure, this method is called again.
+                await self._perform(self._system.join_command, node)
+                self._joined.add(node.id)
+        if self._system.form_command:
+            await self._perform(self._system.form_command, nodes[0])
+        self._joined.clear()
 
     async def maintain(self, operation: str, node: Node) -> None:
         await self._perform(self._system.maintenance[operation], node)
@@ -227,106 +265,50 @@ class TomlDriver(Driver):
     async def add_member(self, node: Node, leader: Node) -> None:
         await self._perform(self._system.operations.add_member, leader, node)
 
-    async def _perform(self, action: str | Sequence[str], node: Node, other: Node | None = None) -> None:
-        words = self._words(node)
+    async def _perform(self, action: str | Sequence[str], node: Node, other: Node | None = None) -> str:
+        """POST to a URL or run a command, and return the output."""
+        words = dict(self._words.of_node(node))
         if other is not None:
-            words |= {f"other_{name}": value for name, value in self._words(other).items()}
+            words |= {f"other_{name}": value for name, value in self._words.of_node(other).items()}
             words["other_advertised_address"] = str(node.peers[other.id])
         if isinstance(action, str):
-            await fetch("POST", self._fill(action, words))
-        else:
-            await output_of(tuple(self._command(action, words)))
+            return (await fetch("POST", fill(action, words))).text
+        return await output_of(self._words.command(action, words), self.package_environment)
 
-    async def status(self, node: Node) -> Status:
-        how, words = self._system.status, self._words(node)
-        assert how is not None
-        if how.command:
-            answer = await output_of(tuple(self._command(how.command, words)))
-        else:
-            answer = await fetch_json("GET", self._fill(how.url, words))
-        term, committed, applied = (
-            _integer(find(answer, path)) if path else None for path in (how.term, how.commit_index, how.last_applied)
-        )
-        name = str(find(answer, how.leader) if how.leader else answer)
-        names = {
-            self._fill(how.leader_format, {"node": str(peer), "peer_address": str(address)}): peer
-            for peer, address in node.peers.items()
-        }
-        digest = str(find(answer, how.digest)) if how.digest else None
-        return Status(leader=names.get(name), term=term, commit_index=committed, applied=applied, digest=digest)
+    async def status_text(self, node: Node) -> str:
+        """Return a node's unparsed answer to the status query."""
+        query = self._system.status
+        assert query is not None
+        if query.command:
+            return await self._perform(query.command, node)
+        return (await fetch("GET", fill(query.url, self._words.of_node(node)))).text.removeprefix("\ufeff")
 
-    def _peers(self, node: Node, port: str, reached: Mapping[int, Address]) -> str:
-        """Return the text of a placeholder such as `{peers}`, which lists the addresses in `reached`."""
-        style = self._system.peers
-        peers = {**reached, node.id: node.address(port)} if self.links == "per_link" else reached
-        return style.separator.join(
-            self._fill(style.format, {"node": str(peer), "address": str(address)})
-            for peer, address in sorted(peers.items())
-            if style.include_self or peer != node.id
-        )
-
-    def _words(self, node: Node) -> dict[str, str]:
-        options = {name: self.options.get(name, values[0]) for name, values in self.tunables.items()}
-        words = {name: str(value).lower() if isinstance(value, bool) else str(value) for name, value in options.items()}
-        words |= {"node": str(node.id), "data_dir": str(node.directory), "here": str(self._here())}
-        for port, reached in {"peer": node.peers, **node.reached}.items():
-            prefix = "" if port == "peer" else f"{port}_"
-            words[f"{prefix}advertised_address"] = str(reached[node.id])
-            words[f"{prefix}peers"] = self._peers(node, port, reached)
-        for port, address in node.ports.items():
-            words |= {f"{port}_address": str(address), f"{port}_host": address.host, f"{port}_port": str(address.port)}
-        return words
-
-    def _fill(self, template: str, words: Mapping[str, str]) -> str:
-        try:
-            return template.format_map(words)
-        except KeyError as error:
-            said = unknown_name_message(
-                "placeholder", f"{{{error.args[0]}}}", [f"{{{word}}}" for word in sorted(words)]
-            )
-            raise ValueError(f"{self._file}: cannot fill in {template!r}: {said}") from error
-        except (ValueError, IndexError, AttributeError) as error:
-            said = "write a literal brace twice, as {{ or }}"
-            raise ValueError(f"{self._file}: cannot fill in {template!r} ({error}); {said}") from error
+    async def status(self, node: Node) -> Sequence[Status]:
+        written = (self._system.status or StatusQuery()).leader_format
+        names = {fill(written, self._words.of_peer(node, peer)): peer for peer in node.peers}
+        statuses = self._reader.statuses(await self.status_text(node), node.id, names)
+        self.description_error = None if self.leaderless else self._reader.mismatch
+        return statuses
 
 
-def find(answer: object, path: str) -> object:
-    """Return the value at a path such as "a.b.0" in a JSON value. Raises NoAnswer if it is missing."""
-    here = answer
-    for step in path.split("."):
-        if isinstance(here, Mapping) and step in here:
-            here = here[step]
-        elif isinstance(here, Sequence) and not isinstance(here, str) and step.isdigit() and int(step) < len(here):
-            here = here[int(step)]
-        else:
-            raise NoAnswer(f"the response has no field {path!r}: {answer!r:.200}")
-    return here
-
-
-async def output_of(command: Sequence[str]) -> object:
-    """Return a command's output, parsed as JSON if possible. Raises NoAnswer if the command fails."""
+async def output_of(command: Sequence[str], environment: Mapping[str, str]) -> str:
+    """Return a command's output. Raises NoAnswer if it fails."""
     process = await asyncio.create_subprocess_exec(
-        *command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE
+        *command,
+        env={**os.environ, **environment},
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        process_group=0,
     )
     try:
         output, errors = await process.communicate()
     finally:
-        if process.returncode is None:  # the caller stopped waiting
-            process.kill()
+        if process.returncode is None:  # The caller stopped waiting. A shell's children must end too.
+            with suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)
             await process.wait()
     if process.returncode != 0:
-        raise NoAnswer(
-            f"{command[0]} exited with status {process.returncode}: {errors.decode(errors='replace').strip()[:200]}"
-        )
-    text = output.decode(errors="replace").strip()
-    try:
-        return json.loads(text)
-    except ValueError:
-        return text
-
-
-def _integer(value: object) -> int:
-    try:
-        return int(str(value))
-    except ValueError as error:
-        raise NoAnswer(f"{value!r} is not a whole number") from error
+        said = (errors.strip() or output.strip()).decode(errors="replace")[-300:]
+        raise NoAnswer(f"{command[0]} exited with status {process.returncode}: {said}")
+    return output.decode(errors="replace")

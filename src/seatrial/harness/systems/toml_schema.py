@@ -11,6 +11,7 @@ import msgspec
 from msgspec import Meta
 
 from seatrial.harness.cluster.driver import Companion
+from seatrial.harness.cluster.spec import NODES_MAX
 from seatrial.inputs.durations import seconds
 from seatrial.inputs.files import toml_of
 from seatrial.inputs.structs import parse_struct
@@ -24,7 +25,10 @@ Names = Annotated[tuple[Name, ...], Meta(description="a list of names")]
 Command = Annotated[tuple[str, ...], Meta(min_length=1, description="a list of strings, program first")]
 Action = Annotated[Name | Command, Meta(description="a URL in quotes or a command as a list of strings")]
 Duration = Annotated[str | float, Meta(description='a duration, such as "30s"')]
-Port = Annotated[Annotated[int, Meta(ge=1024, le=65535)], Meta(description="a number between 1024 and 65535")]
+Port = Annotated[
+    Annotated[int, Meta(ge=1024, le=65535)] | Annotated[str, Meta(pattern=r"^[0-9]{4,5}( *\+ *\{node\})?$")],
+    Meta(description='a number between 1024 and 65535, or a text such as "7000 + {node}"'),
+]
 Content = Annotated[
     str | Annotated[dict[Literal["template"], str], Meta(min_length=1)],
     Meta(description='text in quotes, or { template = "FILE" }'),
@@ -42,7 +46,16 @@ class Peers(Table, frozen=True):
 
 
 class Health(Table, frozen=True):
-    url: Name
+    url: Name = ""
+    command: Command = ()
+
+
+class ClientProgram(Table, frozen=True):
+    command: Command
+    timeout: Duration = 0
+    consistency: Text = ""
+    any_node: Flag = False
+    workloads: Names = ("kv", "txn", "bank", "queue", "stream")
 
 
 class StatusQuery(Table, frozen=True):
@@ -50,6 +63,10 @@ class StatusQuery(Table, frozen=True):
     command: Command = ()
     leader: Text = ""
     leader_format: Text = "{node}"
+    role: Text = ""
+    leader_role: Annotated[str | bool | int, Meta(description="text in quotes")] = "leader"
+    shards: Annotated[str | None, Meta(description="text in quotes")] = None
+    shard: Text = ""
     term: Text = ""
     commit_index: Text = ""
     last_applied: Text = ""
@@ -68,8 +85,12 @@ class SystemFile(Table, frozen=True):
 
     name: Name
     command: Command
-    ports: dict[str, Port]
+    ports: dict[str, Port] = {}
     first_command: Command = ()
+    join_arguments: Annotated[tuple[str, ...], Meta(description="a list of strings")] = ()
+    join_command: Command = ()
+    form_command: Command = ()
+    env: Annotated[Literal["netns"] | None, Meta(description='"netns"')] = None
     version_command: Command = ()
     links: Annotated[Literal["per_link", "per_destination"], Meta(description="per_link or per_destination")] = (
         "per_link"
@@ -94,6 +115,7 @@ class SystemFile(Table, frozen=True):
     health: Health | None = None
     status: StatusQuery | None = None
     endpoints: dict[str, Annotated[str | bool, Meta(description="text in quotes")]] = {}
+    client: ClientProgram | None = None
     maintenance: dict[str, Action] = {}
     operations: Operations = Operations()
     companions: dict[str, Companion] = {}
@@ -102,7 +124,7 @@ class SystemFile(Table, frozen=True):
     log_events: dict[str, Text] = {}
 
 
-def load(file: Path) -> tuple[SystemFile, list[str]]:
+def load(file: Path, *, needs_peer: bool) -> tuple[SystemFile, list[str]]:
     """Return the valid part of a system's TOML file, and the errors in the rest.
 
     Raises ValueError if the file cannot be read as TOML.
@@ -115,9 +137,19 @@ def load(file: Path) -> tuple[SystemFile, list[str]]:
         raise ValueError(f"cannot read the system's description {file}: {error.strerror}{hint}") from error
     except ValueError as error:
         raise ValueError(f"{file}: {error}") from error
-    problems = list(_unrelated_keys(table))
+    problems: list[str] = []
     valid = _valid_part(table, SystemFile, "", problems)
-    return parse_struct({"name": file.stem, "command": [""], "ports": {}, **valid}, SystemFile), problems
+    # Stand-ins for rejected values keep them from causing further errors.
+    if isinstance(table.get("ports"), dict):
+        valid["ports"] = dict.fromkeys(table["ports"], 1024) | valid["ports"]
+    for holder, key in ((valid, "start_timeout"), (valid, "failover_time"), (valid.get("client", {}), "timeout")):
+        try:
+            seconds(str(holder.get(key, 0)))
+        except ValueError as error:
+            problems.append(f"{key}: {error}")
+            del holder[key]
+    system = parse_struct({"name": "unnamed", "command": [""], **valid}, SystemFile)
+    return system, [*problems, *_mismatched_keys(table, system, needs_peer=needs_peer)]
 
 
 def _valid_part(table: Mapping[str, Any], kind: Any, path: str, problems: list[str]) -> dict[str, Any]:
@@ -150,21 +182,22 @@ def _is_struct(kind: object) -> bool:
     return isinstance(kind, type) and issubclass(kind, msgspec.Struct)
 
 
-def _unrelated_keys(table: Mapping[str, Any]) -> Iterator[str]:
+def _mismatched_keys(table: Mapping[str, Any], system: SystemFile, *, needs_peer: bool) -> Iterator[str]:
     """Yield the errors that the types cannot express."""
-    ports, status, endpoints = (table.get(key) for key in ("ports", "status", "endpoints"))
-    if isinstance(ports, dict) and "peer" not in ports:
+    if needs_peer and "peer" not in system.ports:
         yield "[ports] needs `peer`, the port over which the nodes communicate"
-    if isinstance(status, dict) and ("url" in status) == ("command" in status):
-        yield "[status] needs either url or command"
-    elif isinstance(status, dict) and "url" in status and "leader" not in status and not table.get("leaderless"):
-        yield "[status] needs leader"
-    for key, value in endpoints.items() if isinstance(endpoints, dict) else ():
+    for name, port in system.ports.items():
+        if not 1024 <= int(str(port).partition("+")[0]) <= 65535 - NODES_MAX * ("+" in str(port)):
+            yield f"[ports] {name} must be between 1024 and 65535, not {port!r}"
+    for name in system.client_ports:
+        if name == "peer" or name not in system.ports:
+            yield f"client_ports: {unknown_name_message('client port', name, sorted(set(system.ports) - {'peer'}))}"
+    for key in ("health", "status"):
+        if isinstance(query := table.get(key), dict) and ("url" in query) == ("command" in query):
+            yield f"[{key}] needs either url or command"
+    if (status := system.status) and status.url and not (status.leader or status.role or system.leaderless):
+        yield "[status] needs leader or role"
+    for key, value in system.endpoints.items():
         if isinstance(value, bool) != (key == "sessions"):
             expected = "true or false" if key == "sessions" else "text in quotes"
             yield f"[endpoints] {key} must be {expected}, not {value!r}"
-    for key in ("start_timeout", "failover_time"):
-        try:
-            seconds(str(table.get(key, 0)))
-        except ValueError as error:
-            yield f"{key}: {error}"

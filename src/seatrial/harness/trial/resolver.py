@@ -35,6 +35,10 @@ def resolve(options: Mapping[str, Any], file: Mapping[str, Any] | None = None) -
         trial = replace(trial, system=str(Path(trial.system).expanduser().absolute()))
     try:
         driver = systems.by_name(trial.system, trial.version, trial.options)
+        if needed := driver.required_environment:
+            if request.get("environment", needed) != needed:
+                raise BadTrial(f"{driver.name} requires --env {needed}, as its description says")
+            trial = replace(trial, environment=needed)
         trial = replace(trial, faults=_expanded_faults(trial))
         if "workloads" not in request:
             trial = replace(trial, workloads=default_workloads(trial.system, driver, has_client=bool(trial.client)))

@@ -77,8 +77,9 @@ class Network:
 
     async def add_node(self, node: Node) -> None:
         """Create a namespace for a node and its ports. Raises ClusterError."""
+        own = [at for at in node.ports.values() if at.host == node.address().host]  # A companion may run elsewhere.
         with contextlib.ExitStack() as stack:
-            entrances = [stack.enter_context(_bound_socket(str(address))) for address in node.ports.values()]
+            entrances = [stack.enter_context(_bound_socket(str(address))) for address in own]
             _, given = await self._ask(
                 {"add": node.id, "address": node.address().host}, [entrance.fileno() for entrance in entrances]
             )

@@ -1,0 +1,101 @@
+"""Reads a node's status from its answer, as the table [status] of a system's TOML file describes."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+from seatrial.harness.cluster.driver import NoAnswer, Status
+from seatrial.harness.cluster.status import REPLICA, majority_of
+from seatrial.harness.systems.toml_schema import StatusQuery
+
+# The numbers with which systems say that there is no leader: zero, -1 and the largest unsigned integers.
+NO_LEADER: Final = frozenset({"0", "-1", *(str((1 << bits) - 1) for bits in (16, 32, 64))})
+_FIELD: Final = re.compile(r"^[ \t]*([\w. -]+?)[ \t]*[:=\t][ \t]*(.*?)[ \t\r]*$", re.MULTILINE)
+
+
+class StatusReader:
+    """Converts the answers of one cluster. `mismatch` is set while the nodes name a leader that the file cannot."""
+
+    def __init__(self, query: StatusQuery) -> None:
+        self.mismatch: str | None = None
+        self._query = query
+        self._unknown: dict[int, str] = {}
+        self._has_matched = False
+
+    def statuses(self, text: str, node: int, names: Mapping[str, int]) -> list[Status]:
+        """Return the status of each shard in a node's answer. `names` holds the nodes' names. Raises NoAnswer."""
+        query = self._query
+        try:
+            answer = json.loads(text)
+        except ValueError:  # Without a path, the whole text is the leader's name.
+            has_paths = query.leader or query.role or query.last_applied or query.digest
+            answer = (dict(_FIELD.findall(text)) or text) if has_paths else text.strip()
+        if query.shards is None:
+            return [self._status(answer, node, names, None)]
+        shards = find(answer, query.shards)
+        if not isinstance(shards, list | dict):
+            raise NoAnswer(f"the field {query.shards!r} is neither a list nor an object: {shards!r:.200}")
+        entries = shards.items() if isinstance(shards, dict) else enumerate(shards)
+        return [self._status(entry, node, names, str(key)) for key, entry in entries]
+
+    def _status(self, answer: object, node: int, names: Mapping[str, int], shard: str | None) -> Status:
+        query, leader, role = self._query, None, None
+        if query.role:
+            leads = str(find(answer, query.role)).lower() == str(query.leader_role).lower()
+            role = "leader" if leads else None if query.leader else REPLICA
+        if role is None:
+            leader = self._node_named(str(find(answer, query.leader)), node, names)
+        term, committed, applied = (
+            _integer(answer, path) if path else None for path in (query.term, query.commit_index, query.last_applied)
+        )
+        return Status(
+            group=str(find(answer, query.shard)) if query.shard else shard,
+            leader=leader,
+            role=role,
+            term=term,
+            commit_index=committed,
+            applied=applied,
+            digest=str(find(answer, query.digest)) if query.digest else None,
+        )
+
+    def _node_named(self, name: str, node: int, names: Mapping[str, int]) -> int | None:
+        """Return the id of the node that the system calls `name`, or None, which means that there is no leader."""
+        self._has_matched |= name in names
+        self._unknown[node] = name
+        self.mismatch = None
+        if self._has_matched or name in NO_LEADER or not (self._query.leader or self._query.command):
+            return names.get(name)
+        agree = sorted(other for other, its in self._unknown.items() if its == name)
+        # A word without a digit, such as "unknown", can mean that an election is under way.
+        if re.search("[1-9]", name) and len(agree) >= majority_of(len(names)):
+            self.mismatch = (
+                f"node {agree[0]} reports the leader {name!r:.100}, which matches none of {', '.join(names)}; "
+                "correct leader_format under [status]"
+            )
+        return None
+
+
+def find(answer: object, path: str) -> object:
+    """Return the value at a path such as "a.b.0" in a JSON value. Raises NoAnswer if it is missing."""
+    if isinstance(answer, Mapping) and path in answer:
+        return answer[path]
+    here = answer
+    for step in filter(None, path.split(".")):
+        if isinstance(here, Mapping) and step in here:
+            here = here[step]
+        elif isinstance(here, Sequence) and not isinstance(here, str) and step.isdigit() and int(step) < len(here):
+            here = here[int(step)]
+        else:
+            raise NoAnswer(f"the response has no field {path!r}: {answer!r:.200}")
+    return here
+
+
+def _integer(answer: object, path: str) -> int:
+    value = find(answer, path)
+    try:
+        return int(str(value))
+    except ValueError as error:
+        raise NoAnswer(f"the field {path!r} is {value!r:.100}, which is not a whole number") from error
