@@ -14,6 +14,7 @@ from typing import Any
 
 import httpx
 
+from seatrial.harness.workloads.bad_answers import UNREADABLE, describe
 from seatrial.harness.workloads.base import Completion
 from seatrial.harness.workloads.http_outcomes import error_completion
 from seatrial.history import Json
@@ -80,7 +81,10 @@ async def read_range(http: httpx.AsyncClient, base: str, first: str, end: str | 
     """Read one key, or the keys in [first, end), linearizably."""
     body = {"key": encode(first)} | ({"range_end": encode(end)} if end is not None else {})
     answer = await post(http, base, "kv/range", body)
-    return {decode(kv["key"]): decode(kv.get("value", "")) for kv in answer.get("kvs", ())}
+    try:
+        return {decode(kv["key"]): decode(kv.get("value", "")) for kv in answer.get("kvs", ())}
+    except UNREADABLE as error:
+        raise EtcdError(describe("kv/range", error), definite=False) from error
 
 
 async def put(http: httpx.AsyncClient, base: str, key: str, value: Json) -> None:

@@ -8,17 +8,28 @@ far it got.
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from typing import Any, Final
 
 from aiokafka import TopicPartition
 from aiokafka.admin import AIOKafkaAdminClient, NewTopic
 from aiokafka.client import AIOKafkaClient
-from aiokafka.errors import InvalidPartitionsError, InvalidTopicError, NoError, TopicAlreadyExistsError, for_code
+from aiokafka.errors import (
+    IncompatibleBrokerVersion,
+    InvalidPartitionsError,
+    InvalidTopicError,
+    NoError,
+    TopicAlreadyExistsError,
+    UnsupportedVersionError,
+    for_code,
+)
 from aiokafka.protocol.fetch import FetchRequest
 from aiokafka.protocol.offset import OffsetRequest
 from aiokafka.record.memory_records import MemoryRecords
 
+from seatrial.harness.workloads.bad_answers import UNREADABLE, describe
 from seatrial.harness.workloads.base import Completion, Endpoint, Request, SetupFailed
 from seatrial.harness.workloads.kafka.aiokafka_clients import (
     BACKOFF_MS,
@@ -44,9 +55,11 @@ HOPELESS: Final = (InvalidTopicError, InvalidPartitionsError)  # Errors that a r
 # A topic config for clocks that may be hours apart. By default a broker rejects timestamps from the future.
 ANY_TIME = {"message.timestamp.after.max.ms": str(2**63 - 1)}
 
+log = logging.getLogger(__name__)
+
 
 class Incomplete(Exception):
-    """The read stopped before the end of the partition. The message says where and why."""
+    """A read stopped before the end of the partition, or a topic is not ready. The message says why."""
 
 
 class AsyncFinalReadClient:
@@ -107,6 +120,8 @@ async def high_watermark(
     answer = await client.send(leader, request)
     _, error_code, *_, offset = answer.topics[0][1][0]
     _raise_for(error_code, leader, "its high watermark")
+    if offset < 0:
+        raise Incomplete(f"node {leader} reported the high watermark {offset}")
     return int(offset)
 
 
@@ -147,49 +162,93 @@ async def create_topic(
     replication: int,
     timeout: float,
     configs: Mapping[str, str] | None = None,
-) -> None:
-    """Create `topic` and wait until each of its partitions has a leader. Raises SetupFailed."""
+    any_size: bool = False,
+) -> int:
+    """Create `topic`, wait until each of its partitions has a leader, and return their number. Raises SetupFailed.
+
+    If the brokers give no usable answer to CreateTopics, a topic that they create automatically is accepted. With
+    `any_size`, that topic may have any number of partitions.
+    """
     loop = asyncio.get_running_loop()
     deadline = loop.time() + timeout
-    last = "no attempt was made"
     settings = shared_settings(bootstrap(endpoints), "seatrial-admin") | {"retry_backoff_ms": BACKOFF_MS}
+    creation = _Creation(
+        NewTopic(topic, partitions, replication, topic_configs=configs), any_size, deadline - timeout / 3
+    )
+    last = "no attempt was made"
     while loop.time() < deadline:
         admin = AIOKafkaAdminClient(**settings)
         try:
             async with asyncio.timeout(START_S):
                 await start_client(admin.start())
             async with asyncio.timeout(2 * ATTEMPT_S):
-                last = await _created(
-                    admin, NewTopic(topic, partitions, replication_factor=replication, topic_configs=configs)
-                )
+                return await creation.attempt(admin)
         except SetupFailed:  # SetupFailed is a TimeoutError, but must not be retried.
             raise
+        except Incomplete as error:
+            last = str(error)
         except CLIENT_ERRORS as error:
             last = format_error(error)
-        except AttributeError:  # aiokafka raises this if it does not know the controller yet.
-            last = "no controller is known"
+        except UNREADABLE as error:
+            last = describe("ApiVersions or Metadata", error)
         finally:
             # `admin.close()` does nothing after an interrupted start, so close its client directly.
             await close_with_timeout(admin._client.close())
-        if not last:
-            return
         await asyncio.sleep(RETRY_S)
-    raise SetupFailed(f"topic {topic} was not ready within {timeout:g} s: {last}")
+    raise SetupFailed(f"topic {topic} was not ready within {timeout:g} s: {creation.unusable}{last}")
 
 
-async def _created(admin: AIOKafkaAdminClient, wanted: NewTopic) -> str:
-    """Try once to create the topic. Return "" if all of its partitions have leaders, or else why it is not ready.
+@dataclass(slots=True)
+class _Creation:
+    """The attempts to create one topic.
 
-    Raises SetupFailed if the broker rejects the topic permanently.
+    Attributes:
+        patient_until: Until this time, a CreateTopics request that got no answer is repeated.
+        unusable: Why CreateTopics was given up, as a prefix for error messages. It is empty until then.
     """
-    topic, partitions = wanted.name, wanted.num_partitions
-    answer = await admin.create_topics([wanted], timeout_ms=int(ATTEMPT_S * 1000))
-    _, error_code, *_ = answer.topic_errors[0]
-    error = for_code(error_code)
-    if error in HOPELESS:
-        raise SetupFailed(f"topic {topic!r} with {plural(partitions, 'partition')} was rejected: {error.__name__}")
-    if error not in (NoError, TopicAlreadyExistsError):  # an attempt that timed out may have succeeded
-        return f"its creation was rejected: {error.__name__}"
-    found = (await admin.describe_topics([topic]))[0]
-    led = sorted(p["partition"] for p in found["partitions"] if p["leader"] >= 0 and not p["error_code"])
-    return "" if len(led) == partitions else f"{len(led)} of {partitions} partitions have a leader ({led})"
+
+    wanted: NewTopic
+    any_size: bool
+    patient_until: float
+    unusable: str = ""
+
+    async def attempt(self, admin: AIOKafkaAdminClient) -> int:
+        """Return the number of partitions if all have leaders. Raises Incomplete, KafkaError or SetupFailed."""
+        if not self.unusable:
+            await self._request(admin)
+        answer = await admin.describe_topics([self.wanted.name])  # This lets a broker create the topic automatically.
+        found = answer[0]["partitions"]
+        led = sorted(p["partition"] for p in found if p["leader"] >= 0 and not p["error_code"])
+        count = len(found) if self.unusable and self.any_size and found else self.wanted.num_partitions
+        if led != list(range(count)):
+            raise Incomplete(f"{len(led)} of {count} partitions have a leader ({led})")
+        if self.unusable and (replicas := min(len(p["replicas"]) for p in found)) < self.wanted.replication_factor:
+            raise Incomplete(
+                f"the automatically created topic has {plural(replicas, 'replica')}; set the system's default "
+                f"replication factor to {self.wanted.replication_factor}"
+            )
+        return int(count)
+
+    async def _request(self, admin: AIOKafkaAdminClient) -> None:
+        try:
+            answer = await admin.create_topics([self.wanted], timeout_ms=int(ATTEMPT_S * 1000))
+        except IncompatibleBrokerVersion as error:
+            return self._give_up(f"CreateTopics is not supported ({error})")
+        except (*CLIENT_ERRORS, *UNREADABLE) as error:
+            # aiokafka raises AttributeError if it does not know the controller yet.
+            why = "no controller is known" if isinstance(error, AttributeError) else format_error(error)
+            if asyncio.get_running_loop().time() >= self.patient_until:
+                self._give_up("CreateTopics got no usable answer")
+            raise Incomplete(why) from error
+        if not answer.topic_errors or (code := for_code(answer.topic_errors[0][1])) is UnsupportedVersionError:
+            return self._give_up(f"CreateTopics was answered with {answer!r:.300}")
+        if code in HOPELESS:
+            size = plural(self.wanted.num_partitions, "partition")
+            raise SetupFailed(f"topic {self.wanted.name!r} with {size} was rejected: {code.__name__}")
+        if code not in (NoError, TopicAlreadyExistsError):  # an attempt that timed out may have succeeded
+            raise Incomplete(f"its creation was rejected: {code.__name__}")
+        return None
+
+    def _give_up(self, why: str) -> None:
+        log.warning("%s; relying on the automatic creation of topic %s", why, self.wanted.name)
+        self.unusable = f"{why}, and then "

@@ -94,8 +94,8 @@ class GroupsWorkload:
     async def setup(self, endpoints: Sequence[Endpoint], *, timeout: float) -> None:
         speaking = speakers(endpoints, self.name)
         replication = min(self._replication, len(speaking))
-        await aiokafka_final_reads.create_topic(
-            speaking, self.name, partitions=self._partitions, replication=replication, timeout=timeout
+        self._partitions = await aiokafka_final_reads.create_topic(
+            speaking, self.name, partitions=self._partitions, replication=replication, timeout=timeout, any_size=True
         )
 
     def generator(self, rng: Rng) -> Generator:

@@ -136,12 +136,13 @@ class LogWorkload:
     async def setup(self, endpoints: Sequence[Endpoint], *, timeout: float) -> None:
         speaking = speakers(endpoints, self.name)
         self._nodes = [endpoint.node for endpoint in speaking]
-        await aiokafka_final_reads.create_topic(
+        self._partitions = await aiokafka_final_reads.create_topic(
             speaking,
             self._topic,
             partitions=self._partitions,
             replication=min(self._replication or len(speaking), len(speaking)),
             timeout=timeout,
+            any_size=True,
         )
 
     def generator(self, rng: Rng) -> Generator:

@@ -11,6 +11,7 @@ from aiokafka.protocol.coordination import FindCoordinatorRequest
 from aiokafka.protocol.metadata import MetadataRequest
 
 from seatrial.harness.node import KafkaLogin
+from seatrial.harness.workloads.bad_answers import UNREADABLE, describe
 from seatrial.harness.workloads.kafka.aiokafka_clients import CLIENT_ERRORS, format_error
 from seatrial.harness.workloads.kafka.raw_connections import GROUP
 from seatrial.harness.workloads.kafka.security import for_aiokafka
@@ -39,8 +40,8 @@ async def find_leader(address: str, login: KafkaLogin, partition: str) -> int:
     """Return the node that leads `TOPIC/PARTITION`. Raises LookupFailed."""
     # Request all topics, because naming this one could create it.
     response = await _send(address, login, MetadataRequest(None))
-    for _, topic, *_, partitions in response.topics:
-        for _, index, leader, *_ in partitions:
+    for _, topic, *_, partitions in response.topics or ():
+        for _, index, leader, *_ in partitions or ():
             if f"{topic}/{index}" == partition:
                 if leader < 0:
                     raise LookupFailed("an election is in progress")
@@ -59,3 +60,5 @@ async def _send(address: str, login: KafkaLogin, request: Any) -> Any:
                 connection.close()
     except CLIENT_ERRORS as error:
         raise LookupFailed(format_error(error)) from error
+    except UNREADABLE as error:
+        raise LookupFailed(describe(type(request).__name__, error)) from error
