@@ -142,7 +142,10 @@ def run(
     ] = None,
     consistency: Annotated[
         str | None,
-        Option(help="The isolation level to check transactions against. Default: the level that the client declares."),
+        Option(
+            help="The level to check: sequential, sessions or eventual for kv and set (default: linearizable), or an "
+            "isolation level for transactions (default: the one that the client declares)."
+        ),
     ] = None,
     read_from: Annotated[
         str | None, Option(help="Where the log workload reads: leader or followers. Default: leader.")

@@ -108,6 +108,7 @@ class ScenarioCluster(RecordedCluster):
         kv: bool | Workload | None = None,
         log: bool | Workload = False,
         rate: float = 50.0,
+        consistency: str | None = None,
     ) -> AbstractAsyncContextManager[Traffic]:
         """Run workloads in the background during a block: `async with cluster.traffic("txn") as traffic`.
 
@@ -119,6 +120,7 @@ class ScenarioCluster(RecordedCluster):
                 True unless other workloads are given.
             log: True to run the standard log workload, or a workload object to run in its place.
             rate: Operations per second for each workload.
+            consistency: The level to check, as in `seatrial run --consistency`.
 
         Raises:
             ValueError: A workload is unknown or lacks a client, or it has fixed keys and already ran on this cluster.
@@ -131,6 +133,7 @@ class ScenarioCluster(RecordedCluster):
         for name, wanted in ("kv", not own if kv is None else kv), ("log", log):
             if wanted:
                 workloads.append(self._workload(name, scope, rate) if isinstance(wanted, bool) else wanted)
+        registry.check_at_level(workloads, consistency)
         traffic = Traffic(workloads, self.endpoints(), self.records, rng)
         return self._watched(traffic) if own else traffic.running()
 

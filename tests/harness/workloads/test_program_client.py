@@ -15,6 +15,7 @@ from seatrial.checkers.base import Evidence, Validity, merge, run_checkers
 from seatrial.env import RealClock, Rng
 from seatrial.harness.local.subreaper import descendants
 from seatrial.harness.program import ProgramFailed, fill_command
+from seatrial.harness.systems.registry import by_name
 from seatrial.harness.workloads.base import Endpoint, SetupFailed
 from seatrial.harness.workloads.recorder import Recorder
 from seatrial.harness.workloads.registry import by_names
@@ -23,12 +24,12 @@ from seatrial.inputs import cancellation, plugins
 
 EXAMPLES = Path(__file__).parents[3] / "examples" / "clients"
 GSON = Path("/usr/share/java/gson.jar")
-ONE_NODE = [Endpoint(node=1)]
+ONE_NODE = [Endpoint(id=1)]
 
 
-async def exercise(name, client, endpoints=ONE_NODE, **options):
+async def exercise(name, client, endpoints=ONE_NODE, clients=(), **options):
     """Run 150 operations and the final reads. Return the validity and the completed operations."""
-    (workload,) = by_names(name, client=client)
+    (workload,) = by_names(name, client=client, clients=dict(clients))
     workload.rate, stop = 0, asyncio.Event()
     record = Recorder(RealClock(), lambda op: stop.set() if op.index >= 300 else None)
     await workload.setup(endpoints, timeout=60)
@@ -156,3 +157,13 @@ def test_the_examples_work(build, command, tmp_path):
     validity, ops = cancellation.run(run())
     assert validity is Validity.VALID
     assert any(op.f == "read" and op.value for op in ops)
+
+
+def test_a_system_file_names_its_client(tmp_path):
+    shutil.copy(Path(__file__).with_name("memory_client.py"), tmp_path)
+    command = [sys.executable, "-IS", "memory_client.py", "forgets"]
+    text = f'name = "s"\ncommand = ["true"]\n[ports]\npeer = 7000\n[client]\ncommand = {command}\ntimeout = "9s"\n'
+    (tmp_path / "s.toml").write_text(text)
+    clients = by_name(str(tmp_path / "s.toml"), None, {}).clients
+    assert clients["kv"].timeout == 9
+    assert cancellation.run(exercise("set", None, clients=clients))[0] is Validity.INVALID

@@ -42,8 +42,7 @@ from seatrial.harness.trial.sizing import plan_for, with_generated, workloads_of
 from seatrial.harness.trial.verdict import claims_of, document, nearly_full, with_system, write
 from seatrial.harness.workloads.base import Endpoint, Workload
 from seatrial.harness.workloads.lean_http import LeanHttp
-from seatrial.harness.workloads.registry import set_load
-from seatrial.harness.workloads.user_workload import check_at_level
+from seatrial.harness.workloads.registry import check_at_level, set_load
 from seatrial.history import History, Json, Op, StatusSample
 from seatrial.inputs import cancellation, plugins
 

@@ -12,11 +12,12 @@ from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.faults.episodes import FAILOVERS, Setting, generate_episodes, required_us
 from seatrial.harness.faults.plan import SECOND_US, STEADY, FaultPlan, parse_kinds, wide_pace
 from seatrial.harness.faults.sequential import generate
+from seatrial.harness.systems import registry as systems
 from seatrial.harness.trial.model import Generated, Trial
 from seatrial.harness.trial.settings import option_text
 from seatrial.harness.workloads.base import Workload
-from seatrial.harness.workloads.registry import by_names
-from seatrial.harness.workloads.user_workload import UserWorkload, check_at_level
+from seatrial.harness.workloads.registry import by_names, check_at_level
+from seatrial.harness.workloads.user_workload import UserWorkload
 
 SHORTEST_S = 0.2
 DEFAULT_RANGE_S = (SHORTEST_S, 3.0)  # for episodes on a system that declares no failover time
@@ -66,7 +67,10 @@ def with_generated(trial: Trial, driver: Driver, workloads: Sequence[Workload]) 
 def workloads_of(trial: Trial, driver: Driver) -> tuple[Workload, ...]:
     """Create the trial's workloads for a run on real processes. Raises ValueError."""
     names = ",".join(trial.workloads)
-    workloads = by_names(names, read_from=trial.read_from, client=trial.client, clients=driver.clients)
+    isolated = trial.system not in (*systems.DRIVERS, *systems.BUILT_IN)
+    workloads = by_names(
+        names, read_from=trial.read_from, client=trial.client, clients=driver.clients, isolated=isolated
+    )
     check_at_level(workloads, trial.consistency)
     return workloads
 

@@ -15,6 +15,7 @@ import msgspec
 
 from seatrial.checkers.base import Checker, Evidence, Validity, Verdict, merge
 from seatrial.checkers.registry import by_model
+from seatrial.checkers.weak_registers import REGISTER_LEVELS
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.report.loading import read_records
 from seatrial.harness.report.summary import CheckerSummary, RunSummary, load_summary
@@ -154,6 +155,8 @@ def _history_checkers(trial: Trial, driver: Driver | None) -> tuple[list[Checker
 def _workload_checkers(name: str, trial: Trial, driver: Driver | None) -> Sequence[Checker]:
     clients = driver.clients if driver else {} if trial.system.endswith(".toml") else None
     level = trial.consistency or (trial.generated.levels.get(name) if trial.generated else None)
+    if trial.consistency in REGISTER_LEVELS and trial.generated:  # The transactions keep their own level.
+        level = trial.generated.levels.get(name, level)
     return workloads.checkers_of(
         name, read_from=trial.read_from, consistency=level, client=trial.client, clients=clients
     )

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Protocol
+from typing import Protocol, runtime_checkable
 
 from seatrial.checkers.base import Checker
 from seatrial.env import Rng
@@ -97,6 +97,17 @@ class Workload(Protocol):
 
     def checkers(self) -> Sequence[Checker]:
         """Return the workload's checkers. Each selects its own operations from the run's history."""
+
+
+@runtime_checkable
+class Converging(Protocol):
+    """A workload whose final reads may need a quiet period, in which the replicas converge."""
+
+    @property
+    def needs_quiet(self) -> bool: ...
+
+    def has_converged(self, key: str | None, values: Sequence[Json], waited_s: float) -> bool:
+        """Return whether the quiet period may end for a key, given the result of each of its final reads."""
 
 
 class SetupFailed(TimeoutError):

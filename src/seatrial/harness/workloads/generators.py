@@ -21,6 +21,7 @@ class _Key:
     name: str
     operations: int = 0
     latest: Json = None  # the last value that a client saw or wrote; it may be stale
+    written: Json = None  # the value of the last acknowledged write
 
 
 class RegisterGenerator:
@@ -61,6 +62,10 @@ class RegisterGenerator:
         """Every key used so far, in order of first use."""
         return tuple(self._keys)
 
+    def last_written(self, key: str | None) -> Json:
+        """Return the value of the key's last acknowledged write, or None if there is none."""
+        return self._keys[key].written if key in self._keys else None
+
     def next(self, client: int) -> Request:
         key = self._pick()
         draw = self._rng.random()
@@ -83,7 +88,7 @@ class RegisterGenerator:
             key, value = self._keys[request.key], completion.value
             key.latest = value[1] if request.f == "cas" else value
             if request.f != "read":
-                self._written = key
+                self._written, key.written = key, key.latest
         elif self._sets_aside and self._unanswered == OUTAGE and self._written is not None:
             self._written.operations = self._per_key
 

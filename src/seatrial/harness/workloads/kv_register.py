@@ -4,7 +4,7 @@
 writes each register once, so that no later write hides a lost one. Values are unique integers.
 
 If the system deduplicates writes by session and sequence number, half of the clients retry writes that got no response.
-Otherwise no write is sent twice. At the end, every register is read linearizably from every node.
+Otherwise no write is sent twice. At the end, every register is read from every node.
 """
 
 from __future__ import annotations
@@ -16,9 +16,10 @@ from functools import partial
 from typing import Any
 
 from seatrial.checkers.base import Checker
-from seatrial.checkers.linear.checker import Linearizability
+from seatrial.checkers.weak_registers import LINEARIZABLE, register_checkers
 from seatrial.env import Rng
 from seatrial.harness.program import NOT_SUPPORTED
+from seatrial.harness.workloads.bad_answers import TolerantClient
 from seatrial.harness.workloads.base import Client, Completion, Endpoint, Generator, Request
 from seatrial.harness.workloads.detect_protocol import Dialect, compares_versions, find_dialect, with_http
 from seatrial.harness.workloads.etcd.client import EtcdClient
@@ -30,9 +31,10 @@ from seatrial.harness.workloads.node_choice import NodeChoice
 from seatrial.harness.workloads.user_client import Client as UserClient
 from seatrial.harness.workloads.user_client import Session
 from seatrial.harness.workloads.user_workload import everywhere, integer, prepared, require_methods
-from seatrial.history import OpType
+from seatrial.history import Json, OpType
 
 PREFIX = "kv."
+AGREEMENT_S = 10.0
 _PLAIN_URL = re.compile(r"http://[\w.-]+:\d+(/|$)")
 SET: Mapping[str, Any] = {"name": "set", "prefix": "set.", "active": 1, "per_key": 1, "reads": 0.0, "rate": 100.0}
 
@@ -68,6 +70,7 @@ class KvWorkload:
         if client is not None:
             require_methods("kv", client, ("read", "write"))
         self.kind = client
+        self.consistency = LINEARIZABLE  # one of REGISTER_LEVELS
         self.creates_schema = True
         self._threads = threads
         self.name = name
@@ -114,9 +117,10 @@ class KvWorkload:
         is_plain = all(_PLAIN_URL.match(endpoint.http or "") for endpoint in speaking)
         open_http = self.open_fast_http if self.open_fast_http is not None and is_plain else self._open_http
         if self._dialect is Dialect.ETCD:
-            return EtcdClient(nodes, open_http=open_http)
-        session = number % 2 == 0 and all(endpoint.sessions for endpoint in speaking)
-        return KvClient(nodes, rng, session=session, compares=self._compares, open_http=open_http)
+            return TolerantClient(EtcdClient(nodes, open_http=open_http))
+        # A retry on another node would continue a session of the history there.
+        session = number % 2 == 0 and not self.needs_quiet and all(endpoint.sessions for endpoint in speaking)
+        return TolerantClient(KvClient(nodes, rng, session=session, compares=self._compares, open_http=open_http))
 
     def final(self, endpoints: Sequence[Endpoint]) -> Sequence[Request]:
         keys = self._generator.keys if self._generator is not None else ()
@@ -125,7 +129,17 @@ class KvWorkload:
         return [read for key in keys for read in everywhere(Request("read", key), places, any_node=any_node)]
 
     def checkers(self) -> Sequence[Checker]:
-        return (ScopedChecker(Linearizability(), self.name, self._prefix),)
+        return [ScopedChecker(checker, self.name, self._prefix) for checker in register_checkers(self.consistency)]
+
+    @property
+    def needs_quiet(self) -> bool:
+        return self.consistency != LINEARIZABLE
+
+    def has_converged(self, key: str | None, values: Sequence[Json], waited_s: float) -> bool:
+        written = self._generator.last_written(key) if self._generator is not None else None
+        # The replicas may rightly agree on an earlier write, or may all still wait for the last one.
+        is_settled = values[0] == written or (values[0] is not None and waited_s >= AGREEMENT_S)
+        return is_settled and all(value == values[0] for value in values)
 
 
 class _RegisterSession(Session):

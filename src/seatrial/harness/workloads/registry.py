@@ -7,11 +7,15 @@ from dataclasses import dataclass, field
 from typing import Any, Final, Literal, TypeVar
 
 from seatrial.checkers.base import Checker
+from seatrial.checkers.txn.levels import canonical
+from seatrial.checkers.weak_registers import REGISTER_LEVELS
 from seatrial.harness.program import split_command
+from seatrial.harness.workloads.bad_answers import TolerantWorkload
 from seatrial.harness.workloads.bank import Bank
 from seatrial.harness.workloads.base import Workload
 from seatrial.harness.workloads.etcd.range_txn import TxnWorkload
 from seatrial.harness.workloads.etcd.watch import WatchWorkload
+from seatrial.harness.workloads.isolation import IsolatedWorkload
 from seatrial.harness.workloads.kafka.compacted import CompactedWorkload
 from seatrial.harness.workloads.kafka.groups import GroupsWorkload
 from seatrial.harness.workloads.kafka.log import LogWorkload, ReadFrom
@@ -124,6 +128,7 @@ class Settings:
 
     Attributes:
         use: The entry point, which determines the number of clients and keys.
+        isolated: Whether librdkafka runs in a child process, because the system may send answers that crash it.
         client: The value of `--client`, which takes precedence over `clients`.
         clients: The client classes that come with the system under test, by workload name.
         open_http: A function that opens an HTTP client, in place of httpx's.
@@ -131,6 +136,7 @@ class Settings:
 
     use: Literal["run", "test", "explore"] = "run"
     simulated: bool = False
+    isolated: bool = False
     read_from: ReadFrom = "leader"
     client: str | None = None
     clients: Clients = field(default_factory=dict)
@@ -182,7 +188,9 @@ def create(name: str | Script, settings: Settings, **arguments: Any) -> Workload
     if "--client" in row.options:
         chosen |= {"client": settings.client_of(str(name)), "threads": not settings.simulated}
     workload: Workload = row.make(**chosen | arguments)
-    return workload
+    if settings.isolated and row.make is LogWorkload and chosen.get("threads", True):
+        return IsolatedWorkload(workload)
+    return workload if isinstance(workload, KvWorkload) else TolerantWorkload(workload)
 
 
 def by_names(spec: str, **options: Any) -> tuple[Workload, ...]:
@@ -228,13 +236,38 @@ def checkers_of(
     `clients` is None if the system's driver is not available.
     """
     script = _script(name)
+    of_registers = consistency in REGISTER_LEVELS
     if script is None:
-        return create(name, Settings(read_from=read_from)).checkers()
+        workload = create(name, Settings(read_from=read_from))
+        check_at_level([workload], consistency if of_registers and isinstance(workload, KvWorkload) else None)
+        return workload.checkers()
+    consistency = None if of_registers else consistency
     if consistency is None and is_transactional(script):
         if client is None and clients is None:
             raise ValueError(f"the workload {name} cannot be checked without the driver's client")
         consistency = (Settings(client=client, clients=clients or {}).client_of(name) or script.client).consistency
     return scoped_checkers(script, consistency)
+
+
+def check_at_level(workloads: Sequence[Workload], level: str | None) -> None:
+    """Set the consistency level of the registers or of the transactions, whichever it applies to.
+
+    Does nothing if `level` is None. Raises ValueError if the level is unknown or applies to none of the workloads.
+    """
+    if level is None:
+        return
+    registers = [workload for workload in workloads if isinstance(workload, KvWorkload)]
+    chosen: Sequence[KvWorkload | UserWorkload] = registers
+    if not (registers and level in REGISTER_LEVELS):
+        chosen = [one for one in workloads if isinstance(one, UserWorkload) and one.is_transactional]
+        if not chosen:
+            raise ValueError(
+                f"--consistency {level} applies to none of the workloads: an isolation level applies to transactions "
+                f"(--workload txn), and kv and set accept {', '.join(REGISTER_LEVELS)}"
+            )
+        level = canonical(level)
+    for workload in chosen:
+        workload.consistency = level
 
 
 def set_load(

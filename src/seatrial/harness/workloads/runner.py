@@ -11,14 +11,14 @@ invocation gets a completion, which is `info` if the outcome is unknown.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 
-from seatrial.env import Rng
-from seatrial.harness.workloads.base import Client, Completion, Endpoint, Generator, Request, Workload
+from seatrial.env import RealClock, Rng
+from seatrial.harness.workloads.base import Client, Completion, Converging, Endpoint, Generator, Request, Workload
 from seatrial.harness.workloads.load import LoadShape, PaddingClient
 from seatrial.harness.workloads.recorder import Recorder
-from seatrial.history import OpType
+from seatrial.history import Json, OpType
 from seatrial.inputs.cancellation import cancel_and_wait
 
 IDLE_S = 0.01
@@ -28,6 +28,7 @@ GRACE_S = 5.0  # The time that operations in flight get to finish at the end. It
 FINAL_CLIENTS_PER_NODE = (4, 24)  # minimum and maximum
 FINAL_READS_PER_CLIENT = 40
 FINAL_PAUSE_MAX_S = 1.0
+QUIET_PAUSE_S, QUIET_S_MAX = 1.0, 30.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -191,6 +192,8 @@ async def run_final(
     A failed read is retried. The retries stop once no read at all has succeeded for `timeout` seconds, so a slow host
     gets more time. The result lists the reads that never succeeded, because the checkers can prove less without them.
     """
+    if only is None and isinstance(workload, Converging) and workload.needs_quiet:
+        await _quiet_period(workload, workload.has_converged, endpoints, rng.child("quiet"))
     patience = _Patience(timeout)
     queues: dict[int | None, list[Request]] = {}
     for request in workload.final(endpoints) if only is None else only:
@@ -212,6 +215,28 @@ async def run_final(
         )
     )
     return FinalOutcome(complete=complete - len(missing), missing=tuple(missing))
+
+
+async def _quiet_period(
+    workload: Workload,
+    has_converged: Callable[[str | None, Sequence[Json], float], bool],
+    endpoints: Sequence[Endpoint],
+    rng: Rng,
+) -> None:
+    """Repeat the final reads, without recording them, until each key has converged or QUIET_S_MAX have passed."""
+    now = asyncio.get_running_loop().time
+    began, reads = now(), workload.final(endpoints)
+    while reads and now() - began < QUIET_S_MAX:
+        await asyncio.sleep(QUIET_PAUSE_S)
+        record, waited_s = Recorder(RealClock()), now() - began
+        outcome = await run_final(workload, endpoints, record=record, rng=rng, timeout=GRACE_S, only=reads)
+        values: dict[str | None, list[Json]] = {}
+        for op in record.history:
+            if op.type is OpType.OK:
+                values.setdefault(op.key, []).append(op.value)
+        unanswered = {request.key for request, _ in outcome.missing}
+        done = {key for key in values if key not in unanswered and has_converged(key, values[key], waited_s)}
+        reads = [request for request in reads if request.key not in done]
 
 
 class _Patience:

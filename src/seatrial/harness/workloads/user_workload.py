@@ -160,21 +160,6 @@ def _checker_of(entry: Any) -> Checker:
     return by_model(entry) if isinstance(entry, str) else as_checker(entry)
 
 
-def check_at_level(workloads: Sequence[base.Workload], level: str | None) -> None:
-    """Set the consistency level at which the transactional workloads are checked, overriding their clients' level.
-
-    Does nothing if `level` is None. Raises ValueError if the level is unknown or no workload uses transactions.
-    """
-    if level is None:
-        return
-    level = canonical(level)
-    chosen = [workload for workload in workloads if isinstance(workload, UserWorkload) and workload.is_transactional]
-    if not chosen:
-        raise ValueError("--consistency applies to transactions: add --workload txn, or omit --consistency")
-    for workload in chosen:
-        workload.consistency = level
-
-
 class _Scripts:
     """Supplies each client's requests from its own instance of the user's `Workload.requests` generator."""
 
