@@ -23,6 +23,7 @@ LEVELS: Final = (
     *("monotonic-atomic-view", "read-atomic", "cursor-stability", "repeatable-read"),
     *("serializable", "strong-session-serializable", "strict-serializable"),
 )
+PARTLY_CHECKED: Final = ("monotonic-view", "causal-cerone", "prefix")
 
 
 def holds(made: Sequence[Txn], level: str) -> bool:
@@ -32,6 +33,8 @@ def holds(made: Sequence[Txn], level: str) -> bool:
     seen = {(key, item) for one in _ok(made) for f, key, value in one.told if f == "r" for item in _items(value)}
     if not seen <= {(key, value) for one in made for f, key, value in one.asked if f != "r"}:
         return False
+    if level.endswith("read-uncommitted"):  # aborted reads are allowed, so an unanswered transaction may have aborted
+        return _extend([], _ok(made), level, _agreed_lists(made))
     committed = [
         one
         for one in made
@@ -74,6 +77,7 @@ def _extend(done: list[Txn], waiting: list[Txn], level: str, lists: dict[str, li
         if any(_must_precede(other, one, level) for other in rest):
             continue
         unconstrained = level.endswith("read-uncommitted") or one.outcome is not OpType.OK
+        one.past = set()
         if (unconstrained or _reads_fit(one, done, level)) and _extend([*done, one], rest, level, lists):
             return True
     return not waiting
@@ -124,14 +128,28 @@ def _reads_fit(one: Txn, done: list[Txn], level: str) -> bool:
         missed = {place for place, _ in versions[key][at + 1 :]}
         if level == "repeatable-read" and missed:
             return False
-        if level == "read-atomic" and key in own and state != own[key][-1]:
+        if level in ("read-atomic", "causal-cerone", "prefix") and key in own and state != own[key][-1]:
             return False
         last_read[key] = len(missed)
         reads.append((set(observed), missed))
         observed |= {place for place, _ in versions[key][0 if isinstance(value, list) else at : at + 1]}
+    if level in PARTLY_CHECKED:
+        return _causes_fit(one, done, level, reads, observed)
     if level == "read-atomic":
         return not any(observed & missed for _, missed in reads)
     return level != "monotonic-atomic-view" or not any(before & missed for before, missed in reads)
+
+
+def _causes_fit(
+    one: Txn, done: list[Txn], level: str, reads: list[tuple[set[int], set[int]]], observed: set[int]
+) -> bool:
+    """Return whether no read misses a transaction that was observed through others. `done` holds their places."""
+
+    def past(places: set[int]) -> set[int]:
+        return places.union(*(done[place].past for place in places if place >= 0))
+
+    one.past = set(range(max(observed, default=-1) + 1)) if level == "prefix" else past(observed)
+    return not any((past(before) if level == "monotonic-view" else one.past) & missed for before, missed in reads)
 
 
 def stale_history(rng: random.Random, write: str, *, transactions: int, keys: int = 2) -> list[Txn]:

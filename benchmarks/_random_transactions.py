@@ -32,6 +32,7 @@ class Txn:
     asked: list[list[Any]]
     told: list[list[Any]] = field(default_factory=list)
     outcome: OpType = OpType.OK
+    past: set[int] = field(default_factory=set)  # for the reference search: the commits that it observed
 
 
 def run(asked: Sequence[Sequence[Any]], objects: Objects) -> list[list[Any]]:

@@ -2,7 +2,7 @@
 
 Exits with 1 if time grows faster than length, or if a verdict is wrong. Times are CPU time, the best of three rounds.
 
-    python benchmarks/transactions.py [--histories 5000] [--seed 0] [--only speed|agreement|file] [--against OTHER/src]
+    python benchmarks/transactions.py [--seed 0] [--only speed|agreement|planted|file] [--against OTHER/src]
 """
 
 from __future__ import annotations
@@ -16,10 +16,12 @@ import tempfile
 import time
 from collections import Counter
 from dataclasses import replace
+from itertools import product
 from pathlib import Path
 from typing import Final
 
-from _isolation_reference import LEVELS, holds, stale_history
+import _planted_anomalies as planted
+from _isolation_reference import LEVELS, PARTLY_CHECKED, holds, stale_history
 from _random_transactions import history_of, long_history, random_history
 from seatrial.checkers.base import Evidence, Validity
 from seatrial.checkers.registry import by_model
@@ -54,7 +56,7 @@ def speed() -> bool:
 
 
 def agreement(histories: int, first_seed: int) -> bool:
-    """Return whether no valid history is INVALID, and fewer than 1 % of the invalid ones pass at each level."""
+    """Return whether no valid history is INVALID, and no invalid one passes a level that is checked exactly."""
     is_right = True
     print(f"  {'model':11}  {'level':33}  {'invalid':>7}  {'missed':>6}  false INVALID")
     for model, write in MODELS.items():
@@ -65,14 +67,39 @@ def agreement(histories: int, first_seed: int) -> bool:
             rng = random.Random(seed)
             made = (random_history if seed % 2 else stale_history)(rng, write, transactions=rng.randint(2, 7))
             evidence = Evidence(history=history_of(made))
-            for level in LEVELS:
+            for level in (*LEVELS, *PARTLY_CHECKED):
                 passes = replace(checker, consistency=level).check(evidence).validity is not Validity.INVALID
                 counts[level, holds(made, level), passes] += 1
-        for level in LEVELS:
+        for level in (*LEVELS, *PARTLY_CHECKED):
             missed, wrong = counts[level, False, True], counts[level, True, False]
             invalid = missed + counts[level, False, False]
             print(f"  {model:11}  {level:33}  {invalid:7,}  {missed:6,}  {wrong:13,}")
-            is_right &= not wrong and missed * 100 <= invalid
+            is_right &= not wrong and (not missed or level in PARTLY_CHECKED)
+    return is_right
+
+
+def planted_anomalies(sizes: list[int], each: int, first_seed: int) -> bool:
+    """Return whether fewer than 1 % of the small anomalies in long histories are missed, and no valid one fails."""
+    is_right = True
+    print(f"  {'level':18}  transactions  planted  missed  valid  false INVALID  not proved  longest check")
+    for level, size in product(("snapshot-isolation", "serializable"), sizes):
+        counts: Counter[str] = Counter()
+        longest = 0.0
+        for seed in range(first_seed, first_seed + each + each // 4):
+            rng, is_valid = random.Random(seed), seed >= first_seed + each
+            long = planted.background(rng, size, level, keys=rng.choice((5, 20, 200)), lag=rng.choice((0, 60, 200)))
+            made = planted.planted(rng, long, planted.small(rng, level, is_valid=is_valid))
+            began = time.process_time()
+            verdict = planted.check(made, level)
+            longest = max(longest, time.process_time() - began)
+            counts["wrong" if is_valid else "missed"] += is_valid is (verdict.validity is Validity.INVALID)
+            counts["unproven"] += level in verdict.stats.get("unproven", ())
+        print(
+            f"  {level:18}  {size:12,}  {each:7,}  {counts['missed']:6,}  {each // 4:5,}  {counts['wrong']:13,}  "
+            f"{counts['unproven']:10,}  {longest:11.1f} s",
+            flush=True,
+        )
+        is_right &= not counts["wrong"] and counts["missed"] * 100 < each
     return is_right
 
 
@@ -112,13 +139,17 @@ def main() -> int:
     parser.add_argument("--seed", type=int, default=0, help="the seed of the first history")
     parser.add_argument("--transactions", type=int, default=LONG, help="the length of the file")
     parser.add_argument("--against", type=Path, help="the src directory of another version, which checks the same file")
-    parser.add_argument("--only", choices=("speed", "agreement", "file"))
+    parser.add_argument("--only", choices=("speed", "agreement", "planted", "file"))
+    parser.add_argument("--planted", type=int, default=100, help="how many anomalies to plant at each size and level")
+    parser.add_argument("--sizes", type=int, nargs="+", default=[200, 1_000, 5_000], help="the lengths to plant in")
     options = parser.parse_args()
     if options.only in (None, "file"):
         for stale in (0.0, 0.001):  # a valid file is proved in one pass; an invalid one takes the general checker
             whole_file(options.transactions, options.against, stale)
     is_linear = options.only not in (None, "speed") or speed()
     is_right = options.only not in (None, "agreement") or agreement(options.histories, options.seed)
+    if options.only in (None, "planted"):
+        is_right &= planted_anomalies(options.sizes, options.planted, options.seed)
     return 0 if is_linear and is_right else 1
 
 

@@ -9,12 +9,13 @@ from typing import Any
 import pytest
 
 import _isolation_reference as reference
+import _planted_anomalies as planted
 from _random_transactions import Txn, history_of, long_history, random_history
 from seatrial.checkers import verdict_text
 from seatrial.checkers.base import Evidence, Validity, Verdict
 from seatrial.checkers.registry import by_model
-from seatrial.checkers.txn import levels
-from seatrial.checkers.txn.version_orders import WHOLE_MAX
+from seatrial.checkers.txn import levels, search, version_orders
+from seatrial.history import OpType
 
 
 def txn(client: int, begin: int, end: int, *parts: list[Any]) -> Txn:
@@ -39,6 +40,8 @@ def test_every_level_agrees_with_brute_force(model: str, write: str, generate: A
             holds = reference.holds(made, level)
             assert (check(made, model, level).validity is not Validity.INVALID) is holds, (seed, level)
             outcomes.add(holds)
+        for level in reference.PARTLY_CHECKED:
+            assert not (check(made, model, level).anomalies and reference.holds(made, level)), (seed, level)
     assert outcomes == {True, False}
 
 
@@ -79,7 +82,7 @@ def _overwritten(start: int, last: int) -> list[Txn]:
     ]
 
 
-@pytest.mark.parametrize("padding", [0, pytest.param(2 * WHOLE_MAX, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("padding", [0, 300])
 def test_a_refutation_covers_both_orders_of_two_writes(padding: int) -> None:
     others = [txn(n % 5, 2 * n, 2 * n + 1, ["w", "b", n], ["r", "a", None]) for n in range(padding)]
     level = "strong-snapshot-isolation"
@@ -90,19 +93,64 @@ def test_a_refutation_covers_both_orders_of_two_writes(padding: int) -> None:
 
 
 def test_a_session_orders_values_that_are_far_apart() -> None:
-    others = [txn(1, 10 + 2 * n, 11 + 2 * n, ["w", "a", 100 + n]) for n in range(WHOLE_MAX + 1)]
+    others = [txn(1, 10 + 2 * n, 11 + 2 * n, ["w", "a", 100 + n]) for n in range(151)]
     own = [txn(0, 0, 1, ["w", "a", 10]), txn(0, 2, 3, ["w", "a", 20])]
     for seen, names in ((10, ["G-single-process"]), (20, [])):
         made = [*own, *others, txn(0, 900, 901, ["r", "a", seen])]
         assert [one.name for one in check(made, "rw-register", "strong-session-serializable").anomalies] == names
 
 
-@pytest.mark.slow
-def test_a_partial_search_is_not_called_a_proof() -> None:
-    for count, is_proof in ((50, True), (2 * WHOLE_MAX, False)):
-        verdict = by_model("rw-register").check(Evidence(history=long_history(count, "w")))
+@pytest.mark.parametrize("level", ["serializable", "snapshot-isolation"])
+@pytest.mark.parametrize("prunes", [False, True])
+def test_a_small_history_keeps_its_verdict_inside_a_long_one(
+    level: str, prunes: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    if prunes:
+        monkeypatch.setattr(search, "_FREE_DEAD_ENDS", -1)
+    rng = random.Random(1)
+    long = planted.background(rng, 200, level)
+    for is_valid in (True, False):
+        verdict = planted.check(planted.planted(rng, long, planted.small(rng, level, is_valid=is_valid)), level)
+        assert (verdict.validity is Validity.VALID) is is_valid
+        assert level not in verdict.stats["unproven"]
+        assert all(len(one.detail["core"]) <= 7 for one in verdict.anomalies)
+
+
+def test_a_search_that_reaches_its_limit_says_how_much_it_covered(monkeypatch: pytest.MonkeyPatch) -> None:
+    def remarks() -> str:
+        verdict = by_model("rw-register").check(Evidence(history=long_history(300, "w")))
         assert verdict.validity is Validity.VALID
-        assert ("not a proof" not in " ".join(verdict_text.remarks(verdict.stats))) is is_proof
+        return " ".join(verdict_text.remarks(verdict.stats))
+
+    assert "not a proof" not in remarks()
+    monkeypatch.setattr(version_orders, "STEPS_MAX", 0)
+    monkeypatch.setattr(version_orders, "STEPS_EACH", 0)
+    assert "not a proof" in remarks()
+    assert "It covered 0 of 302 transactions, in windows of 200" in remarks()
+
+
+@pytest.mark.parametrize(("model", "write", "seen"), [("list-append", "append", [1]), ("rw-register", "w", 1)])
+def test_the_partly_checked_levels_find_the_anomalies_that_define_them(model: str, write: str, seen: Any) -> None:
+    def names(made: list[Txn]) -> list[str]:
+        return ["".join(one.name for one in check(made, model, level).anomalies) for level in reference.PARTLY_CHECKED]
+
+    post, effect, miss = txn(0, 0, 9, [write, "a", 1]), ["r", "b", seen], ["r", "a", None]
+    reply = txn(1, 0, 9, ["r", "a", seen], [write, "b", 1])
+    assert names([post, reply, txn(2, 0, 9, effect, miss)]) == ["G-monotonic", *["causality-violation"] * 2]
+    assert names([post, reply, txn(2, 0, 9, miss, effect)]) == ["", *["causality-violation"] * 2]
+    fork = [post, txn(1, 0, 9, [write, "b", 1]), txn(2, 0, 9, effect, miss)]
+    assert names(fork) == ["", "", ""]
+    assert names([*fork, txn(3, 0, 9, ["r", "a", seen], ["r", "b", None])]) == ["", "", "non-prefix-read"]
+
+
+def test_an_unanswered_writer_may_have_aborted() -> None:
+    made = [txn(0, 0, 9, ["append", "k", 5], ["append", "k", 6]), txn(1, 0, 9, ["append", "k", 9], ["r", "k", [5, 9]])]
+    assert check(made, "list-append", "read-uncommitted").validity is Validity.INVALID
+    made[0].outcome = OpType.INFO
+    allowed = check(made, "list-append", "read-uncommitted")
+    assert allowed.validity is Validity.VALID
+    assert verdict_text.remarks(allowed.stats)[-1].startswith("Anomalies that this level allows: 1 G1c")
+    assert check(made, "list-append", "read-committed").validity is Validity.INVALID
 
 
 def test_all_cycles_are_counted_and_the_levels_are_named() -> None:

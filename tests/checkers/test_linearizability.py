@@ -76,7 +76,7 @@ def test_a_correct_register_is_valid_and_a_late_stale_read_is_not(values: int | 
 def test_out_of_time_is_unknown_and_says_what_to_do() -> None:
     ticks = iter(range(10**9))
     checker = Linearizability(seconds_max=3.0, clock=lambda: float(next(ticks)))
-    verdict = check(stale_at_the_end(run_register(3_000, Mix(values=3, clients=12), seed=1)), checker)
+    verdict = check(run_register(3_000, Mix(values=3, clients=12), seed=1), checker)
     assert verdict.validity is Validity.UNKNOWN
     assert verdict.reason.startswith("1 key is undecided, starting with 'x': out of time. Raise the limits")
 

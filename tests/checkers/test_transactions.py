@@ -137,7 +137,8 @@ def test_anomaly_is_found_and_its_twin_is_valid(name: str) -> None:
 
 def test_every_anomaly_has_its_histories() -> None:
     in_order = {name + suffix for name in IN_ORDER for suffix in (PROCESS, REALTIME)}
-    assert set(ANOMALIES) | in_order == {*CASES, "fractured-read", "non-monotonic-view"}  # see test_isolation_levels
+    in_test_isolation_levels = {"fractured-read", "non-monotonic-view", "G-monotonic", "causality-violation"}
+    assert set(ANOMALIES) | in_order == {*CASES, *in_test_isolation_levels, "non-prefix-read"}
 
 
 def test_levels_allow_what_they_are_known_to_allow() -> None:

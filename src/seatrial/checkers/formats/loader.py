@@ -61,8 +61,9 @@ A warning mentions these conversions. A `cas` may use
 **Transactions** have Jepsen's shape, `:value [[:append 1 2] [:r 1 [1 2]]]`, with any `:f` or none, and `:read` and
 `:write` may stand for `:r` and `:w`. They are checked for Adya's anomalies under Elle's names, at the level that
 `--consistency` names. Each value must be written to a key only once, except in `multi-register`. If the reads do not
-determine the order of writes, Seatrial searches for a valid order. The search is exact for up to 150 transactions.
-Larger sets are searched in windows, and the verdict then states that it is not a proof. Levels without real-time
+determine the order of writes, Seatrial searches for a valid order. The search is exact, and limited to 12
+million steps plus 1,000 for each transaction. Beyond that, it covers windows of 200 transactions, and the verdict says
+how many it covered. Levels without real-time
 constraints need only the completions, and a history without invocations is checked at `strong-session-serializable` by
 default. Completions are also enough for the models
 `bank`, `unique-ids`, `long-fork`, `total-queue` and `eventual-counter`.

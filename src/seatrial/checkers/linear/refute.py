@@ -10,18 +10,19 @@ Invariant: True and False are exact. The result is None, with a reason, only whe
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
-from operator import attrgetter
-from typing import Final
+from operator import attrgetter, itemgetter
+from typing import Any, Final, TypeVar
 
-from seatrial.checkers.linear.columns import OK, Row
+from seatrial.checkers.linear.columns import CAS, MISMATCH, OK, READ, WRITE, Row
 from seatrial.checkers.linear.schedule import Limits
 from seatrial.checkers.linear.search import search
 from seatrial.checkers.linear.weakening import (
     ANY_STATE,
     cut_left,
     cut_right,
+    doubt,
     drop_unneeded,
     refuted,
     relevant,
@@ -31,7 +32,9 @@ from seatrial.checkers.linear.weakening import (
 # The search counts as stalled after this many configurations. Each further attempt may use eight times as many.
 FIRST_STALL: Final = 3_000
 _WINDOW_FIRST: Final = 8  # operations on either side of the blocked one
+_SHORT: Final = 32  # up to this many operations, the full search is immediate
 _WINDOW_MAX: Final = 2_048
+T = TypeVar("T", bound=tuple[Any, ...])
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -57,6 +60,8 @@ def decide(rows: Iterable[Row], initial: int, limits: Limits, *, stall: int = FI
     """
     kept = sorted(relevant(rows), key=attrgetter("start"))
     explored = 0
+    if len(kept) > _SHORT and (pair := _refuted_pair(kept, replace(limits, configurations=stall))):
+        return Decision(linearizable=False, explored=explored, core=tuple(pair))
     while True:
         remaining = limits.configurations - explored
         result = search(kept, initial, replace(limits, configurations=remaining, stall=stall))
@@ -76,6 +81,50 @@ def decide(rows: Iterable[Row], initial: int, limits: Limits, *, stall: int = FI
         if limits.clock() > limits.deadline:
             return Decision(linearizable=None, explored=explored, reason="out of time")
         stall *= 8
+
+
+def _refuted_pair(rows: list[Row], limits: Limits) -> list[Row] | None:
+    """Return the closest two operations that contradict each other, with the writes in flight, or None."""
+    for first, second in sorted(_contradictions(rows), key=lambda pair: pair[1].end - pair[0].start)[:1]:
+        window = cut_left(cut_right(rows, second.end), first.start)
+        pair = doubt(window, {one.start for one in window} - {first.start, second.start})
+        if refuted(pair, ANY_STATE, limits):
+            return pair
+    return None
+
+
+def _contradictions(rows: list[Row]) -> Iterator[tuple[Row, Row]]:
+    """Yield successive operations that disagree about the value, although no write between them can explain it.
+
+    This takes one pass, however many operations are concurrent.
+    """
+    events = [(row.start, row) for row in rows] + [(row.end, row) for row in rows if row.status == OK]
+    writable_until: dict[int, int] = {}  # by value: the latest end of its writes so far
+    latest_writes: list[tuple[int, int]] = []  # (end, value) of the last writes to end, for two different values
+    latest_seen: list[tuple[int, int, Row]] = []  # (start, value after, row), likewise, of the operations that ended
+    earlier: dict[int, list[tuple[int, int, Row]]] = {}
+    for time, row in sorted(events, key=itemgetter(0)):
+        if time == row.start:
+            earlier[time] = latest_seen
+            if row.kind in (WRITE, CAS):
+                writable_until[row.new] = max(writable_until.get(row.new, -1), row.end)
+                latest_writes = _latest_two(latest_writes, (row.end, row.new))
+            continue
+        for start, value, first in earlier.pop(row.start):
+            if row.kind == MISMATCH:
+                is_wrong = value == row.old and all(end < start or new == value for end, new in latest_writes)
+            else:
+                is_wrong = row.kind != WRITE and value != row.old and writable_until.get(row.old, -1) < start
+            if is_wrong:
+                yield first, row
+        if row.kind != MISMATCH:
+            latest_seen = _latest_two(latest_seen, (row.start, row.old if row.kind == READ else row.new, row))
+
+
+def _latest_two(known: list[T], new: T) -> list[T]:
+    """Keep the latest of some (time, value, …) tuples, and the latest one with another value."""
+    first, *rest = sorted((*known, new), reverse=True)
+    return [first, *[one for one in rest if one[1] != first[1]][:1]]
 
 
 def refuted_near(rows: list[Row], time: int, limits: Limits) -> list[Row] | None:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Callable, Hashable, Sequence
+from collections.abc import Callable, Collection, Hashable, Sequence
 from dataclasses import dataclass
 from typing import Any, Final, NamedTuple, TypeAlias
 
@@ -32,10 +32,12 @@ def linearizable(step: Step, initial: Hashable, *, name: str = "") -> Checker:
         initial: The initial state of each key.
         name: The checker's name. By default it is derived from the name of `step`.
     """
-    return _Model(step=step, initial=initial, name=name or getattr(step, "__name__", "model").replace("_", "-"))
+    return Model(step=step, initial=initial, name=name or getattr(step, "__name__", "model").replace("_", "-"))
 
 
-class _Operation(NamedTuple):
+class Operation(NamedTuple):
+    """An operation with its times. If its outcome is unknown, `end` is infinite and `answer` is `...`."""
+
     start: int
     end: float
     f: str
@@ -58,19 +60,27 @@ class _Configuration(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class _Model:
+class Model:
+    """A checker of linearizability against a step function.
+
+    Operations named in `reads` never change the state, so the search takes them as soon as they are possible. `refute`
+    may find a few operations of a key that contradict each other, the unexplained one last, before the search begins.
+    """
+
     step: Step
     initial: Hashable
     name: str
+    reads: Collection[str] = ()
+    refute: Callable[[Sequence[Operation]], Sequence[Operation]] = lambda _: ()
 
     def check(self, evidence: Evidence) -> Verdict:
-        by_key: dict[str | None, list[_Operation]] = {}
+        by_key: dict[str | None, list[Operation]] = {}
         for begun, ended in evidence.history.pairs():
             if ended is not None and ended.type is OpType.FAIL:
                 continue
             known = ended is not None and ended.type is OpType.OK
             by_key.setdefault(begun.key, []).append(
-                _Operation(
+                Operation(
                     start=begun.time_ns,
                     end=ended.time_ns if known and ended else math.inf,
                     f=begun.f,
@@ -82,7 +92,8 @@ class _Model:
         deadline = time.monotonic() + SECONDS_MAX
         anomalies, undecided = [], []
         for key, operations in by_key.items():
-            blocked = _Search(self.step, operations, deadline).run(self.initial)
+            shown_by = self.refute(operations)
+            blocked = shown_by[-1] if shown_by else _Search(self, operations, deadline).run(self.initial)
             if isinstance(blocked, str):
                 undecided.append(f"key {key}: {blocked}")
             elif blocked is not None:
@@ -90,7 +101,8 @@ class _Model:
                 message = (
                     f"no order of the operations explains why {blocked.f}({given}) returned {shown(blocked.answer)}"
                 )
-                anomalies.append(Anomaly(name="nonlinearizable", message=message, key=key, ops=blocked.ops))
+                ops = tuple(sorted(op for one in shown_by or [blocked] for op in one.ops))
+                anomalies.append(Anomaly(name="nonlinearizable", message=message, key=key, ops=ops))
         if not any(operation.answer is not ... for operations in by_key.values() for operation in operations):
             undecided.append("nothing to check: no operation succeeded")
         validity = Validity.INVALID if anomalies else Validity.UNKNOWN if undecided else Validity.VALID
@@ -100,40 +112,48 @@ class _Model:
 
 
 class _Search:
-    def __init__(self, step: Step, operations: Sequence[_Operation], deadline: float) -> None:
-        self._step = step
+    def __init__(self, model: Model, operations: Sequence[Operation], deadline: float) -> None:
+        self._step, self._reads = model.step, model.reads
         self._deadline = deadline
         ordered = sorted(operations, key=lambda operation: operation.start)
         self._certain = [operation for operation in ordered if operation.answer is not ...]
-        self._unknown = [operation for operation in ordered if operation.answer is ...]
+        self._unknown = [
+            operation for operation in ordered if operation.answer is ... and operation.f not in model.reads
+        ]
 
-    def run(self, initial: Hashable) -> _Operation | str | None:
+    def run(self, initial: Hashable) -> Operation | str | None:
         """Search for a linearization, starting from the model state `initial`.
 
         Return None if there is one. If there is none, return the operation that the search could not get past. If a
         limit is reached, return the reason as a string.
         """
         first = _Configuration(0, 0, 0, initial)
-        seen, stack = {first}, [first]
+        seen: dict[tuple[int, int, Hashable], list[int]] = {}  # the values of `used` that were tried in each position
+        stack, explored = [first], 0
         furthest, blocked = -1, None
         while stack:
             at = stack.pop()
             if at.low == len(self._certain):
                 return None
-            if len(seen) > CONFIGURATIONS_MAX:
+            # Where fewer unknown operations were not enough, more are not either, because each may stay unused.
+            tried = seen.setdefault((at.low, at.done, at.state), [])
+            if any(used & at.used == used for used in tried):
+                continue
+            tried.append(at.used)
+            explored += 1
+            if explored > CONFIGURATIONS_MAX:
                 return f"undecided after {CONFIGURATIONS_MAX:,} configurations"
             if time.monotonic() > self._deadline:
                 return f"undecided after {SECONDS_MAX:g} s"
             candidates, next_to_return = self._candidates(at)
             if (depth := at.low + at.done.bit_count()) > furthest:
                 furthest, blocked = depth, next_to_return
-            for following in reversed([found for one in candidates if (found := self._taken(at, one)) is not None]):
-                if following not in seen:
-                    seen.add(following)
-                    stack.append(following)
+            following = [(one, found) for one in candidates if (found := self._taken(at, one)) is not None]
+            reads = [found for one, found in following if one >= 0 and self._certain[one].f in self._reads]
+            stack += reads[:1] or [found for _, found in reversed(following)]
         return blocked
 
-    def _candidates(self, at: _Configuration) -> tuple[list[int], _Operation]:
+    def _candidates(self, at: _Configuration) -> tuple[list[int], Operation]:
         """Return the operations that may come next in the linearization, and the pending one that completes first.
 
         The candidates are indexes. Those with a known outcome come first, in order of completion. An index i into the
@@ -162,7 +182,7 @@ class _Search:
         if state is None:
             return None
         if item < 0:
-            return at._replace(used=at.used | 1 << ~item, state=state)
+            return None if state == at.state else at._replace(used=at.used | 1 << ~item, state=state)
         low, done = at.low, at.done | 1 << (item - at.low)
         while done & 1:
             low, done = low + 1, done >> 1

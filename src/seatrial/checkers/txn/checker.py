@@ -5,13 +5,13 @@ checker looks for cycles among the dependencies that the reads prove, and then s
 the reads leave open.
 
 Invariant: an anomaly lists every transaction that its argument uses, and the reason for each edge. A transaction with
-an unknown outcome counts as committed once one of its writes is read.
+an unknown outcome counts as committed once one of its writes is read, at the levels that forbid aborted reads.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import Final, Protocol
@@ -31,10 +31,11 @@ from seatrial.checkers.txn.ops import (
     identity,
     shown,
     shown_identity,
+    successive,
     transactions,
     written,
 )
-from seatrial.checkers.txn.version_orders import Refutation, VersionOrders, explain_order
+from seatrial.checkers.txn.version_orders import CASES_MAX, Refutation, VersionOrders, explain_order
 from seatrial.checkers.txn.writes import Footprint
 from seatrial.history import History, Json
 
@@ -56,7 +57,7 @@ class Objects(Protocol):
 
     def find_fractured_reads(self, suspects: Collection[int], find: Find) -> None: ...
 
-    def levels_to_search(self, *, has_cycles: bool) -> Collection[str]: ...
+    def to_search(self, suspects: Collection[int]) -> tuple[Collection[str], Collection[int]]: ...
 
     def footprint(self, number: int) -> Footprint | None: ...
 
@@ -105,7 +106,7 @@ class _Found:
         self._history = history
         self._counts: Counter[str] = Counter()
         self._transactions = 0
-        self._unproven: set[str] = set()
+        self._unproven: Mapping[str, Mapping[str, int]] = {}
 
     def add(
         self,
@@ -142,18 +143,20 @@ class _Found:
         begins, ends = [one.begin for one in possible], [one.end for one in possible]
         tangled: list[int] = []
         if not graph.has_order_in_time(begins, ends):
-            for before, after in _successive(possible):
+            for before, after in successive(possible):
                 graph.add(before, after, PROCESS)
             graph.add_times([*zip(begins, ends, strict=True)] if has_real_time else [])
             tangled = graph.tangled()
         self._add_cycles(graph, tangled, possible, objects)
+        suspects = [node for node in tangled if node < graph.count]
         # A fractured read also forms a cycle. If a cycle is already listed, only count the fractured read.
-        objects.find_fractured_reads([n for n in tangled if n < graph.count], self._count if self.shown else self.add)
-        orders = VersionOrders(possible, objects.footprint)
+        objects.find_fractured_reads(suspects, self._count if self.shown else self.add)
+        orders = VersionOrders(possible, objects.footprint, self._consistency, has_real_time)
         self._unproven = orders.unproven
-        wanted = objects.levels_to_search(has_cycles=bool(tangled))
+        wanted, among = objects.to_search(suspects)
         wanted = [level for level in wanted if has_real_time or not levels.uses_real_time(level)]
-        for refutation in orders.refutations(wanted, [*self._counts]):
+        wanted += levels.implied(self._consistency).intersection(levels.PARTLY_CHECKED)
+        for refutation in orders.refutations(wanted, [*self._counts], among):
             if self.shown:
                 self._count(refutation.name)
             else:
@@ -167,7 +170,9 @@ class _Found:
     ) -> None:
         long: list[tuple[str, list[Edge]]] = []
         try:
-            for name, cycle in cycles(graph, tangled):
+            for name, cycle in cycles(
+                graph, tangled, {n for n in tangled if n < graph.count and not possible[n].is_ok}
+            ):
                 if len(cycle) > _READABLE_MAX:
                     long.append((name, cycle))
                 else:
@@ -219,6 +224,7 @@ class _Found:
             cases.append({"if": condition, "edges": edges})
             because += [f"If {condition}, there is this cycle:"] if condition else []
             because += map(_sentence, edges)
+        because += ["Further cases are not listed"] if len(cases) == CASES_MAX else []
         argument = {"because": because, "edges": cases[-1]["edges"], "cases": cases}
         lead = "every order of the writes leads to a cycle. " if len(cases) > 1 else ""
         message = lead + "; ".join(because).replace(":; ", ": ")
@@ -227,7 +233,7 @@ class _Found:
     def _is_unproven(self, level: str) -> bool:
         if (proof := levels.proved_by(level)) != level:
             return any(forbids(proof, name) for name in self._counts) or self._is_unproven(proof)
-        gaps = levels.implied(level) & self._unproven
+        gaps = levels.implied(level) & self._unproven.keys()
         if level.endswith("serializable"):  # A serial order satisfies all weaker levels too, so they need no search.
             return any(gap.endswith(("serializable", "repeatable-read")) for gap in gaps)
         return bool(gaps)
@@ -243,7 +249,7 @@ class _Found:
             "not": [*broken],
             "holds": [*holding],
             "unproven": [*dict.fromkeys(unproven)],
-        }
+        } | ({"searched": dict(self._unproven)} if unproven and self._unproven else {})
 
 
 def _edge(source: str, target: str, kind: int, why: str) -> dict[str, Json]:
@@ -269,20 +275,6 @@ def _row(name: str, one: Transaction) -> dict[str, Json]:
         "value": described(one),
         "certain": one.is_ok,
     }
-
-
-def _successive(possible: Sequence[Transaction]) -> Iterator[tuple[int, int]]:
-    """Yield (earlier, later) index pairs for transactions that one client ran one after the other.
-
-    A transaction with an unknown outcome is never the earlier one, because it may commit at any later time.
-    """
-    latest: dict[int, int] = {}
-    for number, one in enumerate(possible):
-        before = latest.get(one.client)
-        if before is not None and (end := possible[before].end) is not None and end < one.begin:
-            yield before, number
-        if one.end is not None:
-            latest[one.client] = number
 
 
 def _why(edge: Edge, names: dict[int, str], possible: Sequence[Transaction], objects: Objects) -> str:

@@ -9,7 +9,7 @@ Invariant: for every cycle in the graph, one that is at least as severe is found
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence, Set
 from itertools import islice
 from typing import Final
 
@@ -34,12 +34,18 @@ SHORTENED_MAX: Final = 8
 _ORDERS: Final[Sequence[frozenset[int]]] = (frozenset(), frozenset({PROCESS}), frozenset({PROCESS, REALTIME}))
 
 
-def cycles(graph: Dependencies, tangled: Sequence[int]) -> Iterator[tuple[str, list[Edge]]]:
+def cycles(
+    graph: Dependencies, tangled: Sequence[int], unanswered: Set[int] = frozenset()
+) -> Iterator[tuple[str, list[Edge]]]:
     """Yield (anomaly name, cycle) pairs, the most severe first.
 
     `tangled` holds the nodes that lie on some cycle. Each strongly connected component yields at most one cycle for
     each combination of edge kinds that is searched.
+
+    The transactions in `unanswered` have an unknown outcome. A write cycle through one is not G0, because it may have
+    aborted. It counts as G1c, which the levels forbid that also forbid reading an aborted write.
     """
+    answered = [node for node in tangled if node not in unanswered]
     told: set[frozenset[Edge]] = set()
     for order in _ORDERS if tangled else ():
         anti = {RW, BY_SESSION, BY_TIME} if REALTIME in order else {RW, BY_SESSION} if order else {RW}
@@ -52,10 +58,11 @@ def cycles(graph: Dependencies, tangled: Sequence[int]) -> Iterator[tuple[str, l
             # Search only for cycles through the kinds of edges that this pass adds. These are the session or real-time
             # edges, if it has any.
             through = order | (anti & kinds - {RW}) if order else needed
-            for cycle in _some(graph, tangled, kinds | order, through, apart=apart):
+            for cycle in _some(graph, tangled if WR in kinds else answered, kinds | order, through, apart=apart):
                 if frozenset(cycle) not in told:
                     told.add(frozenset(cycle))
-                    yield name_of(cycle), cycle
+                    name = name_of(cycle)
+                    yield name.replace("G0", "G1c") if unanswered & {edge.source for edge in cycle} else name, cycle
 
 
 def _some(

@@ -39,15 +39,15 @@ LEVELS: Final = tuple(_IMPLIES)
 # level that implies it. A history that violates a weaker level violates this one, and a history that satisfies the
 # stronger level satisfies it. For any other history, the result is "no anomaly found".
 _BRACKETED: Final[Mapping[str, tuple[tuple[str, ...], str]]] = {
-    "monotonic-view": (("read-committed",), "snapshot-isolation"),
+    "monotonic-view": (("monotonic-atomic-view",), "snapshot-isolation"),
     "monotonic-snapshot-read": (("read-committed",), "snapshot-isolation"),
-    "consistent-view": (("cursor-stability", "monotonic-atomic-view"), "snapshot-isolation"),
+    "consistent-view": (("cursor-stability", "monotonic-view"), "snapshot-isolation"),
     "forward-consistent-view": (("consistent-view",), "snapshot-isolation"),
     "update-serializable": (("consistent-view",), "serializable"),
     "causal-cerone": (("read-atomic",), "snapshot-isolation"),
-    "prefix": (("read-atomic",), "snapshot-isolation"),
+    "prefix": (("causal-cerone",), "snapshot-isolation"),
     "update-atomic": (("read-atomic", "cursor-stability"), "snapshot-isolation"),
-    "parallel-snapshot-isolation": (("update-atomic", "consistent-view"), "snapshot-isolation"),
+    "parallel-snapshot-isolation": (("update-atomic", "consistent-view", "causal-cerone"), "snapshot-isolation"),
 }
 PARTLY_CHECKED: Final = tuple(_BRACKETED)
 
@@ -88,6 +88,7 @@ ALIASES: Final[Mapping[str, str]] = {
 }
 
 _READ_COMMITTED: Final = ("read-committed",)
+_SNAPSHOTS: Final = ("snapshot-isolation", "repeatable-read")
 
 # Each anomaly's description and the weakest levels that forbid it.
 ANOMALIES: Final[Mapping[str, tuple[str, tuple[str, ...]]]] = {
@@ -110,13 +111,25 @@ ANOMALIES: Final[Mapping[str, tuple[str, tuple[str, ...]]]] = {
     ),
     "fractured-read": ("a transaction saw some writes of another one and missed others", ("read-atomic",)),
     "internal": ("a transaction's reads contradict what it read and wrote before", ("read-atomic",)),
+    "G-monotonic": (
+        "a transaction saw a write, and a later read missed a write on which that one depends",
+        ("monotonic-view", *_SNAPSHOTS),
+    ),
+    "causality-violation": (
+        "a transaction saw a write, but not a write on which that one depends",
+        ("causal-cerone", *_SNAPSHOTS),
+    ),
+    "non-prefix-read": (
+        "no order of the commits lets every transaction see a prefix of it (long fork)",
+        ("prefix", *_SNAPSHOTS),
+    ),
     "G-single": (
         "a cycle with one anti-dependency, which is a read that misses a write (read skew)",
-        ("snapshot-isolation", "repeatable-read"),
+        _SNAPSHOTS,
     ),
     "G-nonadjacent": (
         "a cycle with several anti-dependencies, none of them adjacent (long fork)",
-        ("snapshot-isolation", "repeatable-read"),
+        _SNAPSHOTS,
     ),
     "G2-item": ("a cycle with adjacent anti-dependencies (write skew)", ("repeatable-read",)),
 }
@@ -138,6 +151,8 @@ _FAMILIAR: Final[Mapping[str, str]] = {
     "G-single-process": "stale read within a session",
     "G-single-realtime": "stale read",
     "G-nonadjacent": "long fork",
+    "non-prefix-read": "long fork",
+    "causality-violation": "effect without its cause",
     "G2-item": "write skew",
     "lost-update": "lost update",
 }
@@ -222,7 +237,14 @@ def describe(stats: Mapping[str, Any]) -> list[str]:
         ("No anomaly found (not a proof, because the order of writes was searched only in part)", unproven),
         ("Weakest levels that fail", stats["not"]),
     )
-    return [f"{title}: {', '.join(names)}" for title, names in lists if names]
+    lines = [f"{title}: {', '.join(names)}" for title, names in lists if names]
+    if searched := stats.get("searched"):
+        least = min(searched.values(), key=lambda one: one["searched"])
+        lines.append(
+            f"The search reached its limit. It covered {least['searched']:,} of {least['of']:,} transactions, in "
+            f"windows of {least['window']:,}"
+        )
+    return lines
 
 
 def without_real_time(stats: Mapping[str, Any]) -> dict[str, Any]:

@@ -62,6 +62,7 @@ class ListAppend(TransactionObjects[_List]):
 
     def __init__(self, history: Transactions, find: Find) -> None:
         super().__init__(history, find, _List)
+        self._unanswered = {number for number, one in enumerate(self._all) if one.end is None}
 
     def _enter(self, number: int, one: Transaction) -> None:
         """Record the reads and appends of transaction `one`, which has the index `number`.
@@ -277,6 +278,11 @@ class ListAppend(TransactionObjects[_List]):
         here.unread = sorted(writer for writer in unread if self._happened[writer])
         graph.add_all(last, here.unread, RW)
         graph.add_all(known[-1:], here.unread, WW)
+        # Where aborted reads are allowed, a writer with an unknown outcome may have aborted, so order the others too.
+        if self._unanswered and not self._unanswered.isdisjoint(known):
+            certain = [writer for writer in known if writer not in self._unanswered]
+            graph.add_each(certain, certain[1:], WW)
+            graph.add_all(certain[-1:], here.unread, WW)
 
     def find_fractured_reads(self, suspects: Collection[int], find: Find) -> None:
         """Report the transactions that see one append of another transaction and miss a second one."""
@@ -298,14 +304,16 @@ class ListAppend(TransactionObjects[_List]):
                     name = "non-monotonic-view" if seen_at < missed_at else "fractured-read"
                     find(name, message, (one, self._all[min(torn)]), missed.key)
 
-    def levels_to_search(self, *, has_cycles: bool) -> Collection[str]:
-        """Return the isolation levels that the dependency graph cannot decide, so that a search is needed.
+    def to_search(self, suspects: Collection[int]) -> tuple[Collection[str], Collection[int]]:
+        """Return the isolation levels that the dependency graph cannot decide, and the transactions to search.
 
-        The search tries the possible orders of appends. Only appends that were never read have an unknown order.
+        Only appends that were never read have an unknown order, and it matters only among the `suspects`, which lie on
+        cycles.
         """
-        if has_cycles and any(len(here.unread) > 1 for here in self._objects.values()):
-            return [level for level in LEVELS if level.endswith(("snapshot-isolation", "cursor-stability"))]
-        return ()
+        inside = set(suspects)
+        if any(len(inside.intersection(here.unread)) > 1 for here in self._objects.values()):
+            return [level for level in LEVELS if level.endswith(("snapshot-isolation", "cursor-stability"))], suspects
+        return (), suspects
 
     def _rank(self, here: _List, value: Json) -> int | None:
         return here.places.get(identity(value), UNORDERED) if here.is_ordered else None
@@ -349,18 +357,15 @@ class ListAppend(TransactionObjects[_List]):
                     if (writer := here.writers.get(identity(behind), NOBODY)) == edge.target:
                         appended = f"{target} appended {shown(behind)} to {shown(key)}"
                         return f"{appended} after {source} appended {shown(value)}"
-                    if writer not in (NOBODY, edge.source):
+                    if writer not in (NOBODY, edge.source) and writer not in self._unanswered:
                         break
             for key, value in written(second):
                 here = self._objects.get(identity(key))
                 if here is not None and here.is_ordered and identity(value) not in here.places:
-                    last = next((one for one in reversed(here.longest) if identity(one) in here.writers), None)
-                    if last is not None and here.writers[identity(last)] == edge.source:
+                    last = next((one for one in here.longest[::-1] if self._writer(key, one) == edge.source), None)
+                    if last is not None:
                         appended = f"{target} appended {shown(value)} to {shown(key)}"
-                        return (
-                            f"{appended}, and a read that ends with {source}'s append of {shown(last)} does "
-                            "not contain it"
-                        )
+                        return f"{appended}, and a read that has {source}'s append of {shown(last)} does not contain it"
         raise AssertionError(f"no operation of the two transactions explains the dependency {edge}")
 
     def _writer(self, key: Json, value: Json) -> int:

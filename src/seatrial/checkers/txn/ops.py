@@ -80,6 +80,20 @@ def transactions(history: History, operations: Collection[str]) -> Transactions:
     return found
 
 
+def successive(possible: Sequence[Transaction]) -> Iterator[tuple[int, int]]:
+    """Yield (earlier, later) index pairs for transactions that one client ran one after the other.
+
+    A transaction with an unknown outcome is never the earlier one, because it may commit at any later time.
+    """
+    latest: dict[int, int] = {}
+    for number, one in enumerate(possible):
+        before = latest.get(one.client)
+        if before is not None and (end := possible[before].end) is not None and end < one.begin:
+            yield before, number
+        if one.end is not None:
+            latest[one.client] = number
+
+
 def _malformed(op: Op, parts: Json, operations: Collection[str]) -> str:
     shapes = " or ".join(f'["{name}", key, value]' for name in sorted(operations))
     wrong = parts if type(parts) is not list else next(part for part in parts if not _fits(part, operations))

@@ -194,12 +194,10 @@ class RwRegister(TransactionObjects[_Register]):
                     name = "non-monotonic-view" if seen_at < missed_at else "fractured-read"
                     find(name, message, (self._all[number], self._all[seen.writer]), self._objects[missed.key].key)
 
-    def levels_to_search(self, *, has_cycles: bool) -> Collection[str]:
-        """Return the isolation levels that the dependency graph cannot decide, so that a search is needed.
-
-        The search tries the possible orders of the writes to each key.
-        """
-        return LEVELS if any(len(here.writers) > 1 for here in self._objects.values()) or has_cycles else ()
+    def to_search(self, suspects: Collection[int]) -> tuple[Collection[str], Collection[int]]:
+        """Return the isolation levels that the dependency graph cannot decide, and the transactions to search."""
+        is_open = suspects or any(len(here.writers) > 1 for here in self._objects.values())
+        return LEVELS if is_open else (), range(len(self._all))
 
     def _rank(self, here: _Register, value: Json) -> int | None:
         return UNORDERED

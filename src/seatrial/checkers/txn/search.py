@@ -1,71 +1,35 @@
-"""An exact search for a version order, for sets of transactions that are small enough.
+"""An exact search for a version order that satisfies a polygraph, or for a proof that there is none.
 
-Reads do not always reveal the order of two writes to a key. Each such pair is a choice between two sets of edges, and
-an isolation level holds if some combination of choices leaves the graph acyclic (Papadimitriou's polygraph). For
-snapshot isolation a transaction is two nodes, its start and its commit.
+The search keeps one order of all transactions, which begins as the order in time, and repairs it. It decides a pair of
+writes only when a read contradicts their current order, so a long history costs little more than its conflicts. If both
+orders of a pair close a cycle, it learns that the decisions on those cycles are incompatible, and retracts the latest
+of them. All other decisions stay (Ginsberg's dynamic backtracking, JAIR 1, 1993).
 
-Invariant: a subset of a valid history is valid once the reads of other transactions' writes are dropped. A violation
-in any subset is therefore a violation in the history.
+If dead ends are frequent, the search starts again after pruning, as in PolySI (Huang et al., VLDB 16(6), 2023). It
+first settles each pair of nearby writes for which only one order is possible.
+
+Invariant: each dead end adds a new set of incompatible decisions, so the search ends. Its limit counts steps and not
+seconds, so the result does not depend on the machine.
 """
 
 from __future__ import annotations
 
-from collections import defaultdict, deque
-from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
-from enum import Enum
-from itertools import combinations
-from typing import Final, NamedTuple, TypeAlias
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+from typing import Final, NamedTuple
 
-from seatrial.checkers.txn.graph import PROCESS, REALTIME, RW, WR, WW
-from seatrial.checkers.txn.ops import Identity, Transaction
-from seatrial.checkers.txn.writes import NOBODY, UNORDERED, Footprint
+from seatrial.checkers.txn.graph import WW
+from seatrial.checkers.txn.polygraph import Before, Link, Polygraph
+from seatrial.checkers.txn.topological import Arc
 
-STEPS_MAX: Final = 100_000  # choices evaluated in one search
-
-
-class Isolation(Enum):
-    """The kinds of isolation that the search supports.
-
-    Each value describes which anti-dependencies (read-write edges) count when the search looks for cycles.
-    """
-
-    VIEW = "on a transaction that the reader has already observed"
-    ATOMIC = "on a transaction that the reader observes at any point"
-    CURSOR = "of a read that the same transaction then overwrites"
-    SNAPSHOT = "all, but two in a row may be part of a cycle"
-    SERIAL = "all"
-
-
-class Rules(NamedTuple):
-    """The definition of an isolation level for the search.
-
-    `order` is the order that the level must also respect: PROCESS for session order, REALTIME, or None.
-    """
-
-    isolation: Isolation
-    order: int | None = None
-
-
-class Link(NamedTuple):
-    """A dependency between two transactions. `key` is None for session order and real-time order."""
-
-    source: int
-    target: int
-    kind: int
-    key: Identity | None = None
-
-
-# The edges that follow from one order of two writes. The first edge is that order itself.
-Option: TypeAlias = tuple[Link, ...]
-Choice: TypeAlias = tuple[Option, Option]
+_FREE_DEAD_ENDS: Final = 50  # before pruning, plus one for every 50 transactions
+# At every tenth dead end, all of its decisions are retracted, because the latest may not be the wrong one.
+_RESTART_EVERY: Final = 10
 
 
 class Case(NamedTuple):
-    """One case in a proof that an isolation level is violated.
-
-    If the writes are ordered as in `assumed`, then the dependencies form `cycle`.
-    """
+    """One case of a proof: if the writes are ordered as in `assumed`, then the dependencies form `cycle`."""
 
     assumed: tuple[Link, ...]
     cycle: list[Link]
@@ -75,202 +39,177 @@ class SearchTooLong(Exception):
     """The search used up its steps."""
 
 
+@dataclass(frozen=True, slots=True, eq=False)
+class _Conflict:
+    """Decisions that cannot all be right: they close `cycle`, or they exclude both orders of a pair of writes."""
+
+    decisions: frozenset[Before]
+    cycle: Sequence[Arc] = ()
+    branches: Sequence[tuple[Before, _Conflict]] = ()
+
+
 @dataclass(frozen=True, slots=True)
-class Polygraph:
-    """The constraints that a level puts on a set of transactions."""
+class Proof:
+    """A proof that no version order satisfies a polygraph."""
 
-    members: Mapping[int, Footprint]
-    transactions: Sequence[Transaction]
-    rules: Rules
+    graph: Polygraph
+    root: _Conflict
 
-    def has_order(self) -> bool:
-        """Return whether some version order satisfies the level. Raises SearchTooLong."""
-        return self._solve(*self._constraints())
+    def members(self) -> set[int]:
+        """Return the transactions on the cycles of the proof."""
+        seen, queue = {self.root}, [self.root]
+        for conflict in queue:  # the list grows during the loop
+            new = {one for _, one in conflict.branches} - seen
+            seen |= new
+            queue += new
+        return {link.source for one in queue if one.cycle for link in self.graph.links(one.cycle)}
 
-    def refute(self) -> list[Case]:
-        """Return a proof that the isolation level is violated. Call this only if `has_order` returned False.
-
-        The proof is a list of cases that together cover every order of the writes and that each lead to a cycle. It
-        uses a minimal subset of the transactions.
-        """
-        core = self
-        for number in reversed([*self.members]):
-            rest = {other: footprint for other, footprint in core.members.items() if other != number}
-            smaller = Polygraph(rest, self.transactions, self.rules)
-            if smaller._fails(*smaller._constraints()):
-                core = smaller
-        known, choices = core._constraints()
-        for choice in [*choices]:
-            if core._fails(known, fewer := [other for other in choices if other is not choice]):
-                choices = fewer
-        return [*core._cases([*known, *core._order_links()], choices, ())]
-
-    def _fails(self, known: Sequence[Link], choices: Sequence[Choice]) -> bool:
-        try:
-            return not self._solve(known, choices)
-        except SearchTooLong:
-            return False
-
-    def _constraints(self) -> tuple[list[Link], list[Choice]]:
-        known: list[Link] = []
-        writers: dict[Identity, list[int]] = defaultdict(list)
-        readers: dict[tuple[Identity, int], list[tuple[int, int]]] = defaultdict(list)
-        for number, footprint in self.members.items():
-            for key in footprint.writes:
-                writers[key].append(number)
-            for place, read in enumerate(footprint.reads):
-                readers[read.key, read.writer].append((number, place))
-                if read.writer in self.members:
-                    known.append(Link(read.writer, number, WR, read.key))
-
-        def option(key: Identity, first: int, second: int) -> Option:
-            overwritten = [
-                Link(reader, second, RW, key)
-                for reader, place in readers.get((key, first), ())
-                if reader != second and self._constrains(reader, place, second)
-            ]
-            return Link(first, second, WW, key), *overwritten
-
-        choices: list[Choice] = []
-        for key, numbers in writers.items():
-            for number in numbers:
-                known += option(key, NOBODY, number)[1:]
-            for one, other in combinations(numbers, 2):
-                rank, other_rank = self.members[one].writes[key], self.members[other].writes[key]
-                if rank == other_rank == UNORDERED:
-                    choices.append((option(key, one, other), option(key, other, one)))
-                else:
-                    known += option(key, one, other) if rank < other_rank else option(key, other, one)
-        # Drop the choices between two writes that were never read, because any topological order resolves them.
-        if self.rules.isolation is not Isolation.SNAPSHOT:
-            choices = [(one, other) for one, other in choices if len(one) + len(other) > 2]
-        return known, choices
-
-    def _constrains(self, reader: int, place: int, writer: int) -> bool:
-        """Return whether the isolation level counts an anti-dependency from transaction `reader` to `writer`.
-
-        `place` is the index, among the reader's reads, of the read that missed the write.
-        """
-        isolation, reads = self.rules.isolation, self.members[reader].reads
-        if isolation is Isolation.CURSOR:
-            return reads[place].is_overwritten
-        if isolation in (Isolation.VIEW, Isolation.ATOMIC):
-            return any(read.writer == writer for read in (reads[:place] if isolation is Isolation.VIEW else reads))
-        return True
-
-    def _order_links(self) -> Iterator[Link]:
-        order = self.rules.order
-        if order is None:
-            return
-        members = [(number, self.transactions[number]) for number in self.members]
-        for (number, one), (later, other) in combinations(members, 2):
-            if one.end is not None and one.end < other.begin and (order == REALTIME or one.client == other.client):
-                yield Link(number, later, PROCESS if one.client == other.client else REALTIME)
-
-    def _nodes(self) -> tuple[dict[int, int], dict[int, int]]:
-        """Return two maps from transaction to graph node, one for its start and one for its commit.
-
-        The two nodes differ only under snapshot isolation.
-        """
-        if self.rules.isolation is not Isolation.SNAPSHOT:
-            nodes = {number: place for place, number in enumerate(self.members)}
-            return nodes, nodes
-        starts = {number: 2 * place for place, number in enumerate(self.members)}
-        return starts, {number: start + 1 for number, start in starts.items()}
-
-    def _solve(self, known: Sequence[Link], choices: Sequence[Choice]) -> bool:
-        start, commit = self._nodes()
-
-        def arcs(links: Sequence[Link]) -> _Arcs:
-            return [(start[a], commit[b]) if kind == RW else (commit[a], start[b]) for a, b, kind, _ in links]
-
-        reach = [0] * (max(commit.values(), default=-1) + 1)
-        own = {number: 1 << start[number] | 1 << commit[number] for number in self.members}
-        for before, after, _, _ in self._order_links():  # These links are already transitively closed.
-            reach[commit[before]] |= own[after]
-        for number in self.members:
-            reach[commit[number]] |= 1 << commit[number]
-            reach[start[number]] = reach[commit[number]] | own[number]
-        return _extend(reach, arcs(known)) and _satisfy(reach, [(arcs(one), arcs(other)) for one, other in choices])
-
-    def _cases(self, links: list[Link], choices: Sequence[Choice], assumed: tuple[Link, ...]) -> Iterator[Case]:
-        if cycle := self._shortest_cycle(links):
-            yield Case(assumed, cycle)
-            return
-        # Prefer a choice with an option that closes a cycle at once, which keeps the explanation short.
-        direct = (one for one in choices if any(self._shortest_cycle([*links, *option]) for option in one))
-        choice = next(direct, choices[0])
-        rest = [other for other in choices if other is not choice]
-        for option in choice:
-            yield from self._cases([*links, *option], rest, (*assumed, option[0]))
-
-    def _shortest_cycle(self, links: Sequence[Link]) -> list[Link]:
-        start, commit = self._nodes()
-        following: dict[int, list[tuple[int, list[Link]]]] = defaultdict(list)
-        for number in self.members:
-            if start[number] != commit[number]:
-                following[start[number]].append((commit[number], []))
-        for link in links:
-            tails, heads = (start, commit) if link.kind == RW else (commit, start)
-            following[tails[link.source]].append((heads[link.target], [link]))
-        found = []
-        for root in [*following]:
-            paths: dict[int, list[Link]] = {}
-            waiting = deque([root])
-            while waiting and root not in paths:
-                node = waiting.popleft()
-                for target, step in following[node]:
-                    if target not in paths:
-                        paths[target] = [*(() if node == root else paths[node]), *step]
-                        waiting.append(target)
-            if root in paths:
-                found.append(paths[root])
-        return min(found, key=len, default=[])
+    def cases(self) -> Iterator[Case]:
+        """Yield cases that together cover every order of the writes. There can be exponentially many."""
+        numbers = self.graph.numbers
+        stack: list[tuple[_Conflict, tuple[Before, ...]]] = [(self.root, ())]
+        while stack:
+            conflict, assumed = stack.pop()
+            if conflict.cycle:
+                needed = (one for one in assumed if one in _assumptions(conflict.cycle))
+                links = tuple(Link(numbers[first], numbers[second], WW, key) for key, first, second in needed)
+                yield Case(links, self.graph.links(conflict.cycle))
+            elif settled := [(one, assumed) for before, one in conflict.branches if before in assumed]:
+                stack += settled
+            else:
+                branches = sorted(conflict.branches, key=lambda branch: -branch[0][1])
+                stack += [(one, (*assumed, before)) for before, one in branches]
 
 
-_Arcs: TypeAlias = list[tuple[int, int]]
+def refute(graph: Polygraph, steps_max: int) -> Proof | None:
+    """Return a proof that no version order satisfies the graph, or None if one does. Raises SearchTooLong."""
+    if graph.order.cycle:
+        return Proof(graph, _Conflict(frozenset(), graph.order.cycle))
+    search = _Search(graph, steps_max)
+    try:
+        conflict = search.run(_FREE_DEAD_ENDS + len(graph.numbers) // _FREE_DEAD_ENDS)
+    except SearchTooLong:
+        conflict = search.prune() or search.run(steps_max)
+    return None if conflict is None else Proof(graph, conflict)
 
 
-def _extend(reach: list[int], arcs: _Arcs) -> bool:
-    """Add arcs to a transitive closure, which is a bit set for each node. Return False if one closes a cycle."""
-    for tail, head in arcs:
-        beyond = reach[head]
-        if beyond >> tail & 1:
-            return False
-        if not reach[tail] >> head & 1:
-            bit = 1 << tail
-            reach[:] = [nodes | beyond if nodes & bit else nodes for nodes in reach]
-    return True
+def _assumptions(cycle: Sequence[Arc]) -> list[Before]:
+    return [label[2] for _, _, label in cycle if label and label[2]]
 
 
-def _satisfy(reach: list[int], choices: list[tuple[_Arcs, _Arcs]]) -> bool:
-    """Return whether one of the two edge sets of every choice can be added to the graph without forming a cycle.
+def _opposite(before: Before) -> Before:
+    return before[0], before[2], before[1]
 
-    `reach` is the graph's transitive closure, with one bit set per node. The search backtracks, and it first settles
-    the choices in which only one option is possible. Raises SearchTooLong.
-    """
-    steps = 0
-    stack: list[tuple[list[int], list[tuple[_Arcs, _Arcs]], _Arcs]] = [(reach, choices, [])]
-    while stack:
-        reach, choices, guess = stack.pop()
-        reach = [*reach]
-        is_possible, before = _extend(reach, guess), -1
-        while is_possible and len(choices) != before:
-            before, pending, choices = len(choices), choices, []
-            steps += before
-            for one, other in pending:
-                if any(reach[head] >> tail & 1 for tail, head in other):
-                    is_possible = _extend(reach, one)
-                elif any(reach[head] >> tail & 1 for tail, head in one):
-                    is_possible = _extend(reach, other)
-                else:
-                    choices.append((one, other))
-                if not is_possible:
-                    break
-        if is_possible and not choices:
-            return True
-        if steps > STEPS_MAX:
-            raise SearchTooLong
-        if is_possible:
-            stack += [(reach, choices[1:], option) for option in reversed(choices[0])]
-    return False
+
+class _Search:
+    def __init__(self, graph: Polygraph, steps_max: int) -> None:
+        self._graph, self._order, self._steps_max = graph, graph.order, steps_max
+        self._decided: dict[Before, tuple[int, list[Arc]]] = {}  # when each decision was made, and its arcs
+        self._facts: dict[Before, _Conflict] = {}  # the decisions of pruning, each with the conflict of its opposite
+        self._learned: dict[Before, list[_Conflict]] = defaultdict(list)
+        self._dead_ends = 0
+
+    def run(self, dead_ends_max: int) -> _Conflict | None:
+        """Repair the order until no read contradicts it. Return a conflict if that is impossible."""
+        graph = self._graph
+        pairs = graph.conflicts(everywhere=True)
+        while pairs:
+            for pair in pairs:
+                if not any(map(graph.holds, graph.choices(pair))) and (conflict := self._decide(pair, dead_ends_max)):
+                    return conflict
+            pairs = graph.conflicts(everywhere=False)
+        return None
+
+    def prune(self) -> _Conflict | None:
+        """Retract all decisions, and settle the pairs with one possible order. Return a conflict if one has none."""
+        graph, before = self._graph, -1
+        self._retract([*self._decided])
+        self._learned.clear()
+        pairs = graph.neighbors()
+        while len(self._decided) > before:
+            if self._order.steps > self._steps_max:
+                raise SearchTooLong
+            before, reaches = len(self._decided), self._order.reachability()
+            waiting, pairs = pairs, []
+            self._order.steps += 2 * len(waiting)
+            for pair in waiting:
+                both = (pair, _opposite(pair)) if graph.is_open(pair) else ()
+                forced = (
+                    one
+                    for one in both
+                    if any(reaches(head, tail) for tail, head, _ in graph.arcs(_opposite(one), is_assumed=True))
+                )
+                if (settled := next(forced, None) if both else pair) is None:
+                    pairs.append(pair)
+                elif not all(reaches(tail, head) for tail, head, _ in graph.arcs(settled, is_assumed=bool(both))):
+                    if both:
+                        excluded = self._assume(_opposite(settled), is_open=True)
+                        assert excluded is not None, "one of its arcs closes a cycle"
+                        self._facts[settled] = replace(excluded, decisions=frozenset())
+                    if conflict := self._assume(settled, is_open=bool(both)):
+                        return conflict
+        return None
+
+    def _decide(self, first: Before, dead_ends_max: int) -> _Conflict | None:
+        """Order a pair of writes, and revise earlier decisions as needed. Return a conflict if that is impossible."""
+        stack = [first]
+        while stack:
+            if self._order.steps > self._steps_max or self._dead_ends > dead_ends_max:
+                raise SearchTooLong
+            choices = self._graph.choices(stack[-1])
+            conflict = None if any(one in self._decided for one in choices) else self._choose(choices)
+            if conflict is None:
+                stack.pop()
+                continue
+            if not conflict.decisions:
+                return conflict
+            self._dead_ends += 1
+            for before in conflict.decisions:
+                self._learned[before].append(conflict)
+            decisions = sorted(conflict.decisions, key=lambda one: self._decided[one][0])
+            if self._dead_ends % _RESTART_EVERY:
+                stack.append(decisions[-1])
+                self._retract(decisions[-1:])
+            else:
+                del stack[1:]
+                self._retract(decisions)
+        return None
+
+    def _retract(self, decisions: Sequence[Before]) -> None:
+        for before in decisions:
+            for arc in self._decided.pop(before)[1]:
+                self._order.remove(arc)
+
+    def _choose(self, choices: Sequence[Before]) -> _Conflict | None:
+        """Decide for the first choice that is possible, or return the conflict that excludes all of them."""
+        branches = []
+        for before in choices:
+            if (conflict := self._excluded(before) or self._assume(before, is_open=len(choices) > 1)) is None:
+                return None
+            branches.append((before, conflict))
+        if len(branches) == 1:
+            return branches[0][1]
+        return _Conflict(branches[0][1].decisions.union(branches[1][1].decisions).difference(choices), (), branches)
+
+    def _excluded(self, before: Before) -> _Conflict | None:
+        learned = self._learned.get(before, ())
+        self._order.steps += len(learned)
+        decided = self._decided
+        return next((one for one in learned if all(it in decided or it == before for it in one.decisions)), None)
+
+    def _assume(self, before: Before, *, is_open: bool) -> _Conflict | None:
+        arcs = self._graph.arcs(before, is_assumed=is_open)
+        for count, arc in enumerate(arcs):
+            if cycle := self._order.add(arc):
+                for added in arcs[:count]:
+                    self._order.remove(added)
+                assumed = dict.fromkeys(_assumptions(cycle))
+                conflict = _Conflict(frozenset(one for one in assumed if one not in self._facts), cycle)
+                for fact in filter(self._facts.__contains__, assumed):
+                    conflict = _Conflict(
+                        conflict.decisions, (), [(fact, conflict), (_opposite(fact), self._facts[fact])]
+                    )
+                return conflict
+        self._order.steps += 1
+        self._decided[before] = self._order.steps, arcs
+        return None
