@@ -286,7 +286,11 @@ def explore(
         ),
     ] = None,
     faults: Annotated[
-        str | None, Option(help="Comma-separated fault modes, such as kill,EIO,power. Default: all.")
+        str | None,
+        Option(
+            help="Comma-separated fault modes, such as kill,EIO,power, or the groups power-failure, disk-full, "
+            "disk-error and corruption. Default: all, which omits corruption."
+        ),
     ] = None,
     seed: Annotated[int | None, Option(help="The seed of the workload. Default: 0.")] = None,
     budget: Annotated[str, Option(help="Stop starting new experiments after this much time, e.g. 30m.")] = "10m",
@@ -296,6 +300,10 @@ def explore(
         Path | None,
         Option(help="Reproduce the finding that is stored in this directory, such as runs/NAME/findings/1."),
     ] = None,
+    resume: Annotated[
+        Path | None, Option(help="Continue the exploration in this run directory, with a new --budget.")
+    ] = None,
+    allow_code: AllowCode = False,
     out: Annotated[Path | None, Option(help="The run directory. Default: a new directory under runs/.")] = None,
     junit: Annotated[Path | None, Option(help="Also write the verdict to this file as JUnit XML.")] = None,
     json: Json = False,
@@ -309,9 +317,8 @@ def explore(
     \b
         seatrial explore --system etcd --faults kill,power --budget 5m
     """
-    from seatrial.harness.explore.command import default_jobs, explore_command, replay_command
+    from seatrial.harness.explore.command import default_jobs, explore_command, modes_of, replay_command, resume_command
     from seatrial.harness.explore.explorer import Limits
-    from seatrial.harness.explore.records import MODES
     from seatrial.harness.explore.subject import Subject
 
     fields: dict[str, Any] = {
@@ -326,11 +333,15 @@ def explore(
     }
     given = {name: value for name, value in fields.items() if value is not None}
     if replay is not None:
-        if given or (faults, jobs, on, out) != (None, None, None, None):
-            raise BadTrial("--replay takes its settings from the finding; only --json and --junit can be added")
-        return replay_command(replay, json=json, junit_file=junit)
-    modes = tuple(MODES) if faults in (None, "all") else words(faults or "")
+        if given or (faults, jobs, on, out, resume) != (None,) * 5:
+            raise BadTrial("--replay takes its settings from the finding; add only --allow-code, --json or --junit")
+        return replay_command(replay, allow_code=allow_code, json=json, junit_file=junit)
+    modes = modes_of(words("all" if faults is None else faults))
     limits = Limits(modes=modes, budget_s=parse_duration(budget), jobs=default_jobs() if jobs is None else jobs, on=on)
+    if resume is not None:
+        if given or (faults, out) != (None, None):
+            raise BadTrial("--resume takes the system, the workload and the faults from the run directory; omit them")
+        return resume_command(resume, limits, allow_code=allow_code, json=json, junit_file=junit)
     return explore_command(Subject(**given), limits, out=out, json=json, junit_file=junit)
 
 

@@ -1,7 +1,7 @@
 """A store with a write-ahead log and snapshots. It is correct unless the option `bug` selects a planted defect."""
 
 # Importing pathlib would lengthen every start.
-# ruff: noqa: PTH104, PTH108, PTH118, PTH123, PTH208
+# ruff: noqa: PTH104, PTH108, PTH110, PTH116, PTH118, PTH123, PTH208
 
 import json
 import mmap
@@ -31,7 +31,13 @@ class Store:
         finally:
             os.close(descriptor)
 
+    def close(self):
+        if self.broken and "close-trims-log-after-error" in self.bugs and "snapshot.new" in os.listdir(self.directory):
+            os.ftruncate(self.log, 0)
+
     def load_snapshot(self):
+        if "stat-error-means-no-snapshot" in self.bugs and not os.path.exists(self.path("snapshot")):
+            return
         missing = OSError if "unreadable-snapshot-is-empty" in self.bugs else FileNotFoundError
         with suppress(missing), open(self.path("snapshot"), "rb") as file:
             self.data = json.loads(file.read())
@@ -115,6 +121,19 @@ class Store:
         if name != "snapshot":
             os.rename(self.path(name), self.path("snapshot"))
         self.sync_directory()
+
+
+class KnowsItsFile(Store):
+    """A correct store that refuses a copy of its files, which it recognizes by the time of a marker's last change."""
+
+    def __init__(self, directory):
+        super().__init__(directory)
+        if "marker" not in os.listdir(directory):
+            open(self.path("new"), "w").close()
+            os.utime(self.path("new"), (1, 1))
+            os.rename(self.path("new"), self.path("marker"))
+        if os.stat(self.path("marker")).st_mtime != 1:
+            raise ValueError("the directory is a copy")
 
 
 class Mapped:

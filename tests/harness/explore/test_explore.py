@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import shutil
 import sys
 from pathlib import Path
@@ -33,6 +32,8 @@ BUGS = {
     "short-write-ignored": ("short", "lost-write", "write log"),
     "unreadable-snapshot-is-empty": ("EMFILE", "lost-write", "open snapshot"),
     "read-error-is-end-of-log": ("EIO", "lost-write", "read log"),
+    "stat-error-means-no-snapshot": ("EIO", "lost-write", "stat snapshot"),
+    "close-trims-log-after-error": ("ENOSPC", "lost-write", "write snapshot.new"),
     "sync-error-ignored": ("EIO+power", "lost-write", "sync log"),
     "log-not-synced": ("power", "lost-write", "log"),
     "rename-before-sync": ("power", "does-not-start", "snapshot"),
@@ -41,24 +42,6 @@ BUGS = {
     "directory-not-synced": ("rollback", "lost-write", "new.*"),
     "mapping-not-synced": ("power", "lost-write", "mmap-write pages"),
 }
-
-
-@pytest.fixture
-def explore(tmp_path, capsys):
-    """Return a function that runs the command and returns its JSON verdict."""
-    if reason := unavailable():
-        pytest.skip(reason)
-
-    def run(*arguments):
-        settings = (
-            [] if "--replay" in arguments else ["--out", str(tmp_path / "run"), "--operations", "9", "--jobs", "2"]
-        )
-        status = run_arguments(["explore", "--json", *settings, *map(str, arguments)])
-        verdict = json.loads(capsys.readouterr().out)
-        assert status == {"VALID": 0, "INVALID": 1, "UNKNOWN": 2}[verdict["validity"]]
-        return verdict
-
-    return run
 
 
 def statuses(verdict):
@@ -163,6 +146,29 @@ def test_a_crash_of_one_role_is_checked_in_a_live_cluster(bug, mode, phase, labe
     outcome = cancellation.run(replay(subject, Experiment(trail=(Injection(mode, Point(phase, label, nth)),))))
     assert (outcome.reached, outcome.error, [one.kind for one in outcome.symptoms]) == (True, "", symptoms)
     assert outcome.abstained == (bug == "abstains")
+
+
+@pytest.mark.full
+def test_a_resumed_exploration_keeps_its_findings_and_finishes_the_plan(explore):
+    first = explore(
+        "--system", f"{PLANTED}:Store", "--option", "bug=delete-not-logged", "--faults", "ENOSPC", "--budget", "1ms"
+    )
+    assert first["validity"] == "INVALID" and first["coverage"]["left"]
+    verdict = explore("--resume", first["run_directory"])
+    assert [one["symptom"] for one in verdict["findings"]] == ["resurrected"] and not verdict["coverage"]["left"]
+
+
+@pytest.mark.full
+def test_a_store_that_depends_on_something_unrecorded_is_unknown(explore):
+    verdict = explore("--system", f"{PLANTED}:KnowsItsFile", "--faults", "power", "--operations", 3)
+    assert verdict["validity"] == "UNKNOWN" and "not recorded" in verdict["reason"]
+
+
+@pytest.mark.full
+def test_corruption_may_stop_a_store_but_must_not_change_its_data(explore):
+    verdict = explore("--system", f"{PLANTED}:Store", "--faults", "cut")
+    cells = {row["label"]: row["cells"]["cut"] for row in verdict["coverage"]["map"]}
+    assert cells == {"snapshot": "passed", "log": "failed"}  # It takes a truncated log for a torn write.
 
 
 def test_an_exhausted_budget_reports_the_remaining_experiments(explore):

@@ -13,7 +13,17 @@ import msgspec
 from seatrial.harness.cluster.errors import ClusterError, NodeExited
 from seatrial.harness.explore import random_names
 from seatrial.harness.explore.logs import complaint_in
-from seatrial.harness.explore.records import NOT_SITES, Experiment, Incarnation, Outcome, State, Symptom
+from seatrial.harness.explore.records import (
+    CORRUPTIONS,
+    NOT_SITES,
+    OUTAGES,
+    Experiment,
+    Incarnation,
+    Launch,
+    Outcome,
+    State,
+    Symptom,
+)
 from seatrial.harness.explore.subject import Subject
 from seatrial.harness.local.cluster import ProcessCluster
 from seatrial.harness.local.linux.disk_faults import CallFault, Recording
@@ -42,6 +52,7 @@ class Bench(ABC):
         self.cluster = cluster
         self.full_timeout = cluster.driver.start_timeout or cluster.spec.start_timeout
         self.configuration = {node: self._configure(node) for node in cluster.nodes}
+        self.passed: set[tuple[object, ...]] = set()  # The `State.identity` of each state whose check has passed.
 
     @abstractmethod
     async def probe(self) -> Subject:
@@ -64,11 +75,14 @@ class Bench(ABC):
         self.cluster.command(node)
         return {str(path.relative_to(directory)): path.read_bytes() for path in directory.rglob("*") if path.is_file()}
 
-    def command_line(self, node: int) -> list[str]:
-        """Return a node's command with the full path of its program, and $DATA in place of its directory."""
+    def launch(self, node: int) -> Launch:
+        """Return how a node is started, with the full path of its program."""
         command = self.cluster.command(node)
         program = shutil.which(command.argv[0], path=command.environment.get("PATH")) or command.argv[0]
-        return [word.replace(str(self.cluster.data_directory(node)), "$DATA") for word in (program, *command.argv[1:])]
+        directory = str(self.cluster.data_directory(node))
+        argv = [word.replace(directory, "$DATA") for word in (program, *command.argv[1:])]
+        environment = {name: value.replace(directory, "$DATA") for name, value in command.environment.items()}
+        return Launch(argv, environment, directory, self.cluster.addresses(node).http)
 
     def lay_out(self, node: int, state: State | None) -> None:
         """Replace a node's directory with the given post-crash state.
@@ -129,6 +143,7 @@ class Bench(ABC):
         WorkloadFailed if a recording is unusable.
         """
         patterns = random_names.learn([operation for recorded in recordings for operation in recorded.operations])
+        patterns = tuple(dict.fromkeys((*self.subject.random_names, *patterns)))  # Those of a resumed run stay.
         self.subject = msgspec.structs.replace(self.subject, random_names=patterns)
         for node, recorded in zip(self.cluster.nodes, recordings, strict=True):
             self._verify(node, recorded)
@@ -159,6 +174,11 @@ def symptom_of(kind: str, error: Exception, exited: NodeExited | None) -> Sympto
     """
     reason = f"{exited.who} {exited.how}" if exited else " ".join(str(error).partition("\n  | ")[0].split())
     return Symptom(kind, (reason,), timed_out=exited is None)
+
+
+def without_excused(symptoms: Sequence[Symptom], mode: str) -> list[Symptom]:
+    """Remove the symptoms that are a correct reaction to a fault: a node may refuse to use a corrupted file."""
+    return [one for one in symptoms if mode not in CORRUPTIONS or one.kind not in OUTAGES]
 
 
 def require_success(symptoms: Sequence[Symptom], log: str, subject: str) -> None:

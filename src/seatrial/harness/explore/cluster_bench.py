@@ -24,7 +24,7 @@ import msgspec
 
 from seatrial.harness.cluster.errors import DeadlineExceeded, NodeExited
 from seatrial.harness.cluster.status import disagreement
-from seatrial.harness.explore import actions
+from seatrial.harness.explore import actions, damage
 from seatrial.harness.explore.bench import (
     NEW_WRITES,
     SETTLE_S,
@@ -33,6 +33,7 @@ from seatrial.harness.explore.bench import (
     Bench,
     require_success,
     symptom_of,
+    without_excused,
 )
 from seatrial.harness.explore.conversation import Conversation, Refused
 from seatrial.harness.explore.records import (
@@ -105,7 +106,7 @@ class ClusterBench(Bench):
         if victim is None or state is None:
             return Outcome(reached=False)
         return Outcome(
-            symptoms=trial.symptoms,
+            symptoms=without_excused(trial.symptoms, fault.mode),
             state=state,
             node=victim,
             abstained=trial.abstained,
@@ -358,7 +359,8 @@ class _Trial:
         `auto_da_alloc`, data survives if ext4's mount option of that name would have flushed it.
         """
         assert self._fault is not None
-        mode = "power" if self._fault.mode == SYNC_THEN_POWER else "kill" if self._fault.is_error else self._fault.mode
+        fault = self._fault
+        mode = "power" if fault.mode == SYNC_THEN_POWER else "kill" if fault.is_error or fault.file else fault.mode
         # The witnesses stop too, so that they cannot repair the victim before the check.
         await self._kill([victim, *self._witnesses(victim)] if self.subject.failover and self._set_up else [victim])
         self._armed.clear()
@@ -369,6 +371,8 @@ class _Trial:
         record = await self._finish(victim)
         self.logs.append((f"node {victim} until {self._fault.describe()}", record.log))
         state = record.crash(len(record.operations), mode, auto_da_alloc=auto_da_alloc)
+        if state is not None and fault.file:
+            state = damage.corrupted(state, fault)
         if state is not None and not state.unsynced_remain:
             self._bench.lay_out(victim, state)
         self._recordings[victim] = await self._cluster.record_files(victim, reads=False)

@@ -9,6 +9,7 @@ import sys
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from dataclasses import replace
 from datetime import datetime
 from pathlib import Path
 from typing import Any
@@ -19,16 +20,18 @@ from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, T
 
 from seatrial.exit_status import EXIT_STATUS, INTERRUPTED, print_error
 from seatrial.harness.cluster.errors import ClusterError, Unavailable
+from seatrial.harness.explore import provenance
 from seatrial.harness.explore.bench import WorkloadFailed
-from seatrial.harness.explore.explorer import Limits, explore, replay
+from seatrial.harness.explore.confirmation import LIVE, MODELLED, SECOND_TRIAL
+from seatrial.harness.explore.explorer import Checkpoint, Limits, explore, replay
 from seatrial.harness.explore.plan import Entry
-from seatrial.harness.explore.records import MODES, PARTIAL, Experiment
+from seatrial.harness.explore.records import MODE_GROUPS, MODES, PARTIAL, Experiment, Outcome
 from seatrial.harness.explore.results import RECIPE, Recipe, format_finding, write_results
 from seatrial.harness.explore.subject import Subject
 from seatrial.harness.local.linux import disk_faults
 from seatrial.harness.report.console import PLAIN_LINE_EVERY_S
 from seatrial.harness.report.junit import junit
-from seatrial.harness.rundir import RunDirectory, client_log_of
+from seatrial.harness.rundir import RunDirectory, client_log_of, write_whole
 from seatrial.harness.trial.dask_runner import NoWorkers
 from seatrial.harness.trial.model import BadTrial
 from seatrial.harness.trial.run_command import require_place_for_junit
@@ -41,11 +44,21 @@ OPERATIONS_RANGE = range(3, 10_001)
 JOBS_RANGE = range(1, 65)
 JOBS_DEFAULT_MAX = 8  # One harness process cannot drive more parallel experiments than this.
 CLUSTER_SIZES = range(3, 10)
+CHECKPOINT = "progress.json"
+REPLAY_ATTEMPTS = 2
 
 
 def default_jobs() -> int:
     """Return the number of experiments that run at a time unless the user chooses it."""
     return min(os.cpu_count() or 1, JOBS_DEFAULT_MAX)
+
+
+def modes_of(names: Sequence[str]) -> tuple[str, ...]:
+    """Return the fault modes that the words of `--faults` stand for. Raises BadTrial."""
+    for name in names or ("",):
+        if name not in MODES and name not in MODE_GROUPS:
+            raise BadTrial(unknown_name_message("fault mode", name, [*MODES, *MODE_GROUPS]))
+    return tuple(dict.fromkeys(mode for name in names for mode in MODE_GROUPS.get(name, (name,))))
 
 
 def explore_command(subject: Subject, limits: Limits, *, out: Path | None, json: bool, junit_file: Path | None) -> int:
@@ -55,6 +68,29 @@ def explore_command(subject: Subject, limits: Limits, *, out: Path | None, json:
     root = out or Path("runs") / f"{datetime.now():%Y%m%d-%H%M%S}-explore-{name}"
     if root.exists() and (not root.is_dir() or any(root.iterdir())):
         raise BadTrial(f"{root} is not an empty directory; give another --out")
+    return _conclude(_explorer(subject, limits, root, None, json=json), json=json, junit_file=junit_file)
+
+
+def resume_command(root: Path, limits: Limits, *, allow_code: bool, json: bool, junit_file: Path | None) -> int:
+    """Continue the exploration in a directory, with a new budget. Raises BadTrial if there is none."""
+    try:
+        checkpoint = msgspec.json.decode((root / CHECKPOINT).read_bytes(), type=Checkpoint)
+    except (OSError, msgspec.DecodeError) as error:
+        raise BadTrial(f"--resume needs a run directory in which experiments have run: {error}") from error
+    subject = provenance.trusted(
+        msgspec.json.encode(checkpoint.subject), root, checkpoint.subject, allow_code=allow_code
+    )
+    modes_of([*checkpoint.modes, *(fault.mode for trail in checkpoint.findings for fault in trail)])
+    _validate(subject, limits := replace(limits, modes=checkpoint.modes))
+    return _conclude(_explorer(subject, limits, root, checkpoint, json=json), json=json, junit_file=junit_file)
+
+
+def _explorer(
+    subject: Subject, limits: Limits, root: Path, resumed: Checkpoint | None, *, json: bool
+) -> Callable[[], dict[str, Any]]:
+    def save(checkpoint: Checkpoint) -> None:
+        write_whole(root / CHECKPOINT, msgspec.json.encode(checkpoint).decode())
+        provenance.remember(msgspec.json.encode(checkpoint.subject), root, checkpoint.subject)
 
     def run() -> dict[str, Any]:
         _require_support(subject)
@@ -63,16 +99,17 @@ def explore_command(subject: Subject, limits: Limits, *, out: Path | None, json:
             options = ", ".join(f"{key}={value}" for key, value in subject.effective_options().items())
             print(f"exploring {subject.driver().name}" + (f" with {options}" if options else ""), file=sys.stderr)
         with client_log_of(RunDirectory(root)), _progress_bar(quiet=json) as progress:
-            result = cancellation.run(explore(subject, limits, progress))
+            result = cancellation.run(explore(subject, limits, progress, save, resumed))
         return write_results(result, root)
 
-    return _conclude(run, json=json, junit_file=junit_file)
+    return run
 
 
-def replay_command(directory: Path, *, json: bool, junit_file: Path | None) -> int:
+def replay_command(directory: Path, *, allow_code: bool, json: bool, junit_file: Path | None) -> int:
     """Replay a stored finding against the current program. Raises BadTrial if the directory holds no finding."""
     try:
-        recipe = msgspec.json.decode((directory / RECIPE).read_bytes(), type=Recipe)
+        manifest = (directory / RECIPE).read_bytes()
+        recipe = msgspec.json.decode(manifest, type=Recipe)
     except (OSError, msgspec.DecodeError) as error:
         raise BadTrial(f"--replay needs a finding's directory, such as runs/NAME/findings/1: {error}") from error
     if not recipe.trail or any(fault.mode not in MODES for fault in recipe.trail):
@@ -80,22 +117,36 @@ def replay_command(directory: Path, *, json: bool, junit_file: Path | None) -> i
             f"{directory / RECIPE} must list at least one fault, and each fault's mode must be one of "
             f"{', '.join(MODES)}"
         )
+    subject = provenance.trusted(manifest, directory, recipe.subject, allow_code=allow_code)
+    if recipe.replays is None:  # Release 0.2.0 stated this only in the description.
+        text = (directory / "finding.txt").read_text(errors="replace") if (directory / "finding.txt").is_file() else ""
+        recipe = msgspec.structs.replace(recipe, replays=any(how in text for how in (LIVE, MODELLED, SECOND_TRIAL)))
 
     def run() -> dict[str, Any]:
-        _require_support(recipe.subject)
+        _require_support(subject)
         with client_log_of(RunDirectory(directory)):
-            outcome = cancellation.run(replay(recipe.subject, Experiment(trail=recipe.trail)))
-        if outcome.error or not outcome.reached:
-            raise WorkloadFailed(outcome.error or "the node no longer performs the operation of this finding")
-        anomalies = [{"name": one.kind, "message": text} for one in outcome.symptoms for text in one.details]
-        recurs = any(one.kind == recipe.symptom for one in outcome.symptoms)
-        summary = f"Reproduced: {recipe.description}" if recurs else "The finding did not recur."
-        lines = [summary, *(f"   {one['name']}: {one['message']}" for one in anomalies)]
-        is_remark = recipe.trail[-1].mode == "posix" or all(one.kind == PARTIAL for one in outcome.symptoms)
-        validity = "VALID" if is_remark or not anomalies else "INVALID"
-        return {"validity": validity, "summary": "\n".join(lines), "anomalies": anomalies, "replay": str(directory)}
+            for _ in range(REPLAY_ATTEMPTS):
+                if (outcome := cancellation.run(replay(subject, Experiment(trail=recipe.trail)))).symptoms:
+                    break
+        return replay_verdict(recipe, outcome) | {"replay": str(directory)}
 
     return _conclude(run, json=json, junit_file=junit_file)
+
+
+def replay_verdict(recipe: Recipe, outcome: Outcome) -> dict[str, Any]:
+    """Return the verdict for the outcome of a replay. Raises WorkloadFailed if its faults were not injected."""
+    if outcome.error or not outcome.reached:
+        raise WorkloadFailed(outcome.error or "the node no longer performs the operation of this finding")
+    anomalies = [{"name": one.kind, "message": text} for one in outcome.symptoms for text in one.details]
+    recurs = any(one.kind == recipe.symptom for one in outcome.symptoms)
+    summary = f"Reproduced: {recipe.description}" if recurs else "The finding did not recur."
+    is_remark = recipe.trail[-1].mode == "posix" or recipe.symptom == PARTIAL
+    fails = recipe.trail[-1].mode != "posix" and any(one.kind != PARTIAL for one in outcome.symptoms)
+    verdict = {"validity": "INVALID" if fails else "VALID", "anomalies": anomalies}
+    if not (fails or is_remark or recipe.replays):
+        reason = "A replay did not reliably show it when it was stored either, so this does not prove a fix."
+        verdict, summary = verdict | {"validity": "UNKNOWN", "reason": reason}, f"{summary} {reason}"
+    return verdict | {"summary": "\n".join([summary, *(f"   {one['name']}: {one['message']}" for one in anomalies)])}
 
 
 def _validate(subject: Subject, limits: Limits) -> None:
@@ -114,9 +165,6 @@ def _validate(subject: Subject, limits: Limits) -> None:
         raise BadTrial(f"--seed {subject.seed}: give 0 or more")
     if limits.budget_s <= 0:
         raise BadTrial("--budget must be longer than 0 s")
-    for mode in limits.modes or ("",):
-        if mode not in MODES:
-            raise BadTrial(unknown_name_message("fault mode", mode, MODES))
 
 
 def _require_support(subject: Subject) -> None:

@@ -12,19 +12,24 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import TypeVar
 
+import msgspec
+
 from seatrial.harness.explore.bench import Bench
 from seatrial.harness.explore.cluster_bench import LAGGING
+from seatrial.harness.explore.confirmation import LIVE, Confirmation, Confirmer, Contradicted
 from seatrial.harness.explore.experiments import open_bench, run_batch, run_experiment
 from seatrial.harness.explore.findings import Failure, Finding, group
 from seatrial.harness.explore.logs import routine_patterns
-from seatrial.harness.explore.plan import ClusterPlan, Entry, NodePlan, Plan
+from seatrial.harness.explore.plan import ClusterPlan, Entry, NodePlan, Plan, unsynced_acknowledgement
 from seatrial.harness.explore.records import (
     CATCH_UP,
-    MODES,
+    MODE_GROUPS,
     OUTAGES,
     RESTART,
     Experiment,
     Incarnation,
+    Injection,
+    Launch,
     Outcome,
 )
 from seatrial.harness.explore.subject import Subject
@@ -37,6 +42,7 @@ TIMEOUT_FACTOR = 4  # An experiment may take this many times as long as the base
 # The timeout is multiplied by this when a failure is confirmed, so that a slow start is not reported as a bug.
 CONFIRMATION_FACTOR = 5
 CONFIRMATION_GRACE_S = 60.0
+CHECKPOINT_EVERY_S = 30.0
 BATCH = 8  # Experiments per Dask task.
 
 
@@ -44,19 +50,19 @@ BATCH = 8  # Experiments per Dask task.
 class Limits:
     """The fault modes to explore, and the resources to use."""
 
-    modes: Collection[str] = tuple(MODES)
+    modes: Collection[str] = MODE_GROUPS["all"]
     budget_s: float = math.inf
     jobs: int = 1
     on: str | None = None
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Confirmation:
-    """The result of reproducing a failure."""
+class Checkpoint(msgspec.Struct, frozen=True, kw_only=True):
+    """The progress of an exploration, from which it can be resumed."""
 
-    how: str
-    outcome: Outcome
-    file_systems: str
+    subject: Subject
+    modes: tuple[str, ...]
+    settled: dict[str, bool] = {}  # The argument `earlier` of `Plan`.
+    findings: list[tuple[Injection, ...]] = []  # The faults of each finding so far.
 
 
 @dataclass(slots=True, kw_only=True)
@@ -67,38 +73,62 @@ class Exploration:
     recorded: Sequence[Incarnation]  # The run without faults, for each node.
     plan: Plan
     version: str | None
-    commands: Mapping[int, Sequence[str]]  # Each node's command line, with $DATA in place of its directory.
+    launches: Mapping[int, Launch]
     findings: list[Finding] = field(default_factory=list)
     confirmations: dict[tuple[Entry, str], Confirmation] = field(default_factory=dict)
     notes: list[str] = field(default_factory=list)
     routine: frozenset[str] = frozenset()  # The patterns of error lines that a healthy node also logs.
     seconds: float = 0.0
+    earlier_findings: Sequence[tuple[Injection, ...]] = ()  # Those of a resumed run that have not run again yet.
+
+    def checkpoint(self) -> Checkpoint:
+        firsts = (one.first for one in group(self.plan.entries, self.routine) if not one.first.is_remark)
+        return Checkpoint(
+            subject=self.subject.with_absolute_paths(),
+            modes=tuple(self.plan.modes),
+            settled=self.plan.settled(),
+            findings=list(dict.fromkeys((*self.earlier_findings, *(one.entry.experiment.trail for one in firsts)))),
+        )
 
     def confirmation(self, finding: Finding) -> Confirmation | None:
         return self.confirmations.get((finding.first.entry, finding.first.symptom.kind))
 
 
-async def explore(subject: Subject, limits: Limits, progress: Callable[[str, Sequence[Entry]], None]) -> Exploration:
-    """Explore a subject. Raises WorkloadFailed or ClusterError if the workload cannot be recorded."""
-    began = time.monotonic()
+async def explore(
+    subject: Subject,
+    limits: Limits,
+    progress: Callable[[str, Sequence[Entry]], None],
+    save: Callable[[Checkpoint], None],
+    resumed: Checkpoint | None = None,
+) -> Exploration:
+    """Explore a subject. Raises WorkloadFailed or ClusterError if the workload cannot be recorded.
+
+    `save` is called now and then, and also if the exploration is interrupted.
+    """
+    began, earlier = time.monotonic(), None if resumed is None else resumed.settled
     async with AsyncExitStack() as stack:
         progress("recording", ())
         home = await stack.enter_async_context(open_bench(subject))
-        home.subject = await home.probe()
+        home.subject = await home.probe() if resumed is None else subject
         recorded = await home.record()
-        plan = NodePlan(recorded[0], limits.modes) if subject.nodes == 1 else ClusterPlan(recorded, limits.modes)
-        version, commands = home.cluster.driver.version, {node: home.command_line(node) for node in home.cluster.nodes}
-        result = Exploration(subject=home.subject, recorded=recorded, plan=plan, version=version, commands=commands)
+        modes = limits.modes
+        plan = NodePlan(recorded[0], modes, earlier) if subject.nodes == 1 else ClusterPlan(recorded, modes, earlier)
+        version, launches = home.cluster.driver.version, {node: home.launch(node) for node in home.cluster.nodes}
+        result = Exploration(subject=home.subject, recorded=recorded, plan=plan, version=version, launches=launches)
         result.notes += _notes(home.subject, recorded)
+        result.earlier_findings = () if resumed is None else resumed.findings
+        stack.callback(lambda: save(result.checkpoint()))
         others = limits.jobs - 1 or (limits.on is not None)
         benches = [home, *[await stack.enter_async_context(open_bench(home.subject)) for _ in range(others)]]
-        explorer = _Explorer(result, benches, began + limits.budget_s, progress)
+        explorer = _Explorer(result, benches, began + limits.budget_s, progress, save)
         portable = await explorer.run_baseline()
+        usable = benches[: limits.jobs] if portable else [home]
+        await explorer.repeat_findings(usable)
         if limits.on is not None and portable:
             await explorer.run_on_workers(limits.on)
         else:
-            await explorer.run_queue(benches[: limits.jobs] if portable else [home])
-        await explorer.confirm_findings(benches[: limits.jobs] if portable else [home])
+            await explorer.run_queue(usable)
+        await explorer.confirm_findings(usable)
     if abstained := sum(entry.outcome is not None and entry.outcome.abstained for entry in plan.entries):
         result.notes.append(
             f"In {abstained} of the experiments, the faulty node did not form a majority with the lagging nodes. "
@@ -117,6 +147,8 @@ async def replay(subject: Subject, experiment: Experiment) -> Outcome:
 def _notes(subject: Subject, recorded: Sequence[Incarnation]) -> list[str]:
     """Return notes for the user about gaps in coverage, such as a recorded workload without a leader change."""
     notes = [problem for run in recorded for problem in run.problems]
+    if subject.nodes == 1 and (file := unsynced_acknowledgement(recorded[0])):
+        notes.append(f"The node acknowledged a request after writing to {file}, without any sync.")
     if not subject.failover:
         notes.append(
             "The cluster did not serve without its leader, so there was no leader change and no test of votes."
@@ -138,8 +170,13 @@ class _Explorer:
         benches: Sequence[Bench],
         deadline: float,
         progress: Callable[[str, Sequence[Entry]], None],
+        save: Callable[[Checkpoint], None],
     ) -> None:
         self._result = result
+        self._save, self._save_at = save, time.monotonic() + CHECKPOINT_EVERY_S
+        self._contradiction = ""
+        for bench in benches:
+            bench.passed = benches[0].passed
         self._plan = result.plan
         self._benches = benches
         self._deadline = deadline
@@ -180,6 +217,23 @@ class _Explorer:
     def _complete(self, entry: Entry, outcome: Outcome) -> None:
         self._plan.complete(entry, outcome)
         self._progress("exploring", self._plan.entries)
+        if time.monotonic() > self._save_at:
+            self._save(self._result.checkpoint())
+            self._save_at = time.monotonic() + CHECKPOINT_EVERY_S
+
+    async def repeat_findings(self, benches: Sequence[Bench]) -> None:
+        """Inject the faults of a resumed exploration's findings again, so that the new result includes them."""
+
+        async def run(bench: Bench, trail: tuple[Injection, ...]) -> None:
+            entry = Entry(Experiment(trail=trail).from_scratch(), 0)
+            outcome = await run_experiment(bench, entry.experiment, self._long_timeout)
+            if not outcome.symptoms:
+                outcome = Outcome(error=f"the earlier failure after {trail[-1].describe()} did not recur")
+            self._plan.entries.append(entry)
+            self._complete(entry, outcome)
+
+        await _share(benches, partial(next, iter(self._result.earlier_findings), None), run)
+        self._result.earlier_findings = ()
 
     async def run_queue(self, benches: Sequence[Bench]) -> None:
         async def run(bench: Bench, entry: Entry) -> None:
@@ -225,6 +279,8 @@ class _Explorer:
         deadline = max(self._deadline, time.monotonic()) + CONFIRMATION_GRACE_S
         while True:
             self._progress("confirming", self._plan.entries)
+            if self._contradiction:
+                self._discard_computed_failures()
             result.findings = group(self._plan.entries, result.routine)
             todo = [one.first for one in result.findings if not one.first.is_remark and not result.confirmation(one)]
             if not todo or time.monotonic() > deadline:
@@ -233,43 +289,29 @@ class _Explorer:
 
     async def _confirm(self, bench: Bench, failure: Failure) -> None:
         entry, kind = failure.entry, failure.symptom.kind
-        experiment = entry.experiment
-        live = all(MODES[fault.mode].certainty == "certain" for fault in experiment.trail)
-        how = "on a live process and its real directory" if live else "in a new recording, with the persistence model"
-        clustered = self._result.subject.nodes > 1
-        if clustered:
-            how = "in a second live trial" + ("" if live else ", with the persistence model")
-        outcome = await run_experiment(bench, experiment.from_scratch(), self._long_timeout)
-        if kind not in _kinds(outcome):
-            how = how if clustered else "by repeating the experiment; a new run from the first boot did not show it"
-            outcome = await run_experiment(bench, experiment, self._long_timeout)
-        else:
-            experiment = experiment.from_scratch()
-        if kind in _kinds(outcome):
-            file_systems = await self._file_systems(bench, experiment, kind)
-            self._result.confirmations[entry, kind] = Confirmation(how=how, outcome=outcome, file_systems=file_systems)
+        confirmer = Confirmer(bench, failure, self._long_timeout)
+        try:
+            confirmation = await confirmer.confirm(self._plan)
+        except Contradicted as contradiction:
+            self._contradiction = str(contradiction)
             return
         assert entry.outcome is not None
-        # An anomaly in the history proves a bug, even if a live run cannot reproduce the timing.
-        if clustered and kind not in OUTAGES:
-            how, systems = "in one of three live trials", MODES[experiment.mode].file_systems
-            self._result.confirmations[entry, kind] = Confirmation(how=how, outcome=entry.outcome, file_systems=systems)
-            return
-        others = [symptom for symptom in entry.outcome.symptoms if symptom.kind != kind]
-        if failure.symptom.timed_out and outcome.reached and not outcome.error:  # The node was only slow.
-            entry.outcome = outcome
+        if confirmation is not None:
+            self._result.confirmations[entry, kind] = confirmation
+        elif failure.symptom.timed_out and confirmer.last.reached and not confirmer.last.error:  # It was only slow.
+            entry.outcome = confirmer.last
         else:
+            others = [symptom for symptom in entry.outcome.symptoms if symptom.kind != kind]
             error = f"{kind} was observed once and did not recur: {failure.symptom.details[0]}"
             entry.outcome = replace(entry.outcome, symptoms=others, error=error)
 
-    async def _file_systems(self, bench: Bench, experiment: Experiment, kind: str) -> str:
-        strongest = max((fault.mode for fault in experiment.trail), key=list(MODES).index)
-        if strongest in ("power", "rollback"):
-            protected = replace(experiment.from_scratch(), auto_da_alloc=True)
-            outcome = await run_experiment(bench, protected, self._long_timeout)
-            if outcome.reached and not outcome.error and kind not in _kinds(outcome) and experiment.state is None:
-                return "ext4 with noauto_da_alloc, and others that do not flush a file when it replaces another"
-        return MODES[strongest].file_systems
+    def _discard_computed_failures(self) -> None:
+        """Turn each failure that rests on the persistence model into an error, since the model is wrong here."""
+        live = {entry for (entry, _), one in self._result.confirmations.items() if one.how == LIVE}
+        for entry in self._plan.entries:
+            computed = entry.experiment.state is not None or not all(one.is_live for one in entry.experiment.trail)
+            if computed and entry not in live and entry.outcome and entry.outcome.symptoms:
+                entry.outcome = Outcome(error=self._contradiction)
 
 
 def _kinds(outcome: Outcome) -> set[str]:

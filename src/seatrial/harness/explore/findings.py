@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 
-from seatrial.harness.explore.logs import complaint_in, pattern_of
+from seatrial.harness.explore import damage
+from seatrial.harness.explore.logs import complaint_in, pattern_of, same_error
 from seatrial.harness.explore.plan import Entry
 from seatrial.harness.explore.records import (
-    CHANGES,
+    CHECK_FAILS,
     DIVERGED,
     NO_SERVICE,
     NO_START,
@@ -24,7 +25,7 @@ from seatrial.harness.explore.records import (
     Symptom,
 )
 from seatrial.harness.explore.registers import CORRUPT, LOST, RESURRECTED
-from seatrial.harness.local.persistence import Operation
+from seatrial.history import OpType
 
 CONSEQUENCES = {
     NO_START: "the node does not start",
@@ -36,7 +37,16 @@ CONSEQUENCES = {
     NOT_HEALED: "the node does not catch up with the cluster",
     DIVERGED: "the replicas hold different data",
     PARTIAL: "the node temporarily serves incomplete data",
+    CHECK_FAILS: "the check fails",
 }
+EXTENTS = ALL, NEWEST, OLDER = ("all", "newest", "older")
+FEW_KEYS = 2  # The loss of all of so few keys shows nothing about the extent of a loss.
+
+
+def describe(kind: str, trail: Sequence[Injection]) -> str:
+    """Return one sentence that states a symptom and the faults that cause it."""
+    faults = " and then ".join(fault.describe() for fault in trail)
+    return f"{CONSEQUENCES.get(kind, f'the history shows the anomaly {kind}').capitalize()} after {faults}."
 
 
 @dataclass(eq=False)
@@ -65,13 +75,74 @@ class Failure:
         symptoms = self.entry.outcome.symptoms if self.entry.outcome else ()
         return self.symptom is not min(symptoms, key=lambda one: one.kind != LOST)
 
+    @property
+    def _state(self) -> State | None:
+        return self.entry.outcome.state if self.entry.outcome else None
+
     @cached_property
     def damaged(self) -> frozenset[str]:
-        """The paths of the files that lost changes in the crash, with the numbers in them masked."""
-        state = self.entry.outcome.state if self.entry.outcome else None
-        return (
-            frozenset(one.label.split(" ", 1)[1].split(" -> ")[0] for one in dropped(state)) if state else frozenset()
-        )
+        """The masked paths of the files that lost changes in the crash, or that were corrupted."""
+        operations = damage.dropped(self._state) if self._state else ()
+        return frozenset([self.fault.file] if self.fault.file else (_file(one.label) for one in operations))
+
+    @cached_property
+    def reaction(self) -> frozenset[str]:
+        """The labels of the operations by which the node removed data after an error."""
+        return frozenset(one.label for one in damage.reaction(self._state)) if self._state else frozenset()
+
+    @cached_property
+    def extents(self) -> frozenset[str]:
+        """The possible descriptions of a loss: all keys, only the newest writes, or older data below newer writes."""
+        if self.symptom.kind != LOST or self._state is None:
+            return frozenset(EXTENTS)
+        latest: dict[object, bool] = {}  # For each key in the order of its last write, whether that write is lost.
+        lost = {fact[0] for fact in self.symptom.facts}
+        for step in self._state.steps:
+            latest.pop(step.request.key, None)
+            if step.request.f == "write" and step.completion.type is OpType.OK:
+                latest[step.request.key] = step.request.key in lost
+        flags = list(latest.values())
+        if all(flags):
+            return frozenset([ALL] if len(flags) > FEW_KEYS else EXTENTS)
+        return frozenset([NEWEST if flags == sorted(flags) else OLDER])
+
+    def resembles(self, other: Failure) -> bool:
+        """Return whether `other`, whose fault is at least as severe, probably has the same cause."""
+        mine, theirs, facts = self.fault, other.fault, other.symptom.facts
+        # One dropped or failed operation can lose a write at one site and a deletion at another.
+        both_data = mine.mode != "kill" and {self.symptom.kind, other.symptom.kind} <= {LOST, RESURRECTED}
+        if self.symptom.kind != other.symptom.kind and not both_data:
+            return False
+        if self.is_remark or other.is_remark:
+            return other.is_remark
+        is_plain_kill = mine.mode == "kill" and len(self.entry.experiment.trail) == 1
+        anywhere = is_plain_kill and mine.at.phase.startswith(STEADY)
+        if anywhere and facts and facts <= self.symptom.facts:
+            return True
+        if self.complaint and other.complaint and self.symptom.kind != RESURRECTED:
+            if not same_error(self.complaint, other.complaint):
+                return False
+            if self.symptom.kind in (*OUTAGES, CHECK_FAILS):
+                return True
+        same_extent = bool(self.extents & other.extents)
+        if mine.is_error:
+            same_way = _file(mine.at.label) == _file(theirs.at.label) or bool(self.reaction & other.reaction)
+            same_loss = mine.at.phase == theirs.at.phase and facts == self.symptom.facts and same_way
+            return theirs.is_error and (theirs.at.label == mine.at.label or same_loss)
+        if mine.mode != "kill":
+            return bool(self.damaged & other.damaged) and (same_extent or self.damaged == other.damaged)
+        # If a plain kill in steady state loses data, the same bug causes a similar loss after any other fault.
+        anywhere |= theirs.mode == "kill" and theirs.at.phase.startswith(STEADY)
+        if anywhere and facts and same_extent and abs(len(facts) - len(self.symptom.facts)) <= 1:
+            return True
+        if theirs.is_error:
+            return False
+        if theirs.mode != "kill":
+            return facts <= self.symptom.facts and (bool(facts) or mine.at == theirs.at)
+        if not facts and self.complaint != other.complaint:
+            return _file(mine.at.label) == _file(theirs.at.label)
+        related = mine.at.phase == theirs.at.phase or bool(facts & self.symptom.facts)
+        return mine.at[:2] == theirs.at[:2] or (related and same_extent)
 
 
 @dataclass(eq=False)
@@ -88,47 +159,13 @@ class Finding:
         return self.failures[0]
 
     def describe(self) -> str:
-        faults = " and then ".join(fault.describe() for fault in self.first.entry.experiment.trail)
-        kind = self.first.symptom.kind
-        return f"{CONSEQUENCES.get(kind, f'the history shows the anomaly {kind}').capitalize()} after {faults}."
+        return describe(self.first.symptom.kind, self.first.entry.experiment.trail)
 
     def explains(self, failure: Failure) -> bool:
-        """Return whether `failure` probably has the same cause as this finding.
-
-        The fault behind `failure` must be at least as severe as the fault behind this finding's first failure.
-        """
-        first, symptom = self.first, failure.symptom
-        # One dropped or failed operation can lose a write at one site and a deletion at another.
-        both_data = first.fault.mode != "kill" and {symptom.kind, first.symptom.kind} <= {LOST, RESURRECTED}
-        if symptom.kind != first.symptom.kind and not both_data:
-            return False
-        if failure.is_remark or first.is_remark:
-            return failure.is_remark
-        if symptom.kind in OUTAGES and first.complaint and failure.complaint == first.complaint:
-            return True
-        if first.fault.mode == "kill":
-            return self._explains_by_kill(failure)
-        if first.fault.is_error:
-            same_loss = failure.fault.at.phase == first.fault.at.phase and symptom.facts == first.symptom.facts
-            return failure.fault.is_error and (failure.fault.at.label == first.fault.at.label or same_loss)
-        return bool(first.damaged & failure.damaged)
-
-    def _explains_by_kill(self, failure: Failure) -> bool:
-        fault, facts = failure.fault, failure.symptom.facts
-        kills = [one for one in self.failures if one.fault.mode == "kill" and one.symptom.kind == failure.symptom.kind]
-        known = frozenset(fact for one in kills for fact in one.symptom.facts)
-        phases = {one.fault.at.phase for one in kills}
-        # If a plain kill in steady state loses data, the same bug causes a loss of the same size after any other fault.
-        steady = any(phase.startswith(STEADY) for phase in (*phases, fault.at.phase if fault.mode == "kill" else ""))
-        if steady and facts and any(abs(len(facts) - len(one.symptom.facts)) <= 1 for one in kills):
-            return True
-        if fault.is_error:
-            return False
-        if fault.mode == "kill" and not facts and failure.complaint != self.first.complaint:
-            return _file(fault) == _file(self.first.fault)
-        if fault.mode == "kill":
-            return fault.at.phase in phases or bool(facts & known)
-        return facts <= known and (bool(facts) or any(one.fault.at == fault.at for one in kills))
+        """Return whether `failure` resembles one of the failures that have the mildest kind of fault."""
+        first = self.first
+        peers = (one for one in self.failures if (one.fault.mode, one.is_remark) == (first.fault.mode, first.is_remark))
+        return any(one.resembles(failure) for one in peers if one is first or not one.is_side_effect)
 
 
 def group(entries: Iterable[Entry], routine: Collection[str]) -> list[Finding]:
@@ -138,7 +175,7 @@ def group(entries: Iterable[Entry], routine: Collection[str]) -> list[Finding]:
     patterns of the error lines that a healthy node logs too. Those lines are ignored.
     """
     failures = [
-        Failure(entry, symptom, pattern_of(complaint_in(entry.outcome.logs[-1][1], routine)))
+        Failure(entry, symptom, pattern_of(_complaint(entry.outcome.logs[-1][1], symptom, routine)))
         for entry in entries
         if entry.outcome
         for symptom in entry.outcome.symptoms
@@ -156,10 +193,8 @@ def group(entries: Iterable[Entry], routine: Collection[str]) -> list[Finding]:
     return findings
 
 
-def dropped(state: State) -> list[Operation]:
-    """Return the operations before a crash that did not reach the disk completely."""
-    kept = {id(operation) for operation in state.operations}
-    return [one for one in state.before if id(one) not in kept and one.kind in CHANGES and not one.error]
+def _complaint(log: str, symptom: Symptom, routine: Collection[str]) -> str:
+    return complaint_in(log, routine) or (symptom.details[0] if symptom.kind == CHECK_FAILS else "")
 
 
 def _strength(failure: Failure) -> tuple[int, ...]:
@@ -169,10 +204,12 @@ def _strength(failure: Failure) -> tuple[int, ...]:
         failure.is_remark,
         max(ranks),
         len(ranks),
+        failure.fault.computed,
+        failure.fault.is_error and (failure.fault.graceful or failure.fault.sudden),
         len(failure.damaged),
         failure.entry.position,
     )
 
 
-def _file(fault: Injection) -> str:
-    return fault.at.label.split(" ", 1)[-1]
+def _file(label: str) -> str:
+    return label.partition(" ")[2].partition(" -> ")[0]

@@ -2,17 +2,29 @@
 
 from __future__ import annotations
 
+import errno
+import os
 import re
 from collections.abc import Collection
 from typing import Final
 
 COMPLAINT: Final = re.compile(r"(?i)panic|fatal|error|exception|corrupt|\b(ERR|FTL|WRN|bad)\b")
 LINE_MAX: Final = 400
+SYSTEM_ERRORS: Final = frozenset(os.strerror(number).lower() for number in errno.errorcode)
 
 
 def pattern_of(line: str) -> str:
     """Return a line without its times, counters and identifiers."""
     return re.sub(r"[0-9a-f]*\d[0-9a-f]*", "#", line.strip())[:LINE_MAX]
+
+
+def same_error(first: str, second: str) -> bool:
+    """Return whether two patterns of log lines report the same error.
+
+    That includes two chains such as "open table: read header: bad magic number" that end in the same specific cause.
+    """
+    cause, other = (line.rpartition(": ")[2].lower() for line in (first, second))
+    return first == second or (cause == other and len(cause.split()) > 2 and cause not in SYSTEM_ERRORS)
 
 
 def routine_patterns(log: str) -> frozenset[str]:

@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Callable, Coroutine, Iterator, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from typing import Any, Final
 
 import msgspec
 
 from seatrial.harness.cluster.errors import DeadlineExceeded, NodeExited
-from seatrial.harness.explore import actions
+from seatrial.harness.explore import actions, damage
 from seatrial.harness.explore.bench import (
     NEW_WRITES,
     SETTLE_S,
@@ -20,10 +21,12 @@ from seatrial.harness.explore.bench import (
     Bench,
     require_success,
     symptom_of,
+    without_excused,
 )
 from seatrial.harness.explore.conversation import Conversation, Refused
 from seatrial.harness.explore.records import (
     FIRST_BOOT,
+    MAINTENANCE,
     NO_SERVICE,
     NO_START,
     NO_WRITES,
@@ -56,6 +59,7 @@ QUIET_SHARE: Final = 0.25  # Even this fraction of the timeout is at least as lo
 # These modes get a second restart. Recovery may skip damaged data without removing it, and later writes are then lost
 # at the next start.
 RESTARTED_TWICE: Final = ("short", "torn", "hole")
+ERRNOS: Final = ("ENOSPC", "EMFILE", "EIO")
 
 
 class NodeBench(Bench):
@@ -86,45 +90,64 @@ class NodeBench(Bench):
         return self.accept([await self._run_workload(None, self.full_timeout, reads=True)])
 
     async def run(self, experiment: Experiment, timeout: float) -> Outcome:
-        state, logs, remarks = experiment.state, [], []
+        state, start, sooner, logs, remarks = experiment.state, None, [], [], []
         if state is not None:
             self.lay_out(NODE, state)
         for fault in experiment.pending:
-            reads = fault.at.label.split()[0] in NOT_SITES
+            start, reads = state, fault.at.label.split()[0] in NOT_SITES
             if state is None:
-                faulty = await self._run_workload(_trigger(fault), timeout, reads=reads)
+                faulty = await self._run_workload(fault, timeout, reads=reads)
             else:
-                faulty = await self._incarnate(state, _trigger(fault), timeout, _Run.recovery, reads=reads)
-            state = _state_after(faulty, fault, auto_da_alloc=experiment.auto_da_alloc)
+                faulty = await self._incarnate(state, fault, timeout, _Run.recovery, reads=reads)
+            state = state_after(faulty, fault, auto_da_alloc=experiment.auto_da_alloc)
             if state is None:
                 return Outcome(reached=False)
-            # After a kill, the real directory is already correct. Other modes need the computed one.
-            if not state.unsynced_remain:
+            # After a live kill, the real directory is already correct. Other faults need the computed one.
+            if not fault.is_live:
                 self.lay_out(NODE, state)
+            sooner = list(_sooner(faulty, fault, state))
             logs.append((f"the run with {fault.describe()}", faulty.log))
             remarks = [one for one in faulty.symptoms if fault.is_error and one.facts - experiment.inherited]
         assert state is not None
-        began = time.monotonic()
-        recovery = last = await self._incarnate(state, None, timeout, _Run.recovery, reads=experiment.records_reads)
+        outcome = Outcome(state=state, start=start, sooner=sooner, logs=logs)
+        # A node that stops at an error often leaves files that an earlier experiment has already checked.
+        if not experiment.pending or experiment.mode not in ERRNOS or state.identity() not in self.passed:
+            outcome = await self._check(experiment, outcome, timeout)
+        if remarks and not outcome.symptoms:
+            return replace(outcome, symptoms=[remarks[0]._replace(kind=PARTIAL)])
+        return outcome
+
+    async def _check(self, experiment: Experiment, outcome: Outcome, timeout: float) -> Outcome:
+        """Start the node on the files of `outcome.state`, and add the result of the check to the outcome."""
+        assert outcome.state is not None
+
+        async def start_again() -> Incarnation:
+            again = last.crash(len(last.operations), "kill")
+            return await self._incarnate(again, None, timeout, _Run.recovery, reads=False)
+
+        began, reads = time.monotonic(), experiment.records_reads
+        recovery = last = await self._incarnate(outcome.state, None, timeout, _Run.recovery, reads=reads)
         recovery_s = time.monotonic() - began
-        logs.append(("the next start, without faults", recovery.log))
+        logs = [*outcome.logs, ("the next start, without faults", recovery.log)]
         if not recovery.symptoms and experiment.mode in RESTARTED_TWICE:
-            again = recovery.crash(len(recovery.operations), "kill")
-            last = await self._incarnate(again, None, timeout, _Run.recovery, reads=False)
+            last = await start_again()
             logs.append(("a second start, after new writes and a kill", last.log))
+        if not last.symptoms:
+            self.passed.add(outcome.state.identity())
         symptoms = [one for one in last.symptoms if one.kind in OUTAGES or one.facts - experiment.inherited]
-        if remarks and not symptoms:
-            symptoms = [remarks[0]._replace(kind=PARTIAL)]
-        return Outcome(symptoms=symptoms, state=state, recovery=recovery, logs=logs, recovery_s=recovery_s)
+        symptoms = without_excused(symptoms, experiment.mode)
+        if symptoms and experiment.starts_twice:
+            kinds = {one.kind for one in (await start_again()).symptoms}
+            outcome = replace(outcome, second_start=kinds.isdisjoint((*OUTAGES, *(one.kind for one in symptoms))))
+        return replace(outcome, symptoms=symptoms, recovery=recovery, logs=logs, recovery_s=recovery_s)
 
-    async def _run_workload(self, trigger: CallFault | None, timeout: float, *, reads: bool) -> Incarnation:
-        """Start the node on an empty directory, run the workload, and return the recording.
+    async def _run_workload(self, fault: Injection | None, timeout: float, *, reads: bool) -> Incarnation:
+        """Start the node on an empty directory, run the workload with an optional fault, and return the recording.
 
-        `trigger` is a fault to inject at one of the node's file operations. Raises WorkloadFailed if the workload fails
-        although no fault was injected.
+        Raises WorkloadFailed if the workload fails although no fault was injected.
         """
         self.lay_out(NODE, None)
-        incarnation = await self._incarnate(None, trigger, timeout, _Run.workload, reads=reads)
+        incarnation = await self._incarnate(None, fault, timeout, _Run.workload, reads=reads)
         if not incarnation.fired:
             require_success(incarnation.symptoms, incarnation.log, "node")
         return incarnation
@@ -132,7 +155,7 @@ class NodeBench(Bench):
     async def _incarnate(
         self,
         state: State | None,
-        trigger: CallFault | None,
+        fault: Injection | None,
         timeout: float,
         script: Callable[[_Run], Coroutine[Any, Any, None]],
         *,
@@ -140,9 +163,8 @@ class NodeBench(Bench):
     ) -> Incarnation:
         """Start the node, run the coroutine function `script` against it, and return the recording of that run.
 
-        The node's directory must already contain the files of `state`, which is None for a first boot. `trigger` is a
-        fault to inject at one of the node's file operations. If `reads` is true, read syscalls are recorded too. Reads
-        from sockets are then intercepted as well.
+        The node's directory must already contain the files of `state`, which is None for a first boot. If `reads` is
+        true, read syscalls are recorded too. Reads from sockets are then intercepted as well.
         """
         history = state.operations if state is not None and state.unsynced_remain else ()
         steps = [] if state is None else list(state.steps)
@@ -150,10 +172,15 @@ class NodeBench(Bench):
         incarnation.set_up_at = 0 if state is not None and state.set_up else None
         phase, hold_s = (FIRST_BOOT, HOLD_S) if state is None else (RECOVERY, 0.0)
         recording = await self.cluster.record_files(NODE, history=history, phase=phase, hold_s=hold_s, reads=reads)
-        armed = None if trigger is None else await self.arm(recording, trigger)
+        call_fault = None if fault is None else call_fault_of(fault)
+        armed = None if call_fault is None else await self.arm(recording, call_fault)
         run = _Run(self, recording, incarnation, armed, timeout)
+        run.requests_after_error = 0 if fault is not None and fault.sudden else WRITES_AFTER
         try:
-            await run.supervise(script(run), stops=trigger is not None and trigger.action == "stop")
+            await run.supervise(script(run), stops=call_fault is not None and call_fault.action == "stop")
+            if fault is not None and fault.graceful and await run.fired() and self.cluster.running():
+                incarnation.terminated_at = await recording.position()
+                await run.shut_down()
         finally:
             if self.cluster.node_state(NODE).state != "down":
                 await self.cluster.kill(NODE)
@@ -169,6 +196,7 @@ class _Run:
     def __init__(self, bench: Bench, recording: Recording, record: Incarnation, armed: Any, timeout: float) -> None:
         self.recording = recording
         self.timeout = timeout
+        self.requests_after_error = WRITES_AFTER
         self._bench = bench
         self._cluster = bench.cluster
         self._subject = bench.subject
@@ -231,7 +259,7 @@ class _Run:
         await self.conversation.read_everything(self.timeout)
         self._stage = NO_WRITES
         share = self._subject.operations // 3
-        maintenance = [(f"maintenance: {name}", name, WRITES_AFTER) for name in self._cluster.driver.maintenance]
+        maintenance = [(MAINTENANCE + name, name, WRITES_AFTER) for name in self._cluster.driver.maintenance]
         plan = [(STEADY, "", share), *maintenance] * 2 + [(STEADY, "", self._subject.operations - 2 * share)]
         for phase, operation, count in plan:
             await self.recording.set_phase(phase)
@@ -250,10 +278,14 @@ class _Run:
         await self.recording.set_phase(SHUTDOWN)
         if exited := self._bench.unexpected_exit():
             raise exited
+        await self.shut_down()
+
+    async def shut_down(self) -> None:
         with suppress(DeadlineExceeded):  # A node that ignores SIGTERM is killed, which is also a valid history.
             await self._cluster.terminate(NODE, self.timeout)
 
     async def _maintain(self, operation: str) -> None:
+        self._record.maintenance.append((await self.recording.position(), len(self._record.steps), operation))
         await actions.maintain(self._cluster, self.conversation, operation, NODE, self.timeout, excused=self.fired)
 
     async def _advance(self) -> bool:
@@ -262,9 +294,10 @@ class _Run:
     async def _continue_after_error(self) -> None:
         """Send a few more requests after an injected I/O error.
 
-        The rest of the workload and the graceful shutdown are skipped, because they could repair the damage.
+        The rest of the workload is skipped, because it could repair the damage.
         """
-        for _ in range(WRITES_AFTER):
+        self._record.responded_at = await self.recording.position()
+        for _ in range(self.requests_after_error):
             await self.conversation.advance()
 
     async def recovery(self) -> None:
@@ -282,23 +315,35 @@ class _Run:
                 await asyncio.sleep(SETTLE_S)
 
 
-def _trigger(fault: Injection) -> CallFault | None:
+def _sooner(run: Incarnation, fault: Injection, final: State) -> Iterator[tuple[Injection, State]]:
+    """Yield the states that an earlier kill would have left after an error, since later writes can repair damage."""
+    killed = msgspec.structs.replace(fault, graceful=False)
+    state = None if run.terminated_at is None else run.crash(run.terminated_at, "kill")
+    if state and state.identity() != final.identity():
+        yield killed, state
+    state = None if run.responded_at is None or not fault.graceful else run.crash(run.responded_at, "kill")
+    if state and damage.reaction(state):
+        yield msgspec.structs.replace(killed, sudden=True), state
+
+
+def call_fault_of(fault: Injection) -> CallFault | None:
+    """Return what the supervisor must do to a running node, or None if the fault is applied to a finished recording."""
     if fault.is_error:
         action, point = "EIO" if fault.mode == SYNC_THEN_POWER else fault.mode, fault.at
-    elif fault.mode == "kill" and fault.following is not None:
+    elif (fault.is_live or fault.file) and fault.following is not None:
         action, point = "stop", fault.following
     else:
         return None
     return CallFault(action=action, label=point.label, phase=point.phase, nth=point.nth)
 
 
-def _state_after(run: Incarnation, fault: Injection, *, auto_da_alloc: bool) -> State | None:
+def state_after(run: Incarnation, fault: Injection, *, auto_da_alloc: bool) -> State | None:
     """Return the node's files and client history after `fault`, computed from the recording `run`.
 
     Return None if the run never reached the point at which the fault applies.
     """
     end = len(run.operations)
-    if _trigger(fault) is not None and not run.fired:
+    if call_fault_of(fault) is not None and not run.fired:
         return None
     if fault.mode == SYNC_THEN_POWER:
         # In the persistence model, a later sync would save the data. So cut the power at the first acknowledgement
@@ -306,8 +351,9 @@ def _state_after(run: Incarnation, fault: Injection, *, auto_da_alloc: bool) -> 
         failed = next(index for index in range(run.first, end) if run.operations[index].error)
         answers = (step.answered for step in run.steps if step.completion.type is OpType.OK and step.answered > failed)
         return run.crash(next(answers, end), "power", auto_da_alloc=auto_da_alloc)
-    if fault.is_error or fault.mode == "kill":
-        return run.crash(end, "kill")
+    if fault.is_live or fault.file:
+        state = run.crash(end, "kill")
+        return damage.corrupted(state, fault) if state and fault.file else state
     # Background threads can shift the count between runs, so the nearest occurrence is used.
     same = [
         (abs(point.nth - fault.at.nth), index) for index, point in run.points().items() if point[:2] == fault.at[:2]

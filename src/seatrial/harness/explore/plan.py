@@ -5,15 +5,24 @@ from __future__ import annotations
 import heapq
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+from enum import Enum
 from functools import partial
 from itertools import count, pairwise, product
 
+import msgspec
+
+from seatrial.harness.explore import damage
 from seatrial.harness.explore.records import (
     CATCH_UP,
     CHANGES,
+    COMMAND,
+    CORRUPTIONS,
+    CUT,
     FIRST_BOOT,
+    FLIP,
     LAG,
+    MAINTENANCE,
     MODES,
     NOT_SITES,
     OUTAGES,
@@ -22,6 +31,7 @@ from seatrial.harness.explore.records import (
     RECOVERED,
     RECOVERY,
     SHUTDOWN,
+    SYNC_THEN_POWER,
     Experiment,
     Incarnation,
     Injection,
@@ -30,7 +40,7 @@ from seatrial.harness.explore.records import (
     Site,
     State,
 )
-from seatrial.harness.local.persistence import NAMES, Operation, Tree, pages_of
+from seatrial.harness.local.persistence import NAMES, SYNCS, Operation, Tree, pages_of
 from seatrial.history import OpType
 
 DEPTH = 2  # The maximum number of faults in one experiment: one in the workload, and one in the recovery from it.
@@ -41,6 +51,21 @@ LARGE_OPERATIONS, LARGE_BYTES = 3000, 8 << 20
 # Skip the mode "posix" after this many failures. One missing directory fsync fails at every site, and each failure may
 # cost a timeout.
 POSIX_FAILURES_MAX = 5
+CORRUPTED_AT = ((FLIP, 50), (CUT, 50), (FLIP, 5), (FLIP, 95))  # Each mode, and how far into a file's data, in percent.
+
+
+class Lane(Enum):
+    """A class of experiments with a similar yield. Within a lane, experiments run in the order of their priority."""
+
+    RECOVERY_ERRORS = "errors during recovery and maintenance"
+    POWER = "power failures"
+    NAME_KILLS = "kills next to a change of names"
+    OTHER = "other errors, and corruption"
+    LAST = "further kills, and strict POSIX rules"
+
+
+# The lanes take turns, and get experiments in these proportions.
+SHARES = {Lane.RECOVERY_ERRORS: 4, Lane.POWER: 2, Lane.NAME_KILLS: 2, Lane.OTHER: 1, Lane.LAST: 1e-9}
 
 
 @dataclass(slots=True, eq=False)
@@ -54,53 +79,100 @@ class Entry:
     experiment: Experiment
     position: int
     cells: list[tuple[Site, str]] = field(default_factory=list)
+    key: str = ""  # A name that the same experiment also has in the plan for another recording.
     outcome: Outcome | None = None
+    taken: bool = False
     skipped: bool = False
-    # If set, this entry is a placeholder. Calling `expand` queues the real crash experiments.
+    # If set, this entry is a placeholder. Calling `expand` queues the real crash experiment.
     expand: Callable[[], None] | None = None
     number: int = 0  # The position in the order of completion, from 1.
+    followers: Sequence[Entry] = ()  # The experiments that its outcome added to the plan.
 
 
 class Plan:
-    """A priority queue of experiments. The experiment `baseline` runs first, and is used to calibrate the timeouts."""
+    """A queue of experiments, in the order of their expected yield.
+
+    The experiment `baseline` runs first, and is used to calibrate the timeouts. One experiment of each mode follows,
+    and then the lanes take turns.
+
+    `earlier` holds the experiments of a resumed exploration, by key, and whether each passed. Those that passed are not
+    repeated, and the others come last.
+    """
 
     baseline: Entry
 
-    def __init__(self, modes: Collection[str]) -> None:
+    def __init__(self, modes: Collection[str], earlier: Mapping[str, bool] | None = None) -> None:
         self.entries: list[Entry] = []
         self.sites: dict[Site, None] = {}
         self.modes = [mode for mode in MODES if mode in modes]
-        self._queue: list[tuple[int, int, Entry]] = []
+        self.earlier = earlier or {}
+        self._queues: dict[tuple[Lane, str], list[tuple[int, int, Entry]]] = {}
+        self._served: Counter[Lane] = Counter()
+        self._tried: set[str] = set()
         self._posix_failures = self._completed = 0
         self._arrivals = count()
 
     def pop(self) -> Entry | None:
-        """Remove and return the queued experiment with the highest priority, or None if the queue is empty."""
-        while self._queue:
-            entry = heapq.heappop(self._queue)[2]
+        """Remove and return the next experiment, or None if the queue is empty."""
+        while waiting := [name for name, queue in self._queues.items() if queue]:
+            lane, mode = min(waiting, key=self._urgency)
+            entry = heapq.heappop(self._queues[lane, mode])[2]
+            if entry.taken:
+                continue
+            entry.taken = True
             if entry.expand is not None:
                 self.entries.remove(entry)
                 entry.expand()
                 continue
             entry.skipped = entry.experiment.mode == "posix" and self._posix_failures >= POSIX_FAILURES_MAX
             if not entry.skipped:
+                self._tried.update(mode for _, mode in entry.cells)
+                self._served[lane] += 1
                 return entry
         return None
+
+    def _urgency(self, name: tuple[Lane, str]) -> tuple[float, ...]:
+        (lane, mode), (priority, arrival, _) = name, self._queues[name][0]
+        turn = (self._served[lane] + 1) / SHARES[lane]
+        return (1, turn, priority, arrival) if mode in self._tried else (0, priority, RANK[mode], -SHARES[lane])
 
     def complete(self, entry: Entry, outcome: Outcome) -> None:
         """Store the outcome of an experiment.
 
         If it passed, its logs and file operations are discarded, because thousands of experiments may pass.
         """
+        entry.taken = True
         entry.number = self._completed = self._completed + 1
         self._posix_failures += entry.experiment.mode == "posix" and bool(outcome.symptoms)
-        entry.outcome = (
-            outcome if outcome.symptoms or outcome.error else Outcome(reached=outcome.reached, seconds=outcome.seconds)
-        )
+        summary = Outcome(reached=outcome.reached, abstained=outcome.abstained, seconds=outcome.seconds)
+        entry.outcome = outcome if outcome.symptoms or outcome.error else summary
 
-    def _push(self, entry: Entry, priority: int) -> None:
+    def settled(self) -> dict[str, bool]:
+        """Return the argument `earlier` for resuming. An experiment with unfinished followers must run again."""
+
+        def is_done(entry: Entry) -> bool:
+            return entry.skipped or (entry.outcome is not None and all(map(is_done, entry.followers)))
+
+        return dict(self.earlier) | {
+            entry.key: outcome.reached and not outcome.symptoms and not outcome.error
+            for entry in self.entries
+            if (outcome := entry.outcome) and entry.key and is_done(entry)
+        }
+
+    def shorter(self, trail: Sequence[Injection]) -> Iterator[tuple[Injection, ...]]:
+        """Yield simpler sequences of faults that may have the same effect as `trail`."""
+        yield from ()
+
+    def _push(self, entry: Entry, lane: Lane, priority: int) -> None:
         self.entries.append(entry)
-        heapq.heappush(self._queue, (priority * len(RANK) + RANK[entry.experiment.mode], next(self._arrivals), entry))
+        if self.earlier.get(entry.key):
+            entry.outcome, entry.taken = Outcome(), True
+        elif entry.key in self.earlier:
+            lane, priority = Lane.LAST, 99
+        self._enqueue(entry, lane, entry.experiment.mode, priority)
+
+    def _enqueue(self, entry: Entry, lane: Lane, mode: str, priority: int) -> None:
+        heapq.heappush(self._queues.setdefault((lane, mode), []), (priority, next(self._arrivals), entry))
 
 
 class NodePlan(Plan):
@@ -109,25 +181,51 @@ class NodePlan(Plan):
     The queue grows while it runs, because faults are also injected into the file operations of each recovery.
     """
 
-    def __init__(self, recorded: Incarnation, modes: Collection[str]) -> None:
-        super().__init__(modes)
+    def __init__(
+        self, recorded: Incarnation, modes: Collection[str], earlier: Mapping[str, bool] | None = None
+    ) -> None:
+        super().__init__(modes, earlier)
+        self._recorded = recorded
         self._by_state: dict[tuple[object, ...], Entry] = {}
         self._crashed: set[tuple[object, ...]] = set()
         self._failed: set[tuple[str, str]] = set()
         self._sampled: set[tuple[str, str]] = set()
         self._failed_labels: set[tuple[str, bool, str]] = set()
         self.baseline = self._baseline(recorded)
+        self._shutdown = Injection("kill", self.baseline.experiment.trail[0].at, graceful=True)
         self._add(recorded, None, frozenset())
+        self._add_corruptions()
 
     def complete(self, entry: Entry, outcome: Outcome) -> None:
         """Store the outcome of an experiment, and queue experiments that inject a second fault during its recovery."""
         super().complete(entry, outcome)
-        experiment, recovery = entry.experiment, outcome.recovery
+        experiment, recovery, planned = entry.experiment, outcome.recovery, len(self.entries)
+        *earlier, last = experiment.trail
+        for fault, state in outcome.sooner:
+            sooner = replace(experiment, trail=(*earlier, fault), state=state, pending=())
+            self._push(Entry(sooner, entry.position, entry.cells, f"{entry.key} {fault.sudden}"), _error_lane(last), -1)
+        if last.is_error and all(fault.sudden for fault, _ in outcome.sooner):  # The shutdown made no difference.
+            trail = (*earlier, msgspec.structs.replace(last, graceful=False))
+            entry.experiment = experiment = replace(
+                experiment, trail=trail, pending=trail[len(trail) - len(experiment.pending) :]
+            )
         served = recovery is not None and not any(one.kind in OUTAGES for one in recovery.symptoms)
-        if recovery is not None and served and len(experiment.trail) < DEPTH and experiment.mode != "posix":
+        if recovery and served and len(experiment.trail) < DEPTH and experiment.mode not in ("posix", *CORRUPTIONS):
             known = frozenset(fact for symptom in recovery.symptoms for fact in symptom.facts)
-            parent = Experiment(trail=experiment.trail, state=outcome.state)
-            self._add(recovery, parent, known)
+            self._add(recovery, Experiment(trail=experiment.trail, state=outcome.state), known)
+        entry.followers = self.entries[planned:]
+
+    def shorter(self, trail: Sequence[Injection]) -> Iterator[tuple[Injection, ...]]:
+        """Yield the last fault alone: at the same operation of the workload, or after a graceful shutdown."""
+        if len(trail) == 1:
+            return
+        last, points = trail[-1], _crash_points(self._recorded)
+        same = [index for index, point in points.items() if point.label == last.at.label and point.phase != SHUTDOWN]
+        for index in reversed(same[-OCCURRENCES_MAX:] if last.at.phase == RECOVERED else ()):
+            if self._recorded.crash(index + 1, last.mode) is not None:
+                yield (_crash(self._recorded, last.mode, index, points),)
+                break
+        yield self._shutdown, last
 
     def _baseline(self, recorded: Incarnation) -> Entry:
         """Create the first experiment, which kills the node at the end of the workload.
@@ -138,87 +236,130 @@ class NodePlan(Plan):
         index = max((index for index, point in points.items() if point.phase != SHUTDOWN), default=max(points))
         state = recorded.crash(index + 1, "kill")
         assert state is not None
-        entry = Entry(
-            Experiment(trail=(_crash(recorded, "kill", index, points),), state=state, records_reads=True), index
-        )
-        self.entries.append(entry)
-        self._by_state[_identity(state)] = entry
+        experiment = Experiment(trail=(_crash(recorded, "kill", index, points),), state=state, records_reads=True)
+        self.entries.append(entry := Entry(experiment, index, taken=True))
+        self._by_state[state.identity()] = entry
         return entry
 
     def _add(self, run: Incarnation, parent: Experiment | None, inherited: frozenset[tuple[object, ...]]) -> None:
         points, trail = _crash_points(run), () if parent is None else parent.trail
         site_of, previous = {}, "start"
-        occurrences: dict[tuple[object, ...], list[int]] = {}
+        occurrences: dict[tuple[Site, str, bool], list[int]] = {}
         for index, point in points.items():
             site_of[index] = site = Site(point.phase, previous, point.label)
             previous = point.label
             occurrences.setdefault((site, *_context(run, index)), []).append(index)
         # Sort by position, so that a state that several sites share is reported under the earliest site.
-        new = sorted((indexes for key, indexes in occurrences.items() if key not in self._crashed), key=max)
+        new = sorted((key for key in occurrences if key not in self._crashed), key=lambda key: occurrences[key][-1])
         self._crashed.update(occurrences)
         self.sites.update(dict.fromkeys(site_of.values()))
-        modes = [mode for mode in self.modes if not MODES[mode].fails]
 
-        def add_crashes(groups: Sequence[Sequence[int]]) -> None:
-            for mode, indexes in product(modes, groups):
-                # The last occurrence at which the mode applies has the most data to lose.
-                candidates = [index for index in indexes if _may_apply(mode, run.operations[index])]
-                for index in reversed(candidates[-OCCURRENCES_MAX:]):
-                    if (state := run.crash(index + 1, mode)) is not None:
-                        faults = (*trail, _crash(run, mode, index, points))
-                        experiment = Experiment(trail=faults, state=state, inherited=inherited)
-                        self._add_crash(experiment, index, site_of[index])
-                        break
+        def add_crash(mode: str, place: tuple[Site, str, bool], candidates: Sequence[int]) -> None:
+            # The last occurrence at which the mode applies has the most data to lose.
+            for index in reversed(candidates[-OCCURRENCES_MAX:]):
+                if (state := run.crash(index + 1, mode)) is not None:
+                    faults = (*trail, _crash(run, mode, index, points))
+                    experiment = Experiment(trail=faults, state=state, inherited=inherited)
+                    self._add_crash(Entry(experiment, index, key=repr((mode, place))), place[0], acknowledged=place[2])
+                    return
 
-        if not _is_large(run):
-            add_crashes(new)
-        for indexes in new if modes and _is_large(run) else ():
-            last, site = indexes[-1], site_of[indexes[-1]]
-            cells = [(site, mode) for mode in modes if _may_apply(mode, run.operations[last])]
-            entry = Entry(Experiment(trail=(*trail, Injection(modes[0], points[last]))), last, cells)
-            entry.expand = partial(add_crashes, [indexes])
-            self._push(entry, 2 * (len(trail) + (not _changes_names(site))) + 4 * (site.phase == FIRST_BOOT))
-        for index, fault in self._errors(run):
+        large = _is_large(run)
+        for mode, place in product((one for one in self.modes if not (MODES[one].fails or one in CORRUPTIONS)), new):
+            candidates = [index for index in occurrences[place] if _may_apply(mode, run.operations[index])]
+            if candidates and large:
+                site, last = place[0], candidates[-1]
+                entry = Entry(Experiment(trail=(*trail, Injection(mode, points[last]))), last, [(site, mode)])
+                entry.expand = partial(add_crash, mode, place, candidates)
+                lane, priority = _crash_order(mode, site, len(trail), has_data=site.phase != FIRST_BOOT)
+                self._push(entry, lane, -1 if place[2] and mode == "power" and not trail else priority)
+            elif candidates:
+                add_crash(mode, place, candidates)
+        start = None if parent is None else parent.state
+        for index, which, fault in self._errors(run):
             site = site_of.get(index, Site(fault.at.phase, "", fault.at.label))
             self.sites[site] = None
-            start = None if parent is None else parent.state
             experiment = Experiment(trail=(*trail, fault), state=start, pending=(fault,), inherited=inherited)
             # Fail each operation once before failing any of them in a second way or a second phase.
             has_data = fault.at.phase != FIRST_BOOT and (start is None or _has_data(start))
-            way = "errno" if fault.mode.isupper() else fault.mode
-            key = (fault.at.label, start is None, way)
-            priority = (1 if start is not None else 3) + 2 * (key in self._failed_labels or not has_data)
-            self._failed_labels.update([key] if has_data else [])
-            self._push(Entry(experiment, index, [(site, fault.mode)]), priority)
+            way = (fault.at.label, start is None, "errno" if fault.mode.isupper() else fault.mode)
+            is_new = has_data and way not in self._failed_labels
+            self._failed_labels.update([way] if has_data else [])
+            # A program rarely takes a failed fstat for a missing file, as it does with the other lookups.
+            priority = (start is None) + 2 * (not is_new) + 2 * (not has_data) + fault.at.label.startswith("fstat")
+            entry = Entry(experiment, index, [(site, fault.mode)], repr((fault.mode, fault.at[:2], which)))
+            self._push(entry, _error_lane(fault) if is_new else Lane.OTHER, priority)
 
-    def _add_crash(self, experiment: Experiment, index: int, site: Site) -> None:
-        assert experiment.state is not None
-        identity, mode = _identity(experiment.state), experiment.mode
+    def _add_crash(self, entry: Entry, site: Site, *, acknowledged: bool) -> None:
+        state, mode = entry.experiment.state, entry.experiment.mode
+        assert state is not None
+        has_data, identity = _has_data(state), state.identity()
+        lane, priority = _crash_order(mode, site, len(entry.experiment.trail) - 1, has_data=has_data)
         twin = self._by_state.get(identity)
         if twin is None or (twin.experiment.mode == "posix" and mode != "posix"):
-            twin = self._by_state[identity] = Entry(experiment, index)
-            base = {"kill": 0, "hole": 4, "posix": 9}.get(mode, 2)
-            priority = base + (0 if _changes_names(site) else 2) + 2 * (len(experiment.trail) - 1)
-            if not _has_data(experiment.state):
-                priority += 1
-            elif mode != "posix" and (site.phase, mode) not in self._sampled:  # Each mode is tried early in each phase.
-                self._sampled.add((site.phase, mode))
+            twin = self._by_state[identity] = entry
+            if lane is Lane.POWER and has_data and (site.phase, mode) not in self._sampled:
+                self._sampled.add((site.phase, mode))  # Each mode is tried early in each phase.
                 priority = 0
-            self._push(twin, priority)
+            # The recording alone shows an acknowledgement that does not wait for the disk.
+            is_suspect = acknowledged and mode in ("power", "rollback") and has_data and damage.dropped(state)
+            self._push(entry, lane, -1 - (mode == "power") if is_suspect else priority)
+        elif twin.taken:
+            self._tried.update([mode] if twin is not self.baseline else [])
+        else:  # The twin may be the only experiment that covers this mode.
+            self._enqueue(twin, Lane.LAST, mode, 99)
         twin.cells.append((site, mode))
 
-    def _errors(self, run: Incarnation) -> Iterator[tuple[int, Injection]]:
+    def _add_corruptions(self) -> None:
+        """Queue the corruption of each kind of file, after a graceful shutdown and after a kill."""
+        stopped = self._recorded.crash(len(self._recorded.operations), "kill")
+        stops = ((self._shutdown, stopped), (self.baseline.experiment.trail[0], self.baseline.experiment.state))
+        for priority, ((mode, percent), (stop, state)) in enumerate(product(CORRUPTED_AT, stops)):
+            for file in damage.kinds_of_file(state.operations) if state and mode in self.modes else ():
+                fault = msgspec.structs.replace(stop, mode=mode, file=file, percent=percent)
+                damaged, site = state and damage.corrupted(state, fault), Site("stopped", "", file)
+                if damaged and (identity := damaged.identity()) not in self._by_state:
+                    key = repr((mode, file, percent, stop.graceful))
+                    entry = Entry(Experiment(trail=(fault,), state=damaged), 0, [(site, mode)], key)
+                    self._by_state[identity], self.sites[site] = entry, None
+                    self._push(entry, Lane.OTHER, priority)
+
+    def _errors(self, run: Incarnation) -> Iterator[tuple[int, int, Injection]]:
+        """Yield each error to inject, after the operation's index and its number among the chosen occurrences."""
         occurrences: dict[tuple[str, str], list[tuple[int, Point]]] = {}
         for index, point in run.points().items():
             if point.phase != RECOVERED and point[:2] not in self._failed and not run.operations[index].mapped:
                 occurrences.setdefault(point[:2], []).append((index, point))
         self._failed.update(occurrences)
         for (phase, _), found in occurrences.items():
-            chosen = dict((found[0], found[-1]) if phase == RECOVERY else [found[min(len(found) // 2, ERROR_NTH_MAX)]])
-            for index, point in chosen.items():
-                for mode in self.modes:
-                    if run.operations[index].kind in MODES[mode].fails:
-                        yield index, Injection(mode, point)
+            ends = phase in (RECOVERY, COMMAND)
+            chosen = dict((found[0], found[-1]) if ends else [found[min(len(found) // 2, ERROR_NTH_MAX)]])
+            for (which, (index, point)), mode in product(enumerate(chosen.items()), self.modes):
+                if run.operations[index].kind in MODES[mode].fails:
+                    graceful = mode != SYNC_THEN_POWER and phase not in (SHUTDOWN, COMMAND)
+                    yield index, which, Injection(mode, point, graceful=graceful)
+
+
+def _error_lane(fault: Injection) -> Lane:
+    return Lane.RECOVERY_ERRORS if fault.at.phase.startswith((RECOVERY, MAINTENANCE, COMMAND)) else Lane.OTHER
+
+
+def _crash_order(mode: str, site: Site, earlier_faults: int, *, has_data: bool) -> tuple[Lane, int]:
+    """Return the lane and the priority of a crash."""
+    names = _changes_names(site)
+    priority = 1 + 2 * (not names) + 2 * earlier_faults + (not has_data) + {"hole": 2, "posix": 9}.get(mode, 0)
+    if mode in ("kill", "posix"):
+        return Lane.NAME_KILLS if names and mode == "kill" else Lane.LAST, priority
+    return Lane.POWER, priority
+
+
+def unsynced_acknowledgement(run: Incarnation) -> str | None:
+    """Return a file that the node wrote for a request that it acknowledged without any sync, or None."""
+    for step in run.steps:
+        during = run.operations[step.sent : step.answered] if step.completion.type is OpType.OK else ()
+        written = [one.path for one in during if one.kind == "write"]
+        if written and not any(one.kind in SYNCS for one in during):
+            return written[0]
+    return None
 
 
 class ClusterPlan(Plan):
@@ -232,8 +373,10 @@ class ClusterPlan(Plan):
     test uses the first occurrence of that pair.
     """
 
-    def __init__(self, recordings: Sequence[Incarnation], modes: Collection[str]) -> None:
-        super().__init__([mode for mode in modes if mode != "posix"])
+    def __init__(
+        self, recordings: Sequence[Incarnation], modes: Collection[str], earlier: Mapping[str, bool] | None = None
+    ) -> None:
+        super().__init__([mode for mode in modes if mode != "posix"], earlier)
         found = [(run, index, point) for run in recordings for index, point in _first_occurrences(run).items()]
         large = any(map(_is_large, recordings))
         found.sort(key=lambda one: (PHASES.index(one[2].phase.partition(", ")[0]), one[2].phase, one[1]))
@@ -246,12 +389,25 @@ class ClusterPlan(Plan):
                 self.sites[site] = None
                 fault = Injection(mode, point)
                 entry = Entry(Experiment(trail=(fault,), pending=(fault,)), position, [(site, mode)])
+                entry.key = repr((mode, point))
                 priority = repeats[role, point.label, is_error] + 2 * (is_error + 2 * (phase == FIRST_BOOT))
-                self._push(entry, priority + (kind not in NAMES) + (phase not in (LAG, CATCH_UP)))
+                self._push(entry, Lane.OTHER, priority + (kind not in NAMES) + (phase not in (LAG, CATCH_UP)))
                 repeats[role, point.label, is_error] += 1
+        self._add_corruptions([one for one in found if one[2].phase.startswith(LAG)])
         steady = next(point for _, _, point in found if not point.phase.startswith(FIRST_BOOT))
         self.baseline = Entry(Experiment(trail=(Injection("kill", steady),)), 0)
         self.entries.append(self.baseline)
+
+    def _add_corruptions(self, found: Sequence[tuple[Incarnation, int, Point]]) -> None:
+        """Queue the corruption of each kind of file of a node, for each role, at the end of a phase."""
+        for run, index, point in {one[2].phase: one for one in found}.values():
+            files = damage.kinds_of_file(run.operations[: index + 1])
+            for (priority, (mode, percent)), file in product(enumerate(CORRUPTED_AT), files):
+                if mode in self.modes:
+                    fault, site = Injection(mode, point, file=file, percent=percent), Site(point.phase, "", file)
+                    self.sites[site] = None
+                    experiment = Experiment(trail=(fault,), pending=(fault,))
+                    self._push(Entry(experiment, index, [(site, mode)], repr(fault)), Lane.OTHER, priority)
 
     def _modes_at(self, run: Incarnation, index: int, point: Point, *, large: bool) -> Iterator[str]:
         """Yield the kinds of fault to inject at the recorded file operation `index`.
@@ -264,7 +420,7 @@ class ClusterPlan(Plan):
             if MODES[mode].fails:
                 if kind in MODES[mode].fails and point.nth == 1:
                     yield mode
-            elif kind in NOT_SITES or not _may_apply(mode, run.operations[index]):
+            elif kind in NOT_SITES or mode in CORRUPTIONS or not _may_apply(mode, run.operations[index]):
                 continue
             elif large:
                 yield mode
@@ -306,8 +462,10 @@ def _crash_points(run: Incarnation) -> dict[int, Point]:
 
 
 def _crash(run: Incarnation, mode: str, index: int, points: Mapping[int, Point]) -> Injection:
-    calls = (point for later, point in points.items() if later > index and not run.operations[later].mapped)
-    return Injection(mode, points[index], next(calls, None))
+    later = range(index + 1, len(run.operations))
+    following = next((one for one in later if one in points and not run.operations[one].mapped), None)
+    computed = mode == "kill" and any(one.mapped for one in run.operations[index + 1 : following])
+    return Injection(mode, points[index], None if following is None else points[following], computed=computed)
 
 
 def _context(run: Incarnation, index: int) -> tuple[str, bool]:
@@ -346,12 +504,3 @@ def _is_large(run: Incarnation) -> bool:
 
 def _has_data(state: State) -> bool:
     return any(step.scripted and step.completion.type is OpType.OK for step in state.steps)
-
-
-def _identity(state: State) -> tuple[object, ...]:
-    """Return a key for detecting duplicate post-crash states.
-
-    Two states have the same key if their files are identical and their client requests had the same outcomes.
-    """
-    outcomes = "".join(step.completion.type.value[0] for step in state.steps)
-    return Tree(state.operations).fingerprint(), state.set_up, outcomes

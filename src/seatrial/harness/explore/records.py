@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from seatrial.harness.local.persistence import ATTRIBUTES, INSPECTIONS, NAMES, Mode, Operation, surviving
+from seatrial.harness.local.persistence import ATTRIBUTES, INSPECTIONS, NAMES, Mode, Operation, Tree, surviving
 from seatrial.harness.workloads.base import Completion, Request
 from seatrial.history import OpType
 
@@ -26,6 +26,10 @@ OUTAGES: Final = (NO_START, NO_SERVICE, NO_WRITES, NOT_HEALED)
 DIVERGED = "replicas-differ"
 PARTIAL = "serves-incomplete-data"
 SYNC_THEN_POWER = "EIO+power"
+FLIP, CUT = CORRUPTIONS = ("flip", "cut")
+COMMAND: Final = "command"  # The only phase of an ordinary program.
+CHECK_FAILS: Final = "check-fails"
+MAINTENANCE: Final = "maintenance: "  # The start of the name of a phase.
 CHANGES: Final = NAMES | ATTRIBUTES | {"write", "truncate"}
 LOOKUPS: Final = ("stat", "fstat", "access")
 NOT_SITES: Final = INSPECTIONS | {"close"}
@@ -56,6 +60,16 @@ MODES: Final[Mapping[str, FaultMode]] = {
     SYNC_THEN_POWER: FaultMode("a power failure after EIO", "likely", "ext4, XFS", ("sync",)),
     "hole": FaultMode("a power failure that skips one unsynced page", "possible", "depends on the mount options"),
     "posix": FaultMode("a power failure under strict POSIX rules", "theoretical", "none with an ordered journal"),
+    FLIP: FaultMode("a flipped bit", "possible", "those without data checksums"),
+    CUT: FaultMode("a truncation", "possible", "any, after a repair of the file system"),
+}
+# The names that stand for several modes. Most stores make no promise about corruption, so `all` omits it.
+MODE_GROUPS: Final[Mapping[str, tuple[str, ...]]] = {
+    "all": tuple(mode for mode in MODES if mode not in CORRUPTIONS),
+    "power-failure": ("power", "rollback", "torn", "hole"),
+    "disk-full": ("ENOSPC", "short"),
+    "disk-error": ("EIO", SYNC_THEN_POWER),
+    "corruption": CORRUPTIONS,
 }
 RANK: Final = {mode: rank for rank, mode in enumerate(MODES)}
 
@@ -83,7 +97,7 @@ class Point(NamedTuple):
     nth: int
 
 
-class Injection(msgspec.Struct, frozen=True):
+class Injection(msgspec.Struct, frozen=True, omit_defaults=True):
     """A fault at one file operation: a crash right after the operation `at`, or an I/O error of that operation.
 
     `following` is the next file operation. To reproduce a kill on a running node, the node is frozen when it attempts
@@ -93,13 +107,35 @@ class Injection(msgspec.Struct, frozen=True):
     mode: str
     at: Point
     following: Point | None = None
+    # Whether the node is shut down with SIGTERM: after an error, or at the end of the workload instead of a kill.
+    graceful: bool = False
+    sudden: bool = False  # Whether the node is killed as soon as it has responded to the request that met the error.
+    computed: bool = False  # Whether a store to mapped memory comes next, so that a live node cannot be stopped here.
+    file: str = ""  # For a corruption, the masked path of the file, and how far into its data the damage is.
+    percent: int = 0
 
     @property
     def is_error(self) -> bool:
         return bool(MODES[self.mode].fails)
 
+    @property
+    def is_live(self) -> bool:
+        """Whether the fault can be injected into a running process, without the persistence model."""
+        return MODES[self.mode].certainty == "certain" and not self.computed
+
     def describe(self) -> str:
-        return f"{MODES[self.mode].event} {'on' if self.is_error else 'at'} `{self.at.label}` ({self.at.phase})"
+        event, stop = MODES[self.mode].event, "a graceful shutdown" if self.graceful else "a kill"
+        if self.file:
+            return f"{stop} and {event} in `{self.file}`"
+        if self.is_error:
+            ends = self.graceful or self.sudden
+            return f"{event} on `{self.at.label}` ({self.at.phase})" + (f" and {stop}" if ends else "")
+        return stop if self.graceful else f"{event} at `{self.at.label}` ({self.at.phase})"
+
+
+def strongest_mode(trail: Sequence[Injection]) -> str:
+    """Return the mode of the most severe of these faults."""
+    return max((fault.mode for fault in trail), key=RANK.__getitem__)
 
 
 class Step(NamedTuple):
@@ -130,6 +166,15 @@ class Symptom(NamedTuple):
     timed_out: bool = False  # Whether a busy machine could explain the symptom.
 
 
+class Launch(NamedTuple):
+    """How a node is started, with $DATA in place of its directory."""
+
+    argv: Sequence[str]
+    environment: Mapping[str, str]
+    directory: str  # The directory that $DATA stood for, which the driver's configuration files may name.
+    http: str | None
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class State:
     """The state of a node after a crash.
@@ -144,6 +189,12 @@ class State:
     configuration: Mapping[str, bytes]  # The files that the driver wrote, which may contain addresses and paths.
     unsynced_remain: bool  # True after a kill, which does not make anything durable.
     before: Sequence[Operation] = ()  # All operations up to the crash, including those that did not survive.
+    maintenance: Sequence[tuple[int, str]] = ()  # The last run's maintenance operations, each after this many steps.
+
+    def identity(self) -> tuple[object, ...]:
+        """Return a key that is equal for states with identical files whose client requests had the same outcomes."""
+        outcomes = "".join(step.completion.type.value[0] for step in self.steps)
+        return Tree(self.operations).fingerprint(), self.set_up, outcomes
 
 
 @dataclass(slots=True, kw_only=True)
@@ -157,7 +208,10 @@ class Incarnation:
     operations: Sequence[Operation] = ()
     first: int = 0
     steps: list[Step] = field(default_factory=list)
+    maintenance: list[tuple[int, int, str]] = field(default_factory=list)  # The position, number of steps and name.
     set_up_at: int | None = None
+    responded_at: int | None = None  # The position after the request that met an injected error.
+    terminated_at: int | None = None  # The position at which the node got SIGTERM after an injected error.
     symptoms: list[Symptom] = field(default_factory=list)
     fired: bool = False
     log: str = ""
@@ -185,6 +239,7 @@ class Incarnation:
             configuration=self.configuration,
             unsynced_remain=mode == "kill",
             before=before,
+            maintenance=[(steps, name) for at, steps, name in self.maintenance if at <= position],
         )
 
     def points(self) -> dict[int, Point]:
@@ -217,6 +272,7 @@ class Experiment:
     inherited: frozenset[tuple[object, ...]] = frozenset()
     auto_da_alloc: bool = False
     records_reads: bool = False  # Whether the opens and reads of the recovery become sites for errors.
+    starts_twice: bool = False  # Whether a failed check is repeated after one more start.
 
     @property
     def mode(self) -> str:
@@ -235,6 +291,10 @@ class Outcome:
     error: str = ""
     symptoms: Sequence[Symptom] = ()
     state: State | None = None  # The state that was checked.
+    start: State | None = None  # The state in which the run with the last fault began.
+    # The states that an error would have left if the node had been killed sooner, each with the fault that leaves it.
+    sooner: Sequence[tuple[Injection, State]] = ()
+    second_start: bool | None = None  # Whether the check passed after one more start.
     node: int = 1  # The node into which the fault was injected.
     abstained: bool = False  # That node did not form a majority with the lagging nodes until the others returned.
     recovery: Incarnation | None = None

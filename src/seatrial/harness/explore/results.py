@@ -2,21 +2,24 @@
 
 from __future__ import annotations
 
+import hashlib
 import json
 import shlex
+import shutil
 import statistics
 from collections import Counter
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
 
 import msgspec
 
+from seatrial.harness.explore import damage, provenance
 from seatrial.harness.explore.explorer import Exploration
-from seatrial.harness.explore.findings import Finding, dropped
+from seatrial.harness.explore.findings import Finding, describe
 from seatrial.harness.explore.logs import complaint_in
-from seatrial.harness.explore.plan import Entry
-from seatrial.harness.explore.records import MODES, NOT_SITES, Injection, Outcome, Site
+from seatrial.harness.explore.plan import Entry, Plan
+from seatrial.harness.explore.records import MODES, NOT_SITES, Injection, Outcome, Site, strongest_mode
 from seatrial.harness.explore.subject import Subject
 from seatrial.harness.local.persistence import Tree
 from seatrial.harness.report.html import render_exploration
@@ -34,23 +37,25 @@ class Recipe(msgspec.Struct, frozen=True, kw_only=True, rename={"subject": "targ
     trail: tuple[Injection, ...]
     symptom: str
     description: str
+    replays: bool | None = None  # Whether a replay reproduced the finding when it was stored.
+    origin: str = ""  # A digest of the original paths, which keeps the findings of two copies of a store apart.
 
 
 def write_results(result: Exploration, root: Path) -> dict[str, Any]:
     """Write verdict.json, report.html, the trace and the findings, and return the verdict."""
     write_whole(root / "trace.txt", "".join(_trace(result)))
-    confirmed = [one for one in result.findings if result.confirmation(one)]
+    for name in ("findings", "remarks"):  # A resumed exploration keeps those of the run before it.
+        if (root / name).exists():
+            shutil.rmtree(root / f"earlier-{name}", ignore_errors=True)
+            (root / name).rename(root / f"earlier-{name}")
+    confirmed = _distinct(result)
     remarks = [one for one in result.findings if one.first.is_remark]
     findings = [_write_finding(result, one, root / "findings" / str(n)) for n, one in enumerate(confirmed, 1)]
     problems = Counter(entry.outcome.error for entry in result.plan.entries if entry.outcome and entry.outcome.error)
-    problems.update(
-        f"no time to confirm: {one.describe()}" for one in result.findings if one not in confirmed + remarks
-    )
-    coverage = _coverage(result, confirmed, remarks)
-    if coverage["left"] and coverage["experiments"] == 1:
-        problems["the budget ended during the recording"] = 1
-    elif coverage["not_triggered"] == coverage["experiments"]:
-        problems["no fault was injected, because no run repeated the operation of its trigger"] = 1
+    unconfirmed = (one for one in result.findings if not result.confirmation(one) and one not in remarks)
+    problems.update(f"no time to confirm: {one.describe()}" for one in unconfirmed)
+    coverage = coverage_of(result.plan, confirmed, remarks)
+    problems.update(gaps_in(coverage))
     validity = "INVALID" if findings else "UNKNOWN" if problems else "VALID"
     reason = "; ".join(list(problems)[:3])
     anomalies = [{"name": one["symptom"], "message": one["description"]} for one in findings]
@@ -79,10 +84,32 @@ def write_results(result: Exploration, root: Path) -> dict[str, Any]:
         ]
         or [{"checker": "explore", "validity": validity, "anomalies": [], "reason": reason}],
     }
-    verdict["summary"] = _summarize(verdict)
+    verdict["summary"] = summarize(verdict)
     write_whole(root / "verdict.json", json.dumps(verdict, indent=1))
     write_whole(root / "report.html", render_exploration(verdict))
     return verdict
+
+
+def _distinct(result: Exploration) -> list[Finding]:
+    """Return the confirmed findings. Those whose faults were reduced to the same sequence become one."""
+    by_description: dict[str, Finding] = {}
+    for finding in result.findings:
+        if confirmation := result.confirmation(finding):
+            description = describe(finding.first.symptom.kind, confirmation.trail)
+            by_description.setdefault(description, Finding()).failures.extend(finding.failures)
+    return list(by_description.values())
+
+
+def gaps_in(coverage: Mapping[str, Any]) -> list[str]:
+    """Return the reasons why an exploration without findings has tested too little to be VALID."""
+    if coverage["left"] and coverage["experiments"] == 1:
+        return ["the budget ended during the recording"]
+    gaps = [f"no fault of these modes was injected: {', '.join(coverage['untried'])}"] if coverage["untried"] else []
+    if not coverage["untried"] and not coverage["tried"]:
+        gaps.append("none of the fault modes applies to a file operation of this workload")
+    if 2 * coverage["not_triggered"] > coverage["live_experiments"]:
+        gaps.append("most faults were not injected, because the node did not repeat the operation")
+    return gaps
 
 
 def _trace(result: Exploration) -> Iterator[str]:
@@ -98,38 +125,70 @@ def _write_finding(result: Exploration, finding: Finding, directory: Path) -> di
     assert outcome is not None
     assert outcome.state is not None
     symptom = next(one for one in outcome.symptoms if one.kind == first.symptom.kind)
-    trail = first.entry.experiment.trail
-    mode = MODES[max((fault.mode for fault in trail), key=list(MODES).index)]
+    trail = first.entry.experiment.trail if confirmation is None else confirmation.trail
+    mode, description = MODES[strongest_mode(trail)], describe(symptom.kind, trail)
     Tree(outcome.state.operations).lay_out(directory / "data")
     write_whole(directory / "node.log", "".join(f"--- {title}\n{log}" for title, log in outcome.logs))
     recipe = Recipe(
-        subject=result.subject.with_absolute_paths(), trail=trail, symptom=symptom.kind, description=finding.describe()
+        subject=provenance.copy_code(result.subject, directory),
+        trail=trail,
+        symptom=symptom.kind,
+        description=description,
+        replays=confirmation is not None and confirmation.replays,
+        origin=hashlib.sha256(msgspec.json.encode(result.subject.with_absolute_paths())).hexdigest()[:16],
     )
     write_whole(directory / RECIPE, msgspec.json.format(msgspec.json.encode(recipe)).decode())
-    others = dict.fromkeys(one.fault.describe() for one in finding.failures[1:])
+    provenance.remember((directory / RECIPE).read_bytes(), directory, result.subject)
+    launch = result.launches[outcome.node] if confirmation is None else confirmation.launch
+    others = dict.fromkeys(one.fault.describe() for one in finding.failures)
     data = str(directory.absolute() / "data")
     described = {
-        "description": finding.describe(),
+        "description": description,
         "symptom": symptom.kind,
-        "mode": first.fault.mode,
-        "site": first.fault.at._asdict(),
+        "mode": trail[-1].mode,
+        "site": trail[-1].at._asdict(),
+        "phases": list(dict.fromkeys([trail[-1].at.phase, *(one.fault.at.phase for one in finding.failures)])),
+        "second_start": outcome.second_start,
+        "damaged": _damaged(outcome, trail[-1], confirmation.culprit if confirmation else None),
         "certainty": mode.certainty,
         "file_systems": mode.file_systems if confirmation is None else confirmation.file_systems,
         "confirmed": None if confirmation is None else confirmation.how,
         "details": list(symptom.details),
         "log_line": complaint_in("\n".join(log for _, log in outcome.logs), result.routine),
         "last_operations": _last_operations(outcome),
-        "not_on_disk": [one.describe() for one in dropped(outcome.state)[-OPERATIONS_SHOWN:]],
+        "not_on_disk": list({one.file: one.describe() for one in damage.dropped(outcome.state)}.values())[
+            -OPERATIONS_SHOWN:
+        ],
         "experiments": len(finding.failures),
         "first_experiment": min(one.entry.number for one in finding.failures),
-        "also_after": [text for text in others if text != first.fault.describe()],
+        "also_after": [text for text in others if text != trail[-1].describe()],
         "node": outcome.node,
-        "command": shlex.join(word.replace("$DATA", data) for word in result.commands[outcome.node]),
+        "command": shlex.join(word.replace("$DATA", data) for word in launch.argv),
         "directory": str(directory),
         "replay": shlex.join(["seatrial", "explore", "--replay", str(directory)]),
     }
     write_whole(directory / "finding.txt", "\n".join(format_finding(described, limit=None)) + "\n")
     return described
+
+
+def _damaged(outcome: Outcome, fault: Injection, culprit: str | None) -> list[str]:
+    """Describe each damaged file once. If one file alone causes the failure, describe only that file."""
+    assert outcome.state is not None
+    files = damage.differences(outcome.state)
+    if culprit is not None:
+        return [f"{culprit} {files[culprit]} (this alone causes the failure)"]
+    if not files and fault.is_error:
+        # Only a file that existed before the error can have held the data.
+        failed = max((index for index, one in enumerate(outcome.state.before) if one.error), default=0)
+        old = Tree(outcome.state.before[:failed]).paths()
+        hit = ((one.target or one.path, one.kind) for one in damage.reaction(outcome.state))
+        files = {path: f"was {damage.DESTRUCTIVE[kind]} after the error" for path, kind in hit if path in old}
+    if not files and fault.mode == "kill" and not fault.graceful:
+        tree = Tree(outcome.state.operations)
+        last = next((one for one in reversed(outcome.state.before) if one.kind not in NOT_SITES), None)
+        if last and last.kind in ("create", "truncate") and last.file in tree.files and not tree.files[last.file].size:
+            files = {last.path: "is empty"}
+    return [f"{path} {text}" for path, text in files.items()]
 
 
 def _last_operations(outcome: Outcome) -> list[str]:
@@ -142,18 +201,23 @@ def _last_operations(outcome: Outcome) -> list[str]:
     # When a node destroys data in reaction to an error, it usually removes or truncates a file.
     later = shown[failed + 1 :]
     reaction = [one for one in later if one.kind in ("unlink", "rename", "truncate")] or later
-    return [one.describe() for one in (shown[failed], *reaction)[:OPERATIONS_SHOWN]]
+    return list(dict.fromkeys(one.describe() for one in (shown[failed], *reaction)))[:OPERATIONS_SHOWN]
 
 
 def format_finding(finding: Mapping[str, Any], *, limit: int | None) -> list[str]:
     """Return a finding as lines of text. With a limit, the lists are shortened for a terminal."""
     details, others = finding["details"], finding["also_after"]
-    more = [f"and {len(details) - limit} more"] if limit is not None and len(details) > limit else []
+
+    def cut(items: Sequence[str]) -> list[str]:
+        return [*items[:limit], *([f"and {len(items) - limit} more"] if limit and len(items) > limit else [])]
+
     sections = {
-        "observed": [*details[:limit], *more],
+        "observed": cut(details),
+        "second start": {True: ["succeeds"], False: ["fails too"], None: []}[finding["second_start"]],
         "node log": [finding["log_line"]] if finding["log_line"] else [],
         "operations": finding["last_operations"][0 if limit is None or MODES[finding["mode"]].fails else -limit :],
-        "not on disk": finding["not_on_disk"][-(limit or 0) :],
+        "damaged": cut(finding["damaged"]),
+        "phases": [", ".join(finding["phases"])] if len(finding["phases"]) > 1 else [],
         "certainty": [f"{finding['certainty']}; file systems: {finding['file_systems']}"],
         "confirmed": [finding["confirmed"]] if finding["confirmed"] else [],
         "also after": others if limit is None or not others else [_count(len(others), "other fault")],
@@ -175,10 +239,11 @@ def _status(entry: Entry, failed: Collection[Entry], remarked: Collection[Entry]
     return UNKNOWN if outcome.error or outcome.symptoms else PASSED
 
 
-def _coverage(result: Exploration, findings: Collection[Finding], remarks: Collection[Finding]) -> dict[str, Any]:
-    entries = result.plan.entries
+def coverage_of(plan: Plan, findings: Collection[Finding], remarks: Collection[Finding]) -> dict[str, Any]:
+    """Return the sites and modes that received a fault, and those that did not."""
+    entries = plan.entries
     failed, remarked = ({one.entry for group in groups for one in group.failures} for groups in (findings, remarks))
-    rows: dict[Site, dict[str, str]] = {site: {} for site in result.plan.sites}
+    rows: dict[Site, dict[str, str]] = {site: {} for site in plan.sites}
     for entry in entries:
         status = _status(entry, failed, remarked)
         for site, mode in entry.cells:
@@ -186,14 +251,23 @@ def _coverage(result: Exploration, findings: Collection[Finding], remarks: Colle
     outcomes = [(entry, entry.outcome) for entry in entries if entry.outcome is not None]
     crashes = [one.seconds for entry, one in outcomes if not (entry.experiment.pending or one.symptoms or one.error)]
     phases = list(dict.fromkeys(site.phase for site in rows))
+    injected = [entry for entry, one in outcomes if one.reached and not one.error]
+    tried = {mode for entry in injected for _, mode in entry.cells}
+    planned = {mode for entry in entries for _, mode in entry.cells}
+    rows = {site: cells for site, cells in rows.items() if cells}
     return {
         "sites": len(rows),
+        "sites_reached": len({site for entry in injected for site, _ in entry.cells}),
+        "tried": [mode for mode in plan.modes if mode in tried],
+        "untried": [mode for mode in plan.modes if mode in planned - tried],
+        "inapplicable": [mode for mode in plan.modes if mode not in planned],
+        "live_experiments": sum(bool(entry.experiment.pending) for entry, _ in outcomes),
         "experiments": len(outcomes),
         "not_triggered": sum(not outcome.reached for _, outcome in outcomes),
         "left": dict(Counter(one.experiment.mode for one in entries if one.outcome is None and not one.skipped)),
         "skipped": sum(entry.skipped for entry in entries),
         "experiment_s": round(statistics.median(crashes), 3) if crashes else None,
-        "modes": result.plan.modes,
+        "modes": plan.modes,
         "map": [site._asdict() | {"cells": rows[site]} for site in sorted(rows, key=lambda s: phases.index(s.phase))],
     }
 
@@ -202,14 +276,16 @@ def _count(number: int, noun: str) -> str:
     return f"{number} {noun}{'' if number == 1 else 's'}"
 
 
-def _summarize(verdict: Mapping[str, Any]) -> str:
+def summarize(verdict: Mapping[str, Any]) -> str:
+    """Return the findings and the extent of an exploration in a few sentences."""
     coverage, count = verdict["coverage"], len(verdict["findings"])
     found = _count(count, "finding") if count else "No findings"
-    extent = f"{_count(coverage['experiments'], 'experiment')} at {_count(coverage['sites'], 'site')}"
-    text = f"{found} in {extent} ({verdict['seconds']:.0f} s)."
+    sites = f"{coverage['sites_reached']} of {_count(coverage['sites'], 'site')}"
+    text = f"{found} in {_count(coverage['experiments'], 'experiment')} at {sites} ({verdict['seconds']:.0f} s)."
+    for title, key in (("Modes", "tried"), ("Not tried", "untried"), ("Not applicable", "inapplicable")):
+        text += f" {title}: {', '.join(coverage[key])}." if coverage[key] else ""
     if left := coverage["left"]:
-        by_mode = ", ".join(f"{number} {mode}" for mode, number in left.items())
-        text += f" The budget ended with {sum(left.values())} experiments left: {by_mode}."
+        text += f" The budget ended with {sum(left.values())} experiments left; --resume continues."
     if coverage["not_triggered"]:
         text += f" In {_count(coverage['not_triggered'], 'experiment')}, the node did not repeat the operation."
     if verdict["problems"]:

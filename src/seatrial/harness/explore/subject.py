@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import functools
 import shlex
+from collections.abc import Callable
+from pathlib import Path
 from typing import Any
 
 import msgspec
@@ -78,15 +80,28 @@ class Subject(msgspec.Struct, frozen=True, kw_only=True):
             raise ValueError(f"--workload {name}: an exploration runs one workload")
         return first
 
-    def with_absolute_paths(self) -> Subject:
-        """Return a copy that names the same files in any working directory."""
+    def with_files(self, move: Callable[[Path], Path | None]) -> Subject:
+        """Return a copy in which each of the user's files is replaced by `move(file)`, unless that is None."""
 
-        def absolute(name: str) -> str:
+        def moved(name: str) -> str:
             file = plugins.file_of(name)
-            return name if file is None else name.replace(str(file), str(file.expanduser().absolute()), 1)
+            new = None if file is None else move(file)
+            return (
+                name if new is None else str(new) + ("" if name.endswith(".toml") else name[name.index(".py:") + 3 :])
+            )
 
         named = {field: getattr(self, field) for field in ("system", "workload", "client")}
-        return msgspec.structs.replace(self, **{field: absolute(name) for field, name in named.items() if name})
+        return msgspec.structs.replace(self, **{field: moved(name) for field, name in named.items() if name})
+
+    def files(self) -> list[Path]:
+        """Return the user's files that this subject names."""
+        found: list[Path] = []
+        self.with_files(found.append)
+        return found
+
+    def with_absolute_paths(self) -> Subject:
+        """Return a copy that names the same files in any working directory."""
+        return self.with_files(lambda file: file.expanduser().absolute() if file.expanduser().is_file() else None)
 
     def command(self) -> str:
         """Return the shell command that explores this subject."""

@@ -1,0 +1,121 @@
+"""Reproduces a failure before it is reported, and reduces it to the fewest faults and the one file that matters.
+
+Invariant: a failure after faults that can be injected into a live process is confirmed only by a live process.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+from itertools import islice
+from typing import Final
+
+from seatrial.harness.explore import damage
+from seatrial.harness.explore.bench import Bench
+from seatrial.harness.explore.experiments import run_experiment
+from seatrial.harness.explore.findings import Failure
+from seatrial.harness.explore.plan import Plan
+from seatrial.harness.explore.records import MODES, OUTAGES, Experiment, Injection, Launch, Outcome, strongest_mode
+
+LIVE: Final = "on a live process and its real directory"
+MODELLED: Final = "in a new recording, with the persistence model"
+SECOND_TRIAL: Final = "in a second live trial"
+SUSPECTS_MAX: Final = 8
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Confirmation:
+    """The result of reproducing a failure."""
+
+    how: str
+    trail: tuple[Injection, ...]
+    outcome: Outcome
+    launch: Launch
+    file_systems: str
+    replays: bool  # Whether the first attempt of the procedure that `--replay` follows reproduced it.
+    culprit: str | None = None  # The file whose damage alone causes the failure.
+
+
+class Contradicted(Exception):
+    """A node fails on files that the persistence model computed, and passes on the real files in the same state."""
+
+
+class Confirmer:
+    """Reproduces one failure on a bench. `timeout` limits each wait for a node."""
+
+    def __init__(self, bench: Bench, failure: Failure, timeout: float) -> None:
+        self._bench = bench
+        self._failure = failure
+        self._timeout = timeout
+        self.last = Outcome()  # The outcome of the latest experiment.
+
+    async def _recurs(self, experiment: Experiment) -> bool:
+        self.last = await run_experiment(self._bench, experiment, self._timeout)
+        return any(symptom.kind == self._failure.symptom.kind for symptom in self.last.symptoms)
+
+    async def confirm(self, plan: Plan) -> Confirmation | None:
+        """Return how the failure was reproduced, or None if it was not. Raises Contradicted."""
+        entry = self._failure.entry
+        original, clustered = replace(entry.experiment, starts_twice=True), self._bench.subject.nodes > 1
+        for trail in (*plan.shorter(original.trail), original.trail):
+            live = all(fault.is_live for fault in trail)
+            how = LIVE if live else MODELLED
+            if clustered:
+                how = SECOND_TRIAL + ("" if live else ", with the persistence model")
+            if await self._recurs(experiment := replace(original, trail=trail).from_scratch()):
+                return await self._confirmed(experiment, how, replays=True)
+        if live and not clustered:
+            await self._compare_with_model()
+        if not (live or clustered):
+            experiment, how = original, "by repeating the experiment; a new run from the first boot did not show it"
+        if await self._recurs(experiment):
+            return await self._confirmed(experiment, how, replays=False)
+        # An anomaly in the history proves a bug, even if a live run cannot reproduce the timing.
+        if clustered and self._failure.symptom.kind not in OUTAGES and entry.outcome is not None:
+            self.last = entry.outcome
+            return await self._confirmed(experiment, "in one of three live trials", replays=False)
+        return None
+
+    async def _compare_with_model(self) -> None:
+        """Raise Contradicted if the live run that just passed fails when its files are computed instead."""
+        experiment, live = self._failure.entry.experiment, self.last
+        if live.state is None or live.symptoms or experiment.state is None:
+            return
+        if await self._recurs(replace(experiment, state=live.state, pending=())):
+            raise Contradicted(
+                f"a live node recovers from {experiment.trail[-1].describe()}, but not from a copy of its files; "
+                "it depends on something that is not recorded, such as an inode number or a timestamp"
+            )
+
+    async def _confirmed(self, experiment: Experiment, how: str, *, replays: bool) -> Confirmation:
+        outcome, mode = self.last, strongest_mode(experiment.trail)
+        file_systems = MODES[mode].file_systems
+        if replays and mode in ("power", "rollback"):
+            recurs = await self._recurs(replace(experiment, auto_da_alloc=True, starts_twice=False))
+            if not recurs and self.last.reached and not self.last.error:
+                file_systems = "ext4 with noauto_da_alloc, and others that do not flush a file when it replaces another"
+        return Confirmation(
+            how=how,
+            trail=experiment.trail,
+            outcome=outcome,
+            launch=self._bench.launch(outcome.node),
+            file_systems=file_systems,
+            replays=replays,
+            culprit=await self._culprit(experiment, outcome),
+        )
+
+    async def _culprit(self, experiment: Experiment, outcome: Outcome) -> str | None:
+        """Return a file whose damage causes the failure even if all other files are intact."""
+        state = outcome.state
+        damaged = damage.differences(state) if state else {}
+        if state is None or len(damaged) < 2 or self._bench.subject.nodes > 1:
+            return None
+        wanted = self._failure.symptom.kind
+        details = next(one.details for one in outcome.symptoms if one.kind == wanted)
+        alone = ((path, damage.only(state, path)) for path in damaged)
+        suspects = []
+        for path, partial in islice((one for one in alone if one[1] is not None), SUSPECTS_MAX):
+            if await self._recurs(replace(experiment, state=partial, pending=(), starts_twice=False)):
+                if any(one.details == details for one in self.last.symptoms):
+                    return path
+                suspects.append(path)
+        return next(iter(suspects), None)

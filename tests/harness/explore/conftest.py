@@ -1,0 +1,29 @@
+import json
+
+import pytest
+
+from seatrial.cli import run_arguments
+from seatrial.harness.local.linux.disk_faults import unavailable
+
+
+@pytest.fixture(autouse=True)
+def own_state_directory(tmp_path, monkeypatch):
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
+
+
+@pytest.fixture
+def explore(tmp_path, capsys):
+    """Return a function that runs the command and returns its JSON verdict."""
+    if reason := unavailable():
+        pytest.skip(reason)
+
+    def run(*arguments):
+        is_new = "--replay" not in arguments and "--resume" not in arguments
+        settings = ["--out", str(tmp_path / "run"), "--jobs", "2"] * is_new
+        settings += ["--operations", "9"] * (is_new and "--check" not in arguments)
+        status = run_arguments(["explore", "--json", *settings, *map(str, arguments)])
+        verdict = json.loads(capsys.readouterr().out)
+        assert status == {"VALID": 0, "INVALID": 1, "UNKNOWN": 2}[verdict["validity"]]
+        return verdict
+
+    return run

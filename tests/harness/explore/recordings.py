@@ -1,0 +1,35 @@
+"""Recordings of small imaginary stores, for testing the plan and the grouping without processes."""
+
+from seatrial.harness.explore.records import FIRST_BOOT, RECOVERY, STEADY, Incarnation, Step
+from seatrial.harness.local.persistence import Operation
+from seatrial.harness.workloads.base import Completion, Request
+from seatrial.history import OpType
+
+LOG, SNAPSHOT, RECORD_BYTES = 1, 2, 5000
+
+
+def log_store(*, syncs=True, writes=6):
+    """Return the recording of a store that appends each write to a log, and then saves a snapshot."""
+    operations = [Operation("create", "log", LOG, new=(0, "log"), phase=FIRST_BOOT)]
+    steps = []
+    for number in range(writes):
+        sent = len(operations)
+        data = bytes([number % 255 + 1]) * RECORD_BYTES
+        operations.append(Operation("write", "log", LOG, offset=number * RECORD_BYTES, data=data, phase=STEADY))
+        operations += [Operation("sync", "log", LOG, phase=STEADY)] * syncs
+        steps.append(Step(Request("write", f"k{number}", number), Completion(type=OpType.OK), sent, len(operations)))
+    snapshot = [
+        Operation("create", "new", SNAPSHOT, new=(0, "new")),
+        Operation("write", "new", SNAPSHOT, data=b"snapshot"),
+        *[Operation("sync", "new", SNAPSHOT)] * syncs,
+        Operation("rename", "new", SNAPSHOT, old=(0, "new"), new=(0, "snapshot"), target="snapshot"),
+    ]
+    operations += [one._replace(phase="maintenance: snapshot") for one in snapshot]
+    return Incarnation(configuration={}, operations=operations, steps=steps, set_up_at=0)
+
+
+def recovery_from(state):
+    """Return the recording of a start that only reads the files of a state."""
+    reads = [Operation(kind, "log", LOG, phase=RECOVERY) for kind in ("stat", "open", "read")]
+    operations = [*state.operations, *reads]
+    return Incarnation(configuration={}, operations=operations, first=len(state.operations), steps=list(state.steps))

@@ -1,0 +1,85 @@
+"""Failures with one cause are one finding, and failures with different errors or different losses are not."""
+
+from dataclasses import replace
+
+import pytest
+from tests.harness.explore.recordings import log_store
+
+from seatrial.harness.explore import damage
+from seatrial.harness.explore.findings import group
+from seatrial.harness.explore.plan import Entry
+from seatrial.harness.explore.records import Experiment, Injection, Outcome, Point, Symptom
+from seatrial.harness.local.persistence import Operation, Tree
+
+RECORDED = log_store(syncs=False)
+STEADY, COMPACTION = "steady state", "maintenance: compact"
+
+
+def failure(mode, phase, label, *, lost="", log="", then=""):
+    """Return a failed experiment. It lost the keys with the digits in `lost`, or else did not start."""
+    state = RECORDED.crash(len(RECORDED.operations), "power" if mode == "power" else "kill")
+    if then:
+        operations = [*state.before, Operation("open", error=5), Operation("unlink", then)]
+        state = replace(state, operations=operations, before=operations)
+    facts = frozenset((f"k{digit}", int(digit)) for digit in lost)
+    symptom = Symptom("lost-write" if lost else "does-not-start", ("detail",), facts)
+    experiment = Experiment(trail=(Injection(mode, Point(phase, label, 1)),))
+    return Entry(experiment, 0, outcome=Outcome(symptoms=[symptom], state=state, logs=[("start", log)]))
+
+
+SAME = {
+    "the newest write is lost after any fault": (
+        failure("kill", STEADY, "write log", lost="5"),
+        failure("EIO", COMPACTION, "sync new", lost="45"),
+    ),
+    "one cause at the end of two chains of errors": (
+        failure("kill", "first boot", "create #.mem", log="error: opening memtable 1: Create a new file"),
+        failure("kill", STEADY, "create #.vlog", log="error: opening the value log: Create a new file"),
+    ),
+    "one reaction to two errors": (
+        failure("EMFILE", "recovery", "open meta", lost="012345", then="log"),
+        failure("EIO", "recovery", "read log", lost="012345", then="log"),
+    ),
+    "one unsynced file": (
+        failure("power", STEADY, "write log", lost="45"),
+        failure("power", COMPACTION, "write new", lost="012345"),
+    ),
+}
+DIFFERENT = {
+    "the newest write, and an old one": (
+        failure("kill", STEADY, "write log", lost="5"),
+        failure("EIO", "recovery", "read snapshot", lost="0"),
+    ),
+    "the newest write, and everything": (
+        failure("kill", COMPACTION, "write log", lost="5"),
+        failure("kill", COMPACTION, "unlink snapshot", lost="012345"),
+    ),
+    "two errors from the same unsynced files": (
+        failure("power", STEADY, "write log", log="error: bad magic number in log"),
+        failure("power", STEADY, "write log", log="error: the snapshot is empty"),
+    ),
+    "the same system error on two files": (
+        failure("kill", STEADY, "unlink a", log="error: open a: no such file or directory"),
+        failure("kill", STEADY, "unlink b", log="error: open b: no such file or directory"),
+    ),
+    "two reactions that lose the same keys": (
+        failure("EMFILE", "recovery", "open log", lost="012345", then="log"),
+        failure("EIO", "recovery", "access CURRENT", lost="012345", then="table"),
+    ),
+}
+
+
+@pytest.mark.parametrize("name", [*SAME, *DIFFERENT])
+def test_grouping(name):
+    entries = (SAME | DIFFERENT)[name]
+    assert {len(group(order, ())) for order in (entries, entries[::-1])} == {1 if name in SAME else 2}
+
+
+def test_each_damaged_file_is_listed_once_and_can_be_damaged_alone():
+    state = RECORDED.crash(len(RECORDED.operations), "power")
+    assert damage.differences(state) == {
+        "log": "is empty; 30000 bytes were written",
+        "snapshot": "is empty; 8 bytes were written",
+    }
+    tree = Tree(damage.only(state, "snapshot").operations)
+    assert (len(tree.content("log")), tree.content("snapshot")) == (30000, b"")

@@ -1,0 +1,100 @@
+"""The order of the experiments, the coverage that they reach, and resuming."""
+
+from itertools import islice
+
+import pytest
+from tests.harness.explore.recordings import log_store, recovery_from
+
+from seatrial.harness.explore import damage
+from seatrial.harness.explore.command import modes_of
+from seatrial.harness.explore.plan import NodePlan, unsynced_acknowledgement
+from seatrial.harness.explore.records import MODE_GROUPS, RECOVERY, Outcome
+from seatrial.harness.explore.results import coverage_of, gaps_in
+from seatrial.harness.local.persistence import Operation, Tree
+
+ALL = MODE_GROUPS["all"]
+
+
+def started(recorded, modes=ALL, earlier=None):
+    plan = NodePlan(recorded, modes, earlier)
+    state = plan.baseline.experiment.state
+    plan.complete(plan.baseline, Outcome(state=state, recovery=recovery_from(state)))
+    return plan
+
+
+def run(plan, limit=None, **outcome):
+    entries = []
+    for entry in islice(iter(plan.pop, None), limit):
+        plan.complete(entry, Outcome(**outcome))
+        entries.append(entry)
+    return entries
+
+
+@pytest.mark.parametrize("writes", [6, 2000], ids=["small", "planned lazily"])
+def test_a_store_that_never_syncs_loses_an_acknowledged_write_in_the_first_experiment(writes):
+    recorded = log_store(syncs=False, writes=writes)
+    first = started(recorded).pop().experiment
+    assert first.mode == "power" and Tree(first.state.operations).content("log") == b""
+    assert (unsynced_acknowledgement(recorded), unsynced_acknowledgement(log_store())) == ("log", None)
+
+
+def test_each_mode_is_tried_before_any_mode_is_tried_again():
+    plan = started(log_store())
+    run(plan, len(ALL))
+    assert coverage_of(plan, (), ())["tried"] == list(ALL)
+
+
+def test_errors_during_recovery_come_before_kills_at_plain_writes():
+    faults = [entry.experiment.trail[-1] for entry in run(started(log_store(), ("kill", "EIO", "EMFILE")))]
+    recovery = [index for index, fault in enumerate(faults) if fault.at.phase == RECOVERY]
+    assert {faults[index].at.label for index in recovery} == {"stat log", "open log", "read log"}
+    assert max(recovery) < min(n for n, one in enumerate(faults) if (one.mode, one.at.label) == ("kill", "sync log"))
+
+
+def test_a_result_is_incomplete_until_every_mode_was_tried():
+    plan = started(log_store())
+    run(plan, 2)
+    coverage = coverage_of(plan, (), ())
+    assert coverage["sites_reached"] < coverage["sites"] and "posix" in gaps_in(coverage)[0]
+    run(plan)
+    coverage = coverage_of(plan, (), ())
+    assert (coverage["sites_reached"], gaps_in(coverage)) == (coverage["sites"], [])
+
+
+def test_a_result_is_incomplete_if_most_faults_were_not_injected_or_none_applies():
+    plan = started(log_store(), ["ENOSPC"])
+    run(plan, 1)
+    run(plan, reached=False)
+    assert "most faults were not injected" in gaps_in(coverage_of(plan, (), ()))[0]
+    assert "applies" in gaps_in(coverage_of(started(log_store(syncs=False), ["EIO+power"]), (), ()))[0]
+
+
+def test_a_resumed_plan_runs_exactly_the_remaining_experiments():
+    everything = {entry.key for entry in run(started(log_store()))}
+    plan = started(log_store())
+    done = {entry.key for entry in run(plan, 12)}
+    assert {entry.key for entry in run(started(log_store(), earlier=plan.settled()))} == everything - done
+
+
+def test_a_kill_before_a_store_to_mapped_memory_is_not_repeated_on_a_live_node():
+    recorded = log_store()
+    recorded.operations += [recorded.operations[-1]._replace(kind="write", path="snapshot", data=b"x", mapped=True)]
+    kills = [entry.experiment.trail[0] for entry in NodePlan(recorded, ["kill"]).entries]
+    assert {fault.at.label for fault in kills if not fault.is_live} == {"rename new -> snapshot"}
+
+
+def test_each_kind_of_file_is_corrupted_within_its_data():
+    recorded = log_store()
+    recorded.operations += [Operation("truncate", "log", 1, offset=1 << 20, phase="shutdown")]  # Preallocation.
+    entries = run(started(recorded, modes_of(["corruption"])))
+    found = {(entry.experiment.mode, *damage.differences(entry.experiment.state).popitem()) for entry in entries}
+    assert found >= {
+        ("flip", "log", "differs from what was written, first at offset 15000"),
+        ("cut", "log", f"has 15000 bytes instead of {1 << 20}"),
+        ("cut", "snapshot", "has 4 bytes instead of 8"),
+    }
+
+
+def test_the_fault_names_of_trials_select_their_modes():
+    assert modes_of(["disk-full", "ENOSPC", "kill"]) == ("ENOSPC", "short", "kill")
+    assert {"power", "torn", "EIO"} <= set(modes_of(["power-failure", "disk-error"]))
