@@ -18,12 +18,12 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Coroutine, Iterable, Sequence
+from functools import partial
 from typing import Any, Final
 
 import msgspec
 
 from seatrial.harness.cluster.errors import DeadlineExceeded, NodeExited
-from seatrial.harness.cluster.status import disagreement
 from seatrial.harness.explore import actions, damage
 from seatrial.harness.explore.bench import (
     NEW_WRITES,
@@ -62,6 +62,7 @@ from seatrial.harness.explore.records import (
 )
 from seatrial.harness.explore.subject import Subject
 from seatrial.harness.local.linux.disk_faults import CallFault, Recording
+from seatrial.harness.trial.convergence import converged
 from seatrial.harness.trial.phases import endpoints_of
 from seatrial.harness.workloads.base import SetupFailed
 from seatrial.inputs import cancellation
@@ -430,23 +431,11 @@ class _Trial:
 
         This does nothing if the system reports no digests.
         """
-        cluster, self._stage = self._cluster, NOT_HEALED
-
-        async def compare() -> bool:
-            statuses = await cluster.statuses(digest=True)
-            if (reason := disagreement(statuses, cluster.nodes)) is not None:
-                self._stage, self._talk.last_error = NOT_HEALED, reason
-                return False
-            digests: dict[str, dict[int, str]] = {}
-            for status in (status for each in statuses.values() for status in each if status.digest is not None):
-                digests.setdefault(status.group, {})[status.node] = str(status.digest)
-            different = [f"group {name}: {each}" for name, each in digests.items() if len(set(each.values())) > 1]
-            if different:  # Digests are taken one after the other, so only a lasting difference counts.
-                self._stage, self._talk.last_error = DIVERGED, different[0]
-            return not different
-
-        if cluster.driver.gives_digests:
-            await self._talk.until(compare, self._timeout)
+        if not self._cluster.driver.gives_digests:
+            return
+        if difference := await converged(partial(self._cluster.statuses, digest=True), self._timeout):
+            self._stage = DIVERGED if difference.in_state else NOT_HEALED
+            raise Refused(difference.text)
 
 
 def _triggers(fault: Injection) -> list[CallFault]:

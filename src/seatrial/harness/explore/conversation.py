@@ -6,9 +6,10 @@ import asyncio
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from dataclasses import replace
 
-from seatrial.checkers.base import Anomaly, Evidence, Validity, run_checkers
+from seatrial.checkers.base import Anomaly, Evidence, Validity
 from seatrial.env import Rng
 from seatrial.harness.explore.records import Step, Symptom
+from seatrial.harness.trial.checking import Checks
 from seatrial.harness.workloads.base import Client, Completion, Endpoint, Request, Workload
 from seatrial.harness.workloads.http_outcomes import READ_ONLY
 from seatrial.harness.workloads.user_workload import UserWorkload
@@ -165,7 +166,7 @@ class Conversation:
         await self.read_everything(timeout)
         nodes = tuple(endpoint.node for endpoint in self.endpoints)
         evidence = Evidence(history=history_of([*self._steps, *self._reads]), nodes=nodes)
-        verdicts = run_checkers(self.workload.checkers(), evidence)
+        verdicts = Checks(Checks.of(None, [self.workload]).history).judge(evidence)
         by_name: dict[str, list[Anomaly]] = {}
         for verdict in verdicts:
             for anomaly in verdict.anomalies:

@@ -14,6 +14,7 @@ from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.explore.embedded import EmbeddedClient, EmbeddedDriver
 from seatrial.harness.explore.registers import Abilities, Registers
 from seatrial.harness.systems import registry as systems
+from seatrial.harness.trial.resolver import default_workloads
 from seatrial.harness.workloads import registry as workloads
 from seatrial.harness.workloads.base import Workload
 from seatrial.harness.workloads.user_client import Client
@@ -54,12 +55,11 @@ class Subject(msgspec.Struct, frozen=True, kw_only=True):
         return _shared_driver(self.system, self.version, self.options)[1]
 
     def workload_name(self) -> str:
-        driver = self.driver()
+        """Return the chosen workload, or else `kv` if the system has it, or else the first default of a trial."""
         if self.workload is not None:
             return self.workload
-        if self.client is not None or "kv" in driver.clients:
-            return "kv"
-        return next(iter(driver.clients), "log" if "kafka" in driver.ports and "http" not in driver.ports else "kv")
+        defaults = default_workloads(self.system, self.driver(), has_client=self.client is not None)
+        return "kv" if self.client or "kv" in (*defaults, *self.driver().clients) else defaults[0]
 
     def register_client(self) -> type[Client] | None:
         """Return the user's client for registers, or None if the built-in HTTP clients apply."""
