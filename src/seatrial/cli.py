@@ -40,6 +40,9 @@ AllowCode = Annotated[
         help="Allow loading the user-defined Python code, such as drivers and checkers, that the run used.",
     ),
 ]
+SystemBinary = Annotated[
+    Path | None, Option(help="Your own build of a named system: its program, or the directory of its jars.")
+]
 Verbose = Annotated[bool, Option("--verbose", help="Print all details, instead of a summary that fits the screen.")]
 
 
@@ -110,6 +113,7 @@ def run(
         ),
     ] = None,
     system_version: Annotated[str | None, Option(help="The version of the system.")] = None,
+    system_binary: SystemBinary = None,
     etcd_version: Annotated[str | None, Option(help="Short for --system-version with --system etcd.")] = None,
     nodes: Annotated[int | None, Option(help="The number of nodes. Default: 3.")] = None,
     workload: Annotated[
@@ -226,7 +230,7 @@ def run(
     changes |= {} if etcd_version is None else {"system": "etcd", "version": system_version or etcd_version}
     changes |= {} if plan is None else {"plan": read_plan(plan)}
     changes |= {} if option is None else {"options": dict(map(_key_and_value, option))}
-    trial = resolve(changes, None if trial_file is None else Trial.read_fields(trial_file))
+    trial = resolve(changes, None if trial_file is None else Trial.read_fields(trial_file), system_binary)
     command = _one_or_many(repeat, budget, jobs, on, view=view, keep_going=keep_going, verbose=verbose)
     return command(trial, out=out, json=json, junit_file=junit, then=_shrinker(json) if shrink else None)
 
@@ -271,6 +275,7 @@ def explore(
         ),
     ] = None,
     system_version: Annotated[str | None, Option(help="The version of the system.")] = None,
+    system_binary: SystemBinary = None,
     option: Annotated[list[str] | None, Option(help="KEY=VALUE for the system's driver; repeatable.")] = None,
     nodes: Annotated[
         int | None, Option(help="The number of nodes: 1 for a single node, or 3 or more for a cluster. Default: 1.")
@@ -324,7 +329,7 @@ def explore(
     fields: dict[str, Any] = {
         "system": system,
         "version": system_version,
-        "options": None if option is None else tuple(map(_key_and_value, option)),
+        "options": tuple(_system_options(system or "own", option, system_binary).items()) or None,
         "workload": workload,
         "client": client,
         "nodes": nodes,
@@ -355,6 +360,7 @@ def up(
     *,
     system: Annotated[str, Option(help="The system to start: a name from `seatrial list systems`.")] = "own",
     system_version: Annotated[str | None, Option(help="The version of the system.")] = None,
+    system_binary: SystemBinary = None,
     env: Annotated[
         str, Option(help="Where the nodes run: local or netns (see `seatrial list environments`).")
     ] = "local",
@@ -400,7 +406,7 @@ def up(
         environment=env,
         nodes=nodes,
         directory=directory,
-        options=dict(map(_key_and_value, option or [])),
+        options=_system_options(system, option, system_binary),
         tls=tls,
         users=users,
         topics=dict(map(_topic, topic or [])),
@@ -633,6 +639,12 @@ def _size(text: str) -> int:
         return size_bytes(text)
     except ValueError as error:
         raise BadTrial(f"--memory-limit: {error}") from None
+
+
+def _system_options(system: str, options: list[str] | None, binary: Path | None) -> dict[str, str]:
+    from seatrial.harness.trial.resolver import with_binary
+
+    return with_binary(system, dict(map(_key_and_value, options or [])), binary)
 
 
 def _key_and_value(text: str) -> tuple[str, str]:

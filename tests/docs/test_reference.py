@@ -75,6 +75,8 @@ ROLES = {
 VERDICT_KEYS = {
     "validity": "`VALID`, `INVALID` or `UNKNOWN`.",
     "replay": "The command that replays the run.",
+    "versions": "The versions of Seatrial, Python, the host and the system, as its program reports it.",
+    "program": "The path of the system's program, if it is known.",
     "checkers": "Each checker's [verdict](python-api.md#verdict), with its anomalies.",
     "assumptions": "The problems with the run itself, such as a fault that had no effect.",
     "faults": "The number of faults of each kind that were injected (`injected`) and that took effect (`bit`).",

@@ -6,7 +6,6 @@ seatrial run --system kafka --faults kill
 import asyncio
 import json
 import shlex
-import shutil
 import struct
 from collections.abc import AsyncGenerator, Collection, Sequence
 from typing import Any
@@ -15,17 +14,21 @@ from kafka.admin import KafkaAdminClient
 from kafka.structs import TopicPartition
 
 from seatrial.api import Driver, Effect, Fault, Node, Rng, Status, Target
+from seatrial.systems.java import java_lacks
 
 JAVA = "java -Xmx384m -XX:+UseSerialGC -XX:TieredStopAtLevel=1 -Dorg.slf4j.simpleLogger.defaultLogLevel=warn"
 API_VERSIONS = struct.pack(">ihhih", 10, 18, 0, 1, 0)  # size, API key, version, correlation id, empty client id
 
 
 class Kafka(Driver):
-    """Apache Kafka (4.3.0, or another version of Maven Central); each node is a broker and a controller.
+    """Apache Kafka (4.4.0, or another version of Maven Central); each node is a broker and a controller.
 
     Options are broker settings, such as min.insync.replicas or unclean.leader.election.enable.
     """
 
+    default_version = "4.4.0"
+    program = "kafka_2.*.jar"
+    version_command = (*JAVA.split(), "kafka.Kafka", "--version")
     ports = {"peer": 9093, "broker": 9094, "kafka": 9092}
     failover_time = 10
     links = "per_destination"
@@ -38,10 +41,11 @@ class Kafka(Driver):
     }
 
     def unavailable(self) -> str | None:
-        return None if shutil.which("java") else "java is not on the PATH: apt-get install default-jre-headless"
+        return java_lacks(8 if (self.version or "").startswith("3.") else 17)
 
     def packages(self) -> dict[str, Any]:
-        return {"maven": [f"org.apache.kafka:kafka_2.13:{self.version or '4.3.0'}", "org.slf4j:slf4j-simple:1.7.36"]}
+        itself = f"org.apache.kafka:kafka_2.13:{self.version or self.default_version}"
+        return {} if self.is_user_build else {"maven": [itself, "org.slf4j:slf4j-simple:1.7.36"]}
 
     def configure(self, node: Node) -> None:
         voters = ",".join(f"{id}@{address}" for id, address in node.peers.items())

@@ -16,7 +16,8 @@ import pymysql
 
 from seatrial.api import Client, Driver, Failed, Node, NotReady, Status
 
-# The consistency level that Galera documents for each isolation level. SERIALIZABLE applies only within one node.
+# The consistency level that Seatrial expects at each isolation level. Galera's manual does not promise snapshot
+# isolation, and SERIALIZABLE applies only within one node.
 GUARANTEES = {
     "repeatable-read": "snapshot-isolation",
     "serializable": "snapshot-isolation",
@@ -49,11 +50,14 @@ STATUS = ("wsrep_local_state_comment", "wsrep_last_committed", "wsrep_cluster_st
 NO_QUORUM_S = 10
 APPEND = "INSERT INTO trial.lists VALUES (%s, %s) ON DUPLICATE KEY UPDATE value = CONCAT(value, ' ', VALUES(value))"
 WRITE = "INSERT INTO trial.registers VALUES (%s, %s) ON DUPLICATE KEY UPDATE value = VALUES(value)"
+# All programs are taken from the installation that has the program $0.
+ENTER = 'set -e; base=$(dirname "$(dirname "$(readlink -f "$(command -v "$0")")")"); PATH=$base/sbin:$base/bin:$PATH'
 # The start script writes the node's last committed position to a file. It then waits until `Galera.operate` has told it
 # to either join or bootstrap.
 # That file is outside the node's directory, in which disk faults and exploration expect only the node's own writes.
-START = """set -e; cd "$1"; echo $$ > pid; mkdir -p data
-base=$(dirname "$(dirname "$(readlink -f "$(command -v wsrep_sst_rsync)")")"); PATH=$base/sbin:$base/bin:$PATH
+START = (
+    ENTER
+    + """; cd "$1"; echo $$ > pid; mkdir -p data
 provider=$(find "$base"/lib*/galera* /usr/lib*/galera* -name libgalera_smm.so 2>/dev/null | head -n 1)
 set -- --defaults-file="$PWD/my.cnf" --basedir="$base"
 provider=--wsrep-provider=${provider:?libgalera_smm.so is not installed}
@@ -73,6 +77,7 @@ if [ "$(cat "$PWD.role")" = bootstrap ]; then
 fi
 exec mariadbd "$@" "$provider" ${at:+--wsrep-start-position=$at}
 """
+)
 # A separate thread pool, because queries to a paused node would exhaust asyncio's small default pool.
 THREADS = ThreadPoolExecutor(100)
 
@@ -126,9 +131,14 @@ class Connection(Client):
         try:
             self.db.commit()
         except pymysql.Error as error:
-            if error.args[0] in ROLLED_BACK:
+            if error.args[0] in ROLLED_BACK and self.is_in_primary_component():
                 raise Failed(repr(error)) from error
             raise
+
+    def is_in_primary_component(self) -> bool:
+        """Return whether a failed COMMIT is definite. A node that has lost the group also reports a deadlock."""
+        self.cursor.execute("SHOW STATUS LIKE 'wsrep_cluster_status'")
+        return bool(self.cursor.fetchone()[1] == "Primary")
 
     def select(self, table: str, key: str) -> Any:
         self.cursor.execute(f"SELECT value FROM trial.{table} WHERE name = %s", (key,))
@@ -182,6 +192,7 @@ class Transactions(Connection):
 class Galera(Driver):
     """MariaDB with Galera. The options are `isolation` and any setting of my.cnf."""
 
+    program = "mariadbd"
     ports = {"peer": 4567, "ist": 4568, "sst": 4444, "sql": 3306}
     # State transfers must bypass the proxies. The receiver of a full transfer (SST) listens on the address that it
     # advertises. The donor of an incremental transfer (IST) connects only once, before a proxy has noticed the new
@@ -202,12 +213,19 @@ class Galera(Driver):
         isolation = self.isolation = self.take_option("isolation", GUARANTEES)
         client = Transactions.configured(isolation=isolation, consistency=GUARANTEES[isolation])
         self.clients = {"txn": client, "bank": client, "kv": Registers}
+        self.anchor = self.program if self.is_user_build else "wsrep_sst_rsync"
+        self.version_command = ("sh", "-c", f"{ENTER}; command -v mariadbd; mariadbd --version", self.anchor)
         self.directories: dict[int, Path] = {}
         self.no_quorum_since: dict[int, float] = {}
 
+    def unavailable(self) -> str | None:
+        if self.is_user_build and not Path(self.program).resolve().match("*bin/mariadbd"):
+            return f"{self.program} must be bin/mariadbd or sbin/mariadbd of an installation"
+        return None
+
     def packages(self) -> dict[str, Any]:
         pin = f"={self.version}" if self.version else ""
-        return {"debian": {f"mariadb-server{pin}": "wsrep_sst_rsync"}}
+        return {} if self.is_user_build else {"debian": {f"mariadb-server{pin}": "wsrep_sst_rsync"}}
 
     def configure(self, node: Node) -> None:
         provider = (
@@ -235,7 +253,7 @@ class Galera(Driver):
         self.no_quorum_since.pop(node.id, None)
         for stale in (node.directory / "position", node.directory.with_suffix(".role")):
             stale.unlink(missing_ok=True)
-        return ["sh", "-c", START, "galera", node.directory]
+        return ["sh", "-c", START, self.anchor, node.directory]
 
     def operate(self, node: Node) -> None:
         """Tell each starting node whether to join or to bootstrap, as an operator would.

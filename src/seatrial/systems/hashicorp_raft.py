@@ -18,6 +18,8 @@ SOURCE = Path(__file__).with_name("hashicorp-raft")
 class HashicorpRaft(Driver):
     """Registers on the Go library hashicorp/raft 1.7.3; options are the flags of its main.go, such as sync."""
 
+    program = "hashicorp-raft"
+    version_command = (program, "--version")
     ports = {"peer": 7000, "forward": 7100, "http": 8000}
     failover_time = 2
     client_ports = ("http",)
@@ -35,14 +37,14 @@ class HashicorpRaft(Driver):
         )
 
     def packages(self) -> dict[str, Any]:
-        return {"go": {str(SOURCE): "hashicorp-raft"}}
+        return {} if self.is_user_build else {"go": {str(SOURCE): "hashicorp-raft"}}
 
     def start(self, node: Node) -> list[object]:
         def known(port: str) -> str:
             return ",".join(f"{other}={node.peer(other, port)}" for other in node.peers)
 
         return [
-            *("hashicorp-raft", "-node", node.id, "-data", node.directory, "-http", node.address("http")),
+            *(self.program, "-node", node.id, "-data", node.directory, "-http", node.address("http")),
             f"-join={node.id in self.added}",
             *("-peers", known("peer"), "-forward", known("forward")),
             *(f"-{name}={value}" for name, value in self.options.items()),

@@ -150,6 +150,8 @@ class MongoDb(Driver):
     transactions), and any server parameter.
     """
 
+    program = "mongod"
+    version_command = (program, "--version")
     ports = {"peer": 27017}
     links = "per_destination"
     start_timeout = 90
@@ -170,13 +172,14 @@ class MongoDb(Driver):
         write = {"w": int(w) if w.isdecimal() else w, "journal": journal}
         self.w, self.read_concern = w, self.take_option("read_concern", READ_CONCERNS)
         isolation = self.take_option("isolation", GUARANTEES)
-        client = Transactions.configured(
-            concerns={**write, "readConcernLevel": isolation}, consistency=GUARANTEES[isolation]
-        )
+        level = GUARANTEES[isolation if w == "majority" else "local"]
+        client = Transactions.configured(concerns={**write, "readConcernLevel": isolation}, consistency=level)
         registers = Registers.configured(concerns={**write, "readConcernLevel": self.read_concern})
         self.clients = {"kv": registers, "txn": client, "bank": client}
 
     def packages(self) -> dict[str, Any]:
+        if self.is_user_build:
+            return {}
         return {"conda": {f"mongodb={self.version}" if self.version else "mongodb": "mongod"}}
 
     def start(self, node: Node) -> list[object]:
@@ -184,7 +187,7 @@ class MongoDb(Driver):
         host, port = node.address("peer")
         parameters = {**PARAMETERS, **self.options}
         return [
-            *("mongod", "--replSet", "trial", "--dbpath", node.directory, "--bind_ip", host, "--port", port),
+            *(self.program, "--replSet", "trial", "--dbpath", node.directory, "--bind_ip", host, "--port", port),
             *("--nounixsocket", "--quiet", "--wiredTigerCacheSizeGB", 0.25),
             *(f"--setParameter={name}={value}" for name, value in parameters.items()),
         ]

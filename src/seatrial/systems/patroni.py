@@ -4,6 +4,7 @@ seatrial run --system patroni --workload set --option synchronous_mode=off --fau
 """
 
 import json
+import os
 import shutil
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any
@@ -20,7 +21,7 @@ START = f"""{ENTER}
 for name; do
     postgres --describe-config | cut -f1 | grep -qixF -- "$name" || {{ echo "unknown option: $name" >&2; exit 64; }}
 done
-exec patroni patroni.yml
+exec "$PROGRAM" patroni.yml
 """
 
 
@@ -36,12 +37,16 @@ class Patroni(Postgres):
     system `postgres`.
     """
 
+    program = "patroni"
     ports = {"peer": 5432, "rest": 8008}
     links = "per_destination"  # The nodes publish their addresses in etcd.
-    companions = {"etcd": Companion("etcd", options={"heartbeat_interval": 50, "election_timeout": 500})}
 
     def __init__(self, version: str | None = None, options: Mapping[str, Any] | None = None) -> None:
-        super().__init__(version or (None if shutil.which("patroni") else VERSION), options)
+        super().__init__(version or (None if shutil.which(self.program) or self.is_user_build else VERSION), options)
+        # On a host without etcd, fetch its wheel, which takes seconds. Building the current release takes minutes.
+        etcd = None if shutil.which(os.environ.get("SEATRIAL_ETCD") or "etcd") else "3.5.1"
+        timeouts = {"heartbeat_interval": 50, "election_timeout": 500}
+        self.companions = {"etcd": Companion("etcd", version=etcd, options=timeouts)}
         self.synchronous = self.take_option("synchronous_mode", ("strict", "on", "off"))
         self.server_version = str(self.options.pop("postgres_version", "")) or None
         shortest = 5 if self.version and self.version.split(".")[:2] < ["3", "2"] else 20
@@ -51,6 +56,12 @@ class Patroni(Postgres):
         self.ttl = int(ttl)
         # A failover waits for the leader lease to expire, and then for the standbys to query each other.
         self.failover_time = self.ttl + 3
+
+    def unavailable(self) -> str | None:
+        return None
+
+    def prepare_host(self) -> None:
+        self.version_command = (self.program, "--version")
 
     def packages(self) -> dict[str, Any]:
         patroni = [f"patroni[etcd3]=={self.version}", "psycopg[binary]"] if self.version else []
@@ -86,7 +97,7 @@ class Patroni(Postgres):
         (node.directory / "patroni.yml").write_text(json.dumps(settings, indent=1))
 
     def environment(self, node: Node) -> dict[str, str]:
-        return {"HOME": str(node.directory)}
+        return {"HOME": str(node.directory), "PROGRAM": self.program}
 
     def start(self, node: Node) -> list[object]:
         return ["sh", "-c", START, "patroni", node.directory, self.initdb() or "initdb", *self.options]

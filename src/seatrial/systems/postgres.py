@@ -205,6 +205,7 @@ class Postgres(Driver):
     The options are `isolation`, `reads` (primary or standby), and any setting of postgresql.conf.
     """
 
+    program = "postgres"
     ports = {"peer": 5432}
     start_timeout = 90
     # PostgreSQL does not fail over. This value makes faults last longer than a restart.
@@ -227,8 +228,19 @@ class Postgres(Driver):
 
     def initdb(self) -> str | None:
         """Return this host's initdb. Debian keeps it off the PATH, in a directory for each major version."""
+        if self.is_user_build and Path(self.program).name == "postgres":
+            return str(Path(self.program).resolve().with_name("initdb"))
         debian = sorted(Path("/usr/lib/postgresql").glob(f"{self.server_version or '[0-9][0-9]'}/bin/initdb"))
         return (None if self.server_version else shutil.which("initdb")) or (str(debian[-1]) if debian else None)
+
+    def unavailable(self) -> str | None:
+        if self.is_user_build and not (Path(self.program).name == "postgres" and Path(str(self.initdb())).exists()):
+            return f"{self.program} must be the program postgres of an installation, with initdb beside it"
+        return None
+
+    def prepare_host(self) -> None:
+        script = f"{ENTER}; command -v postgres; postgres --version"
+        self.version_command = ("sh", "-c", script, "sh", "/", self.initdb() or "initdb")
 
     def packages(self) -> dict[str, Any]:
         if self.initdb():

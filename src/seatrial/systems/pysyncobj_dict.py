@@ -54,6 +54,11 @@ class Dict(Driver):
     def packages(self) -> dict[str, Any]:
         return {"pip": [f"pysyncobj=={self.version}"]} if self.version else {}
 
+    def prepare_host(self) -> None:
+        script = "import pysyncobj.version as v; print(pysyncobj.__file__, v.VERSION, sep='\\n')"
+        library = [] if self.version else [str(Path(inspect.getfile(SyncObj)).parents[1])]
+        self.version_command = (sys.executable, "-c", f"import sys; sys.path += {library}; import pysyncobj; {script}")
+
     def start(self, node: Node) -> list[object]:
         known_as, *others = [node.peers[node.id], *(address for id, address in node.peers.items() if id != node.id)]
         own = [node.directory / "data", node.address("client"), node.address("peer"), known_as]

@@ -1,4 +1,4 @@
-"""RabbitMQ with quorum queues, whose packages are fetched from Debian and unpacked: `pip install aio-pika`.
+"""RabbitMQ with quorum queues, whose packages are fetched from Debian or conda-forge: `pip install aio-pika`.
 
 seatrial run --system rabbitmq --faults kill,partition
 """
@@ -20,12 +20,18 @@ ERLANG = (
 )
 QUEUE = "main"
 HEARTBEAT_S = 2  # After two missed heartbeats, the broker requeues a client's unacknowledged messages.
-START = """
+# $0 is the script rabbitmq-server. Debian and Fedora keep the server in a directory below that script's installation.
+ENTER = """
+RABBITMQ_HOME=$(dirname "$(dirname "$(readlink -f "$(command -v "$0")")")")
+for inner in "$RABBITMQ_HOME"/lib/rabbitmq_server-* "$RABBITMQ_HOME"/lib/rabbitmq/lib/rabbitmq_server-*; do
+    if [ -d "$inner" ]; then RABBITMQ_HOME=$inner; fi
+done
+"""
+VERSION = ENTER + """sed -n 's/.*{vsn, *"\\([^"]*\\)".*/\\1/p' "$RABBITMQ_HOME"/plugins/rabbit-[0-9]*/ebin/rabbit.app"""
+START = f"""{ENTER}
 erlang=$(dirname "$(dirname "$(readlink -f "$(command -v erl)")")")
-server=$(dirname "$(dirname "$(readlink -f "$(command -v rabbitmq-server)")")")
 export EMU=beam PROGNAME=erl ROOTDIR="$erlang" BINDIR="$(echo "$erlang"/erts-*/bin)"
-export PATH="$BINDIR:$PATH" RABBITMQ_HOME="$(echo "$server"/lib/rabbitmq_server-*)"
-export ERL_LIBS="$RABBITMQ_HOME/plugins"
+export PATH="$BINDIR:$PATH" RABBITMQ_HOME ERL_LIBS="$RABBITMQ_HOME/plugins"
 exec erlexec "$@"
 """
 TELL_LEADER = """spawn(fun() ->
@@ -105,6 +111,8 @@ class Queue(Client):
 class RabbitMq(Driver):
     """RabbitMQ with quorum queues (Debian's version); options: queue_type, wal_sync_method, and rabbitmq.conf."""
 
+    program = "rabbitmq-server"
+    version_command = ("sh", "-c", VERSION, program)
     ports = {"peer": 25672, "client": 5672, "leader": 25673}
     failover_time = 6
     client_ports = ("client", "leader")
@@ -117,15 +125,14 @@ class RabbitMq(Driver):
     explore_options = {"raft.wal_max_size_bytes": 10_000, "raft.segment_max_entries": 16}
     tunables = {"raft.wal_max_size_bytes": (None, 200_000), "raft.segment_max_entries": (None, 256)}
 
-    def unavailable(self) -> str | None:
-        return (
-            f"RabbitMQ {self.version} is not available, because Debian provides only one version"
-            if self.version
-            else None
-        )
-
     def packages(self) -> dict[str, Any]:
-        return {"debian": {"rabbitmq-server": "rabbitmq-server", **{f"erlang-{part}": "erl" for part in ERLANG}}}
+        debian, conda = {f"erlang-{part}": "erl" for part in ERLANG}, {"erlang": "erl"}
+        if self.is_user_build:
+            return {"debian": debian, "conda": conda}
+        if self.version:
+            return {"conda": {f"rabbitmq-server={self.version}": "rabbitmq-server"}}
+        server = {"rabbitmq-server": "rabbitmq-server"}
+        return {"debian": server | debian, "conda": server | conda}
 
     def configure(self, node: Node) -> None:
         settings = {
@@ -163,7 +170,7 @@ class RabbitMq(Driver):
     def start(self, node: Node) -> list[object]:
         peer, leader = node.address("peer"), node.address("leader")
         return [
-            *("sh", "-c", START, "rabbitmq", "-noinput", "-boot", "start_sasl", "+W", "w"),
+            *("sh", "-c", START, self.program, "-noinput", "-boot", "start_sasl", "+W", "w"),
             *("+S", "1:1", "+sbwt", "none"),  # no busy waiting, since several nodes share this host
             *("-sname", f"rabbit@n{node.id}", "-setcookie", "seatrial"),
             *("-start_epmd", "false", "-erl_epmd_port", peer.port),  # the port is known, so epmd is not needed
@@ -191,6 +198,7 @@ class RabbitMq(Driver):
         """Declare the queue once all nodes are available to host it."""
         async with await aio_pika.connect(url_of(nodes[0]), timeout=2) as connection:
             kind = {"x-queue-type": "quorum", "x-quorum-initial-group-size": len(nodes)}
+            kind["x-delivery-limit"] = 2**31 - 1  # RabbitMQ 4 would otherwise drop a message after 20 redeliveries.
             kind = {} if self.is_classic() else kind
             await (await connection.channel()).declare_queue(QUEUE, durable=True, arguments=kind, timeout=10)
 

@@ -5,7 +5,8 @@ seatrial run --system redis --faults kill
 
 import asyncio
 import hashlib
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
+from pathlib import Path
 from typing import Any
 
 from redis.asyncio import Redis as Connection
@@ -92,17 +93,24 @@ class Stream(Registers):
 class Redis(Driver):
     """Redis with Sentinel (PATH, Debian or a conda-forge version); options: appendonly, appendfsync, down_after_ms."""
 
+    program = "redis-server"
+    version_command = (program, "--version")
     ports = {"peer": 6379, "sentinel": 26379}
     failover_time = 2
     links = "per_destination"
-    critical_processes = ("redis-server",)  # The server is a child of the sentinel.
     clients = {"kv": Registers, "txn": Lists, "queue": Queue, "stream": Stream}
     tunables = {"repl_backlog_size": (None, "16kb")}
     log_events = {"snapshot-transfer": "REPLICA sync: receiving", "snapshot-installed": "sync: Finished with success"}
     maintenance = ("rewrite-aof",)
     explore_options = {"appendfsync": "always"}
 
+    def __init__(self, version: str | None = None, options: Mapping[str, Any] | None = None) -> None:
+        super().__init__(version, options)
+        self.critical_processes = (Path(self.program).name,)  # The server is a child of the sentinel.
+
     def packages(self) -> dict[str, Any]:
+        if self.is_user_build:
+            return {}
         if self.version:
             return {"conda": {f"redis-server={self.version}": "redis-server"}}
         return {"debian": {"redis-server": "redis-server"}, "conda": {"redis-server": "redis-server"}}
@@ -130,8 +138,8 @@ class Redis(Driver):
         return self.options.get(name, OPTIONS[name])
 
     def start(self, node: Node) -> list[object]:
-        of = node.directory
-        return ["sh", "-c", f"redis-server {of}/redis.conf & exec redis-server {of}/sentinel.conf --sentinel"]
+        script = '"$0" "$1/redis.conf" & exec "$0" "$1/sentinel.conf" --sentinel'
+        return ["sh", "-c", script, self.program, node.directory]
 
     async def form(self, nodes: Sequence[Node]) -> None:
         """Make the sentinels monitor the primary once all replicas have connected to it.

@@ -4,7 +4,7 @@ seatrial run --system zookeeper --faults kill,partition
 """
 
 import asyncio
-import shutil
+import re
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import closing, contextmanager, suppress
 from typing import Any
@@ -14,6 +14,7 @@ from kazoo.client import KazooClient
 
 from seatrial.api import Client, Driver, Failed, Node, Status
 from seatrial.systems.documented import POWER, lost_in
+from seatrial.systems.java import java_lacks
 
 JAVA = ("java", "-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Dorg.slf4j.simpleLogger.showDateTime=true")
 REFUSED = (  # A server returns these errors before it proposes a change, so the request definitely failed.
@@ -91,8 +92,11 @@ class PlainReads(Registers):
 
 
 class ZooKeeper(Driver):
-    """Apache ZooKeeper (3.9.4, or another version of Maven Central); options are lines of its zoo.cfg."""
+    """Apache ZooKeeper (3.10.0, or another version of Maven Central); options are lines of its zoo.cfg."""
 
+    default_version = "3.10.0"
+    program = "zookeeper-[0-9]*.jar"
+    version_command = (*JAVA, "org.apache.zookeeper.version.VersionInfoMain")
     ports = {"peer": 2888, "election": 3888, "client": 2181}
     failover_time = 3
     client_ports = ("client",)
@@ -112,13 +116,13 @@ class ZooKeeper(Driver):
         self.led: dict[int, int] = {}  # epoch -> its leader
 
     def unavailable(self) -> str | None:
-        return None if shutil.which("java") else "java is not on the PATH: apt-get install default-jre-headless"
+        return java_lacks(8 if re.match(r"3\.\d\.", self.version or "") else 17)
 
     def packages(self) -> dict[str, Any]:
-        itself = f"org.apache.zookeeper:zookeeper:{self.version or '3.9.4'}"
+        itself = f"org.apache.zookeeper:zookeeper:{self.version or self.default_version}"
         others = ("io.dropwizard.metrics:metrics-core:4.1.12.1", "org.xerial.snappy:snappy-java:1.1.10.5")
         logger = ("org.slf4j:slf4j-api:2.0.13", "org.slf4j:slf4j-simple:2.0.13")  # Their versions must match.
-        return {"maven": [itself, *others, *logger]}
+        return {} if self.is_user_build else {"maven": [itself, *others, *logger]}
 
     def configure(self, node: Node) -> None:
         own, client = node.address("peer"), node.address("client")

@@ -136,6 +136,7 @@ class Driver:
     maintenance: Sequence[str] = ()
     explore_options: Mapping[str, Any] = {}
 
+    default_version: str | None = None  # the version that is installed if none is requested; a run records it
     program: str = ""  # the name or path of the program under test, for reports
     version_command: Sequence[str] = ()  # a command that prints the program's version
     default_workloads: Sequence[str] = ()  # for a run that names none; empty means the first of `clients`
@@ -147,6 +148,10 @@ class Driver:
     # The harness fills these in: the drivers of `companions`, and the variables that make `packages` available.
     companion_drivers: Mapping[str, Driver] = {}
     package_environment: Mapping[str, str] = {}
+    # It also fills in whether the user's build replaces `program`, and the path and version of the program that runs.
+    is_user_build: bool = False
+    program_path: str | None = None
+    program_version: str | None = None
 
     def __init__(self, version: str | None = None, options: Mapping[str, Any] | None = None) -> None:
         self.version = version

@@ -17,19 +17,23 @@ from seatrial.harness.cluster.machine_faults import NEEDS
 from seatrial.harness.faults.episodes import OUTAGES
 from seatrial.harness.faults.plan import ALL_KINDS, NO_KINDS, every_kind
 from seatrial.harness.systems import registry as systems
+from seatrial.harness.systems.programs import OPTION as PROGRAM_OPTION
 from seatrial.harness.trial.model import BadTrial, Trial
 from seatrial.harness.trial.run import lacks
 from seatrial.harness.trial.sizing import plan_for, sized, tuned
 
+# The default versions of releases that did not record them in a stored trial.
+FORMER_DEFAULTS = {"kafka": "4.3.0", "nats": "2.12.1", "zookeeper": "3.9.4"}
 
-def resolve(options: Mapping[str, Any], file: Mapping[str, Any] | None = None) -> Trial:
+
+def resolve(options: Mapping[str, Any], file: Mapping[str, Any] | None = None, binary: Path | None = None) -> Trial:
     """Return the trial to run. Both arguments hold fields of `Trial`, and the options override the file.
 
     A file differs from options in two defaults, because stored trials rely on them: its seed is 0 instead of a new
-    one, and its planner is 1. Raises BadTrial.
+    one, and its planner is 1. `binary` is the user's build of the system. Raises BadTrial.
     """
     request = {"seed": fresh_seed(), **options} if file is None else {**file, **options}
-    trial = Trial(**request)
+    trial = _with_program(Trial(**request), options, file or {}, binary)
     if trial.system.endswith(".toml"):
         # With an absolute path, the stored trial and its replay command work from any directory.
         trial = replace(trial, system=str(Path(trial.system).expanduser().absolute()))
@@ -39,6 +43,8 @@ def resolve(options: Mapping[str, Any], file: Mapping[str, Any] | None = None) -
             if request.get("environment", needed) != needed:
                 raise BadTrial(f"{driver.name} requires --env {needed}, as its description says")
             trial = replace(trial, environment=needed)
+        if trial.version is None and not driver.is_user_build and trial.system in systems.BUILT_IN:
+            trial = replace(trial, version=driver.default_version)  # A replay must not follow a later default.
         trial = replace(trial, faults=_expanded_faults(trial))
         if "workloads" not in request:
             trial = replace(trial, workloads=default_workloads(trial.system, driver, has_client=bool(trial.client)))
@@ -54,6 +60,27 @@ def resolve(options: Mapping[str, Any], file: Mapping[str, Any] | None = None) -
     if trial.load_shape is None and trial.faults and trial.fault_duration_s is not None:
         return replace(trial, load_shape="varied")
     return trial
+
+
+def _with_program(trial: Trial, options: Mapping[str, Any], file: Mapping[str, Any], binary: Path | None) -> Trial:
+    """Return the trial with the user's build, or with the version that a stored trial ran."""
+    if binary is not None:
+        return replace(trial, version=options.get("version"), options=with_binary(trial.system, trial.options, binary))
+    if "version" in options or PROGRAM_OPTION in trial.options:
+        return replace(trial, version=options.get("version"))
+    if file.get("system", trial.system) != trial.system:
+        return replace(trial, version=None)
+    is_stored = {"read_from", "checkers", "plan"} <= file.keys()
+    return replace(trial, version=trial.version or FORMER_DEFAULTS.get(trial.system)) if is_stored else trial
+
+
+def with_binary(system: str, options: Mapping[str, str], binary: Path | None) -> dict[str, str]:
+    """Return the options of a system with the path of `--system-binary`, if there is one. Raises BadTrial."""
+    if binary is None:
+        return dict(options)
+    if system not in (*systems.DRIVERS, *systems.BUILT_IN):
+        raise BadTrial(f"--system-binary requires a system from `seatrial list systems`, not {system}")
+    return {**options, PROGRAM_OPTION: str(binary.absolute())}
 
 
 def default_workloads(system: str, driver: Driver, *, has_client: bool = False) -> tuple[str, ...]:

@@ -114,7 +114,9 @@ def with_system(
     """Return the verdict with the fields that require the driver: versions, snapshots and documented behavior."""
     host = f"{platform.system()} {platform.release()} {platform.machine()}"
     versions = {"seatrial": __version__, "python": platform.python_version(), "host": host}
-    versions = ({driver.name: driver.version} if driver.version else {}) | versions
+    if version := driver.program_version or driver.version:
+        versions = {driver.name: version} | versions
+    verdict |= {"program": driver.program_path} if driver.program_path else {}
     if pattern := driver.log_events.get("snapshot-installed"):
         verdict["reached"]["snapshots_installed"] = count_log_lines(run, evidence.nodes, pattern)
     return verdict | {"versions": versions, "documented": _documented(driver, verdicts, evidence)}

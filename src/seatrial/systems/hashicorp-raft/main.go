@@ -17,6 +17,7 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"sync"
@@ -226,7 +227,16 @@ func main() {
 	threshold := flag.Uint64("snapshot-threshold", 1000, "the number of new log entries that causes a snapshot")
 	trailing := flag.Uint64("trailing-logs", 500, "the number of log entries to keep after a snapshot")
 	join := flag.Bool("join", false, "wait to be added to a running cluster instead of bootstrapping one")
+	version := flag.Bool("version", false, "print the version of hashicorp/raft")
 	flag.Parse()
+	if build, ok := debug.ReadBuildInfo(); ok && *version {
+		for _, module := range build.Deps {
+			if module.Path == "github.com/hashicorp/raft" {
+				fmt.Println(module.Version)
+			}
+		}
+		return
+	}
 
 	config := raft.DefaultConfig()
 	config.LocalID = raft.ServerID(*id)
