@@ -34,6 +34,7 @@ nav:
       - guides/named-systems.md
       - guides/sql-databases.md
       - guides/kafka-application.md
+      - guides/database-application.md
       - guides/load.md
       - guides/inject-faults.md
       - guides/machine-faults.md
@@ -63,6 +64,7 @@ nav:
       - reference/python-api-scenario.md
       - reference/python-api-sim.md
       - reference/asyncio-support.md
+      - reference/applications.md
       - reference/proxy.md
       - reference/known-bugs.md
   - Built-in server:

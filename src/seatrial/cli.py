@@ -354,7 +354,8 @@ def up(
     command: Annotated[
         list[str] | None,
         Argument(
-            help="A command to run after --. It receives BOOTSTRAP_SERVERS and SEATRIAL_CONTROL in its environment."
+            help="A command to run after --. It receives SEATRIAL_CONTROL and the connection string, such as "
+            "DATABASE_URL or BOOTSTRAP_SERVERS, in its environment."
         ),
     ] = None,
     *,
@@ -365,6 +366,10 @@ def up(
         str, Option(help="Where the nodes run: local or netns (see `seatrial list environments`).")
     ] = "local",
     nodes: Annotated[int, Option(help="The number of nodes.")] = 3,
+    faults: Annotated[
+        str | None, Option(help="Comma-separated names from `seatrial list faults`, to inject until the end.")
+    ] = None,
+    seed: Annotated[int | None, Option(help="The seed of those faults. Default: a new seed, which is printed.")] = None,
     topic: Annotated[
         list[str] | None, Option(help="A topic to create, as NAME or NAME:PARTITIONS; repeatable.")
     ] = None,
@@ -390,13 +395,14 @@ def up(
 ) -> int:
     """Start a cluster with a fault-injection HTTP API.
 
-    Any Kafka client can use the cluster. It runs until Ctrl-C, or until COMMAND exits.
+    It prints the connection string, and runs until Ctrl-C or until COMMAND exits.
 
     Examples:
 
     \b
         seatrial up --topic orders:3
         seatrial up --topic orders -- go test ./...
+        seatrial up --system patroni --faults kill:leader,drop-response -- npm test
     """
     from seatrial.scenario.control.up import UpOptions, up_command
 
@@ -413,6 +419,8 @@ def up(
         control=control,
         token=control_token,
         user_faults=allow_fault or (),
+        faults=words(faults) if faults else (),
+        seed=seed,
         json=json,
         command=command or (),
     )

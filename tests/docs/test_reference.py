@@ -236,6 +236,12 @@ def workloads_page() -> Iterator[str]:
     yield table(("Alias", "Checker"), [(f"`{alias}`", f"`{model}`") for alias, model in MODEL_ALIASES.items()])
 
 
+OF_SQL = {
+    **dict.fromkeys(("request-error", "drop-response"), "system `own`, or a SQL database"),
+    "drop-request": "a SQL database",
+}
+
+
 def on_processes(need: str) -> str:
     """Describe what a fault with this need requires on real processes."""
     if need in NEEDS:
@@ -259,7 +265,13 @@ def faults_page() -> Iterator[str]:
     yield table(
         ("Fault", "Description", "Settings", "Real processes", "Simulator"),
         [
-            (f"`{e.name}`", e.summary, settings(faults.by_name(e.name)), on_processes(e.needs), simulated(e.needs))
+            (
+                f"`{e.name}`",
+                e.summary,
+                settings(faults.by_name(e.name)),
+                OF_SQL.get(e.name) or on_processes(e.needs),
+                simulated(e.needs),
+            )
             for e in faults.entries()
         ],
     )

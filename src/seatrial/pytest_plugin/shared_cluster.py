@@ -51,6 +51,8 @@ class Shared:
             # Also finishes the fixtures that depend on it.
             self.fixture.finish(item._request)  # type: ignore[attr-defined]
         self.is_over = False
+        if self.executor is not None:
+            self.executor.cluster.records.verdicts.clear()  # They belong to the previous test.
         item.addfinalizer(self._settle)
 
     def _settle(self) -> None:

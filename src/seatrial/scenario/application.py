@@ -27,7 +27,9 @@ from seatrial.inputs.suggestions import unknown_name_message
 from seatrial.inputs.wording import plural
 from seatrial.scenario.application_shape import Shape, as_id, as_value, extract, extractor
 from seatrial.scenario.commit_watcher import CommitWatch
+from seatrial.scenario.errors import NotSupported
 from seatrial.scenario.journal import Journal
+from seatrial.scenario.request_feed import RequestFeed
 from seatrial.scenario.run_records import Records
 from seatrial.scenario.topic_reader import Topic, committed_offsets, group_names
 from seatrial.scenario.waiting import WaitTimeout
@@ -45,11 +47,13 @@ class Applications:
 
     def __init__(self, records: Records, journal: Path | None) -> None:
         self.watch = CommitWatch()
+        self.requests = RequestFeed(records)
         self._records = records
         self._journal = journal
 
     def begin(self, servers: str) -> None:
         """Start polling the consumer groups' committed offsets, unless the brokers log every commit to a file."""
+        _require_kafka(servers)
         if self._journal is None:
             self.watch.begin(servers)
 
@@ -62,6 +66,7 @@ class Applications:
             ValueError: A topic or the group does not exist, or a record has no id.
             Unavailable: The cluster did not respond.
         """
+        _require_kafka(servers)
         journal = None if self._journal is None else Journal(self._journal, shape.group, shape.inputs + shape.outputs)
         observer = _Observer(servers, shape, journal, self.watch)
         final = None if shape.final is None else {as_id(key): as_value(one) for key, one in shape.final.items()}
@@ -109,6 +114,13 @@ class Applications:
         ]
 
 
+def _require_kafka(servers: str) -> None:
+    if not servers.strip(","):
+        raise NotSupported(
+            "this system has no Kafka topics; feed a URL or a function, and check it with `results` alone"
+        )
+
+
 def _is_settled(shape: Shape, seen: Observation, verdict: Verdict) -> bool:
     """Return whether waiting longer cannot change the verdict."""
     if verdict.validity is Validity.UNKNOWN:
@@ -143,6 +155,7 @@ async def _require_group(servers: str, group: str) -> None:
 
 async def wait_for_commits(servers: str, topics: Sequence[str], group: str, timeout_s: float) -> None:
     """Wait until the group has committed past every record of the topics. Raises WaitTimeout, ValueError."""
+    _require_kafka(servers)
     now = asyncio.get_running_loop().time
     deadline = now() + timeout_s
     ends: dict[Place, int] = {}

@@ -29,7 +29,7 @@ class Shape:
     id: str | Identify = "value"
     output_id: str | Identify | None = None
     expect: Expect | None = None
-    results: Results | None = None
+    results: Results | str | None = None
     final: Mapping[Any, Any] | None = None
     final_key: str | Identify = "key"
     final_value: str | Identify = "value"

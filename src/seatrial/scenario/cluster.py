@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Callable, Collection, Mapping
+from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 from typing import Any
@@ -19,6 +19,8 @@ from seatrial.former_names import sync_renamed_methods
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.status import StatusByNode, agreed_leader, of_group
+from seatrial.harness.faults.nemesis import run_plan
+from seatrial.harness.faults.plan import FaultPlan, PlannedFault
 from seatrial.harness.trial.convergence import converged
 from seatrial.harness.trial.phases import endpoints_of
 from seatrial.harness.workloads import registry
@@ -27,7 +29,7 @@ from seatrial.harness.workloads.detect_protocol import Dialect
 from seatrial.harness.workloads.kafka.librdkafka_settings import bootstrap
 from seatrial.harness.workloads.kafka.security import Servers, for_librdkafka
 from seatrial.harness.workloads.user_workload import Workload as UserWorkload
-from seatrial.history import MessageSeen
+from seatrial.history import FaultEvent, MessageSeen
 from seatrial.inputs.cancellation import cancel_and_wait
 from seatrial.inputs.wording import plural
 from seatrial.scenario.application import Applications, wait_for_commits
@@ -40,6 +42,8 @@ from seatrial.scenario.key_value import KeyValue
 from seatrial.scenario.log import Log
 from seatrial.scenario.members import Members
 from seatrial.scenario.recording_cluster import RecordedCluster
+from seatrial.scenario.request_feed import Requests, is_url
+from seatrial.scenario.request_verdict import check_requests
 from seatrial.scenario.run_records import HistoryHandle
 from seatrial.scenario.topic_reader import records_in
 from seatrial.scenario.traffic import Traffic
@@ -64,6 +68,7 @@ class ScenarioCluster(RecordedCluster):
         kv: The key-value client. Its operations, like those of `log(…)`, are recorded in `history`.
         members: The membership client.
         history: The recorded operations, to which a test can add its own.
+        variables: The connection strings by environment variable, such as DATABASE_URL.
     """
 
     def __init_subclass__(cls, **settings: Any) -> None:
@@ -77,6 +82,7 @@ class ScenarioCluster(RecordedCluster):
         self.members = Members(self)
         self.applications = Applications(self.records, journal)
         self.commits = self.applications.watch
+        self.variables: Mapping[str, str] = {}
         self._logs: dict[str, Log] = {}
         self._traffics = 0  # counter that gives each traffic its own random stream
         self._fixed_keys: list[str] = []  # the workloads that cannot run again
@@ -209,29 +215,49 @@ class ScenarioCluster(RecordedCluster):
     @contextlib.asynccontextmanager
     async def feed(
         self,
-        topic: str,
+        topic: str | Callable[[int], Any],
         *,
-        count: int,
+        count: int | None = None,
         rate: float = 100,
         value: Part = "{n}",
         key: Part = None,
         keys: int | None = None,
         headers: Mapping[str, Part] | None = None,
         first: int = 1,
+        method: str = "POST",
+        rejected: Collection[int] | None = None,
     ) -> AsyncIterator[None]:
-        """Send numbered records in the background. Leaving the block waits until all are acknowledged.
+        """Send numbered records or requests in the background. Leaving the block waits for all responses.
 
         Args:
-            rate: Records per second.
+            topic: A Kafka topic, an application's URL, or a function of the request's number. The function rejects a
+                request by returning False or raising `Failed`. After any other exception, the outcome is unknown.
+            count: How many to send. Without it, requests continue until one that follows the block is acknowledged.
+            rate: Records or requests per second.
             value: Text, bytes, or a function of the record's number that returns either. In text, `{n}` is the
                 record's number and `{k}` is the number of its key. The same holds for `key` and the header values.
             keys: Use this many keys in turn, `key-0`, `key-1` and so on unless `key` is given. Reordering can only be
                 detected if keys repeat.
             first: The number of the first record. It keeps ids unique across several feeds.
+            method: The HTTP method. `value` is the body, and `{n}` in the URL is the request's number.
+            rejected: The HTTP statuses that promise that a request had no effect. The default is 4xx, except 408.
         """
+        if not isinstance(topic, str) or is_url(topic):
+            if key is not None or keys is not None:
+                raise ValueError("`key` and `keys` apply only to a Kafka topic")
+            requests = self.applications.requests
+            await requests.begin(Requests(topic, count, rate, value, headers or {}, first, method, rejected))
+            try:
+                yield
+                await requests.wait()
+            finally:
+                await requests.cancel()
+            return
+        self.applications.begin(self.bootstrap_servers)
+        if count is None:
+            raise ValueError(f"feeding the topic {topic} requires `count`")
         records = numbered(count=count, first=first, value=value, key=key, keys=keys, headers=headers or {})
         sending = Sending(self.bootstrap_servers)
-        self.applications.begin(self.bootstrap_servers)
         await sending.begin(topic, records, rate)
         try:
             yield
@@ -272,24 +298,25 @@ class ScenarioCluster(RecordedCluster):
 
     async def check_application(
         self,
-        source: str | Collection[str],
+        source: str | Collection[str] | None = None,
         output: str | Collection[str] | None = None,
         *,
         group: str | None = None,
         id: str | Identify = "value",
         output_id: str | Identify | None = None,
         expect: Expect | None = None,
-        results: Results | None = None,
+        results: Results | str | None = None,
         final: Mapping[Any, Any] | None = None,
         final_key: str | Identify = "key",
         final_value: str | Identify = "value",
-        exactly_once: bool = False,
+        exactly_once: bool | None = None,
         settle_s: float = TIMEOUT_S,
     ) -> Verdict:
-        """Check the outputs and the offset commits of a Kafka application. Heal the cluster first.
+        """Check the effects of the requests of `feed`, or the outputs of a Kafka application. Heal the cluster first.
 
         Args:
-            source: The input topics.
+            source: The input topics. Omit it to check requests, for which only the last arguments apply: `results`,
+                `exactly_once` and `settle_s`.
             output: The output topics. By default, each input must have an output in any one of them.
             group: The application's consumer group. The check waits until it has committed the whole input.
             id: The part of a record that matches an output to its input: `value`, `key`, `header:NAME`, `json:FIELD`,
@@ -298,11 +325,12 @@ class ScenarioCluster(RecordedCluster):
             expect: The inputs that should have an output: a list of ids, a mapping from output topic to ids, or a
                 function of the input record that returns a boolean or the names of output topics.
             results: In place of `output`, the ids that reached a sink outside Kafka, or a function that returns them.
-                If `final` is given, this is a mapping from each key to its value in the sink.
+                If `final` is given, this is a mapping from each key to its value in the sink. For requests, it gives
+                the request's number for each effect, and may also be a SQL query.
             final: The expected last value of each key, for aggregates and tables. Ids are not compared then.
             final_key: The part of an output to look up in `final`. It takes the same forms as `id`.
             final_value: The part of an output to compare with the value in `final`.
-            exactly_once: Whether a second output of one input is an anomaly.
+            exactly_once: Whether a second output of one input is an anomaly. The default is True only for requests.
             settle_s: How long to wait without a new output or commit before giving up.
 
         Returns:
@@ -313,6 +341,10 @@ class ScenarioCluster(RecordedCluster):
             ValueError: A topic or the group does not exist, or a record has no id.
         """
         __tracebackhide__ = True
+        if source is None or callable(source) or is_url(source):
+            if (output, group, expect, final) != (None, None, None, None):
+                raise ValueError("`output`, `group`, `expect` and `final` require input topics")
+            return self._demanded(await self.request_verdict(results, exactly_once, settle_s))
         shape = Shape(
             inputs=as_topics(source),
             outputs=as_topics(output),
@@ -324,13 +356,58 @@ class ScenarioCluster(RecordedCluster):
             final=final,
             final_key=final_key,
             final_value=final_value,
-            exactly_once=exactly_once,
+            exactly_once=bool(exactly_once),
             settle_s=settle_s,
         )
-        verdict = await self.applications.verdict(self.bootstrap_servers, shape)
+        return self._demanded(await self.applications.verdict(self.bootstrap_servers, shape))
+
+    def _demanded(self, verdict: Verdict) -> Verdict:
+        __tracebackhide__ = True
         self.records.verdicts += [verdict]
         demand_valid([verdict])
         return verdict
+
+    async def request_verdict(
+        self, results: Results | str | None, exactly_once: bool | None, settle_s: float, kinds: Sequence[str] = ()
+    ) -> Verdict:
+        """Return the verdict of `check_application` on requests. `kinds` names faults that must have taken effect."""
+        feed, faults, once = self.applications.requests, self.records.faults, exactly_once is not False
+        await feed.wait()
+        return await check_requests(
+            self._inner, feed, faults, results, exactly_once=once, settle_s=settle_s, kinds=kinds
+        )
+
+    async def run_plan(self, plan: FaultPlan, stop: asyncio.Event, spares: Sequence[PlannedFault] = ()) -> None:
+        """Inject and record the faults of a plan, which starts now. Setting `stop` ends it early.
+
+        Each of the `spares` follows the plan if no fault of its kind has taken effect.
+        """
+        began_ns, numbers = self.records.now_ns(), dict[int, int]()
+
+        def record(event: FaultEvent) -> None:
+            fault = event.fault, event.description, event.targets
+            if event.type == "inject":
+                numbers[event.id] = self._faults.inject(*fault)
+            elif event.type == "heal":
+                self._faults.heal(numbers[event.id], *fault, bit=event.bit, evidence=event.evidence)
+
+        rng = self.rng.child(f"plan {len(self.records.faults)}")
+        await run_plan(
+            plan,
+            self._inner,
+            record,
+            now_ns=lambda: self.records.now_ns() - began_ns,
+            rng=rng,
+            stop=stop,
+            spares=spares,
+        )
+
+    @property
+    def url(self) -> str:
+        """The connection string for your own clients. A database's address follows its primary through a failover."""
+        if not self.variables:
+            raise NotSupported(f"the driver of {self.system} declares no `service`; use `addresses(node)`")
+        return next(iter(self.variables.values()))
 
     @property
     def bootstrap_servers(self) -> Servers:
@@ -488,6 +565,7 @@ class ScenarioCluster(RecordedCluster):
     async def close(self) -> None:
         """Close the test's clients."""
         await self.commits.end()
+        await self.applications.requests.cancel()
         await self.kv.close()
         await self.members.close()
         for log in self._logs.values():

@@ -69,7 +69,7 @@ def numbered(
 
 
 class Records(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
-    """The body of `POST /records`, which produces numbered records to a topic.
+    """The body of `POST /records`, which sends numbered records to a `topic`, or requests to a `url`.
 
     Its fields are the arguments of `ScenarioCluster.feed` and the two below.
 
@@ -78,8 +78,11 @@ class Records(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         encoding: Whether the items of `values` are plain text or base64.
     """
 
-    topic: str
-    count: int = 1000
+    topic: str = ""
+    url: str = ""
+    method: str = "POST"
+    rejected: list[int] | None = None
+    count: int | None = None
     rate: float = 100.0
     value: str = "{n}"
     key: str | None = None
@@ -92,7 +95,7 @@ class Records(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     def build(self) -> Iterator[Record]:
         """Return the Kafka records that this request describes. Raises ValueError if its fields are invalid."""
         value: Part = self.value
-        count = self.count
+        count = 1000 if self.count is None else self.count
         if self.values is not None:
             value, count = dict(enumerate(map(self._decode, self.values), self.first)).__getitem__, len(self.values)
         elif self.encoding != "text":

@@ -24,6 +24,7 @@ from seatrial.scenario.cluster import ScenarioCluster
 from seatrial.scenario.corruption import end_of, flipped, is_log_file, newest, torn_write, truncated
 from seatrial.scenario.environment import OWN_OPTIONS, Environment
 from seatrial.scenario.errors import NotSupported
+from seatrial.scenario.primary import connection_strings
 
 
 @contextlib.asynccontextmanager
@@ -78,6 +79,7 @@ async def local(
         inner = await stack.enter_async_context(spawn_cluster(spec, boot=boot))
         cluster = ScenarioCluster(inner, LocalOps(inner), seed=seed, journal=journal)
         stack.push_async_callback(cluster.close)
+        cluster.variables = await stack.enter_async_context(connection_strings(inner))
         yield cluster
 
 

@@ -13,7 +13,7 @@ from typing import Any
 from kafka.admin import KafkaAdminClient
 from kafka.structs import TopicPartition
 
-from seatrial.api import Driver, Effect, Fault, Node, Rng, Status, Target
+from seatrial.api import Driver, Effect, Fault, Node, Rng, Service, Status, Target
 from seatrial.systems.java import java_lacks
 
 JAVA = "java -Xmx384m -XX:+UseSerialGC -XX:TieredStopAtLevel=1 -Dorg.slf4j.simpleLogger.defaultLogLevel=warn"
@@ -30,6 +30,7 @@ class Kafka(Driver):
     program = "kafka_2.*.jar"
     version_command = (*JAVA.split(), "kafka.Kafka", "--version")
     ports = {"peer": 9093, "broker": 9094, "kafka": 9092}
+    service = Service("kafka", {"BOOTSTRAP_SERVERS": "{nodes}"})
     failover_time = 10
     links = "per_destination"
     start_timeout = 90
@@ -54,12 +55,13 @@ class Kafka(Driver):
             "BROKER": node.address("broker"),
             "CLIENT": node.address("kafka"),
         }
+        for_clients = node.clients.get("kafka", node.address("kafka"))
         settings = {
             "process.roles": "broker,controller",
             "node.id": node.id,
             "controller.quorum.voters": voters,
             "listeners": ",".join(f"{name}://{address}" for name, address in listens.items()),
-            "advertised.listeners": f"BROKER://{node.peer(node.id, 'broker')},CLIENT://{node.address('kafka')}",
+            "advertised.listeners": f"BROKER://{node.peer(node.id, 'broker')},CLIENT://{for_clients}",
             "listener.security.protocol.map": ",".join(f"{name}:PLAINTEXT" for name in listens),
             "controller.listener.names": "CONTROLLER",
             "inter.broker.listener.name": "BROKER",

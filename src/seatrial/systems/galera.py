@@ -14,7 +14,7 @@ from typing import Any
 
 import pymysql
 
-from seatrial.api import Client, Driver, Failed, Node, NotReady, Status
+from seatrial.api import Client, Driver, Failed, Node, NotReady, Service, Status
 
 # The consistency level that Seatrial expects at each isolation level. Galera's manual does not promise snapshot
 # isolation, and SERIALIZABLE applies only within one node.
@@ -28,6 +28,8 @@ ROLLED_BACK = {
     1020,
     1213,
 }  # The error codes of a failed COMMIT: "record has changed", and deadlock, which includes a failed certification.
+UNAVAILABLE = {1047, 1053, 1205, 1213, 1317, 1927}  # The error codes of a node that cannot serve at the moment.
+URLS = {"DATABASE_URL": "mysql://root@{primary}/trial", "JDBC_DATABASE_URL": "jdbc:mariadb://{primary}/trial?user=root"}
 SETTINGS = {
     "loose_innodb_snapshot_isolation": "ON",  # The default since MariaDB 11.6.2.
     "innodb_flush_log_at_trx_commit": 1,
@@ -94,12 +96,13 @@ def connect(node: Node, timeout: float) -> Any:
     return pymysql.connect(host=host, port=port, user="root", autocommit=True, ssl_disabled=True, **timeouts)
 
 
-async def query(node: Node, statement: str) -> Any:
-    """Run a statement on a new connection, and return its rows."""
+async def query(node: Node, *statements: str) -> Any:
+    """Run statements on a new connection, and return the rows of the last one."""
 
     def run() -> Any:
         with closing(connect(node, 5)) as db, db.cursor() as cursor:
-            cursor.execute(statement)
+            for statement in statements:
+                cursor.execute(statement)
             return cursor.fetchall()
 
     return await asyncio.wrap_future(THREADS.submit(run))
@@ -198,6 +201,7 @@ class Galera(Driver):
     # advertises. The donor of an incremental transfer (IST) connects only once, before a proxy has noticed the new
     # listener.
     client_ports = ("sql", "sst", "ist")
+    service = Service("sql", URLS, "mysql")
     links = "per_destination"
     start_timeout = 120
     failover_time = 3
@@ -303,6 +307,15 @@ class Galera(Driver):
 
     async def maintain(self, operation: str, node: Node) -> None:
         await query(node, "FLUSH LOCAL TABLES")
+
+    async def select(self, node: Node, sql: str) -> Sequence[Sequence[Any]]:
+        try:
+            return list(await query(node, "USE trial", "SET wsrep_sync_wait = 1", "START TRANSACTION READ ONLY", sql))
+        except pymysql.Error as error:
+            code = error.args[0] if error.args else None
+            if isinstance(code, int) and 1000 <= code < 2000 and code not in UNAVAILABLE:
+                raise ValueError(f"the query failed: {error}") from error
+            raise
 
     def documented(self, anomaly: str, faults: Collection[str]) -> str | None:
         if anomaly == "wrong-total" and self.isolation.startswith("read-"):

@@ -9,7 +9,7 @@ from typing import Any
 
 import httpx
 
-from seatrial.api import Driver, Node, Status
+from seatrial.api import Driver, Node, Service, Status
 from seatrial.systems.documented import POWER, lost_in
 
 SOURCE = Path(__file__).with_name("hashicorp-raft")
@@ -21,6 +21,7 @@ class HashicorpRaft(Driver):
     program = "hashicorp-raft"
     version_command = (program, "--version")
     ports = {"peer": 7000, "forward": 7100, "http": 8000}
+    service = Service("http", {"SERVER_URL": "http://{primary}"})
     failover_time = 2
     client_ports = ("http",)
     maintenance = ("snapshot",)

@@ -13,7 +13,7 @@ import bson
 from pymongo import AsyncMongoClient
 from pymongo.errors import OperationFailure, PyMongoError
 
-from seatrial.api import Client, Driver, Failed, Node, Status
+from seatrial.api import Client, Driver, Failed, Node, Service, Status
 from seatrial.systems.documented import FAILOVERS, lost_in
 
 ELECTION = {"electionTimeoutMillis": 1500, "heartbeatIntervalMillis": 300, "catchUpTimeoutMillis": 500}
@@ -153,6 +153,7 @@ class MongoDb(Driver):
     program = "mongod"
     version_command = (program, "--version")
     ports = {"peer": 27017}
+    service = Service("peer", {"MONGODB_URI": "mongodb://{primary}/?directConnection=true"})
     links = "per_destination"
     start_timeout = 90
     failover_time = 4

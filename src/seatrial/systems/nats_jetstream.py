@@ -14,7 +14,7 @@ from nats import connect
 from nats.js.api import StorageType
 from nats.js.errors import BadRequestError, NotFoundError
 
-from seatrial.api import Client, Driver, Node, NotReady, Status
+from seatrial.api import Client, Driver, Node, NotReady, Service, Status
 from seatrial.systems.documented import POWER, RESTARTS, lost_in
 
 NO_MESSAGE = 10037  # JetStream's error code for a subject without a message
@@ -61,6 +61,7 @@ class Nats(Driver):
     version_command = (program, "--version")
     ports = {"peer": 6222, "client": 4222, "monitor": 8222}
     client_ports = ("client", "monitor")
+    service = Service("client", {"NATS_URL": "nats://{primary}"})
     links = "per_destination"  # the servers discover each other, so each has a single address
     clients = {"kv": Registers}
     failover_time = 8

@@ -12,7 +12,7 @@ from typing import Any
 import psycopg
 from psycopg.conninfo import conninfo_to_dict
 
-from seatrial.api import Client, Driver, Failed, Node, Status
+from seatrial.api import Client, Driver, Failed, Node, Service, Status
 from seatrial.systems.documented import CRASHES, POWER, lost_in
 
 PRIMARY = 1
@@ -23,6 +23,10 @@ GUARANTEES = {  # The consistency level that PostgreSQL documents for each isola
     "read-uncommitted": "read-committed",
 }
 LOGIN = "user=postgres dbname=postgres sslmode=disable gssencmode=disable connect_timeout=2"
+URLS = {
+    "DATABASE_URL": "postgresql://postgres@{primary}/postgres?sslmode=disable",
+    "JDBC_DATABASE_URL": "jdbc:postgresql://{primary}/postgres?user=postgres",
+}
 SETTINGS = {
     "unix_socket_directories": "",
     "shared_buffers": "16MB",
@@ -207,6 +211,7 @@ class Postgres(Driver):
 
     program = "postgres"
     ports = {"peer": 5432}
+    service = Service("peer", URLS, "postgres")
     start_timeout = 90
     # PostgreSQL does not fail over. This value makes faults last longer than a restart.
     failover_time: float | None = 2
@@ -283,6 +288,16 @@ class Postgres(Driver):
 
     async def maintain(self, operation: str, node: Node) -> None:
         await query(node, "CHECKPOINT")
+
+    async def select(self, node: Node, sql: str) -> Sequence[Sequence[Any]]:
+        async with await psycopg.AsyncConnection.connect(dsn(node)) as connection:
+            await connection.set_read_only(True)
+            try:
+                return list(await (await connection.execute(sql)).fetchall())
+            except psycopg.OperationalError:
+                raise
+            except psycopg.Error as error:
+                raise ValueError(f"the query failed: {error}") from error
 
     def documented(self, anomaly: str, faults: Collection[str]) -> str | None:
         if anomaly == "wrong-total" and GUARANTEES[self.isolation] == "read-committed":

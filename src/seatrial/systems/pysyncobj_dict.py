@@ -19,7 +19,7 @@ from typing import Any
 from pysyncobj import SyncObj, SyncObjConf
 from pysyncobj.batteries import ReplDict
 
-from seatrial.api import Client, Driver, Node, Status
+from seatrial.api import Client, Driver, Node, Service, Status
 from seatrial.systems.documented import RESTARTS, lost_in
 
 
@@ -45,6 +45,7 @@ class Dict(Driver):
     """
 
     ports = {"peer": 4321, "client": 4320}
+    service = Service("client", {"SERVER_ADDRESS": "{primary}"})
     failover_time = 2
     links = "per_destination"
     clients = {"kv": Registers}

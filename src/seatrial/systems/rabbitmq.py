@@ -11,7 +11,7 @@ from typing import Any
 import aio_pika
 from aio_pika.exceptions import PublishError
 
-from seatrial.api import Address, Client, Driver, Failed, Node, NotReady, Status
+from seatrial.api import Address, Client, Driver, Failed, Node, NotReady, Service, Status
 from seatrial.systems.documented import POWER, lost_in
 
 ERLANG = (
@@ -114,6 +114,7 @@ class RabbitMq(Driver):
     program = "rabbitmq-server"
     version_command = ("sh", "-c", VERSION, program)
     ports = {"peer": 25672, "client": 5672, "leader": 25673}
+    service = Service("client", {"AMQP_URL": "amqp://guest:guest@{primary}/"})
     failover_time = 6
     client_ports = ("client", "leader")
     links = "per_destination"  # Erlang addresses a node by host, so all nodes share one port number.

@@ -12,7 +12,7 @@ from typing import Any
 from redis.asyncio import Redis as Connection
 from redis.asyncio import Sentinel
 
-from seatrial.api import Address, Client, Driver, Node, Status
+from seatrial.api import Address, Client, Driver, Node, Service, Status
 from seatrial.systems.documented import FAILOVERS, lost_in
 
 OPTIONS = {
@@ -28,6 +28,16 @@ def connected(address: Address) -> Any:
     return Connection(host=address.host, port=address.port, decode_responses=True)
 
 
+class Finder(Sentinel):  # type: ignore[misc]
+    """A client of the sentinels that replaces the primary's announced address with its address for clients."""
+
+    routes: dict[Address, Address]
+
+    async def discover_master(self, service_name: str) -> Any:
+        announced = await super().discover_master(service_name)
+        return self.routes.get(announced, announced)
+
+
 class Registers(Client):
     """The client for `kv`. Each key is a register, and the client asks the sentinels for the primary."""
 
@@ -35,7 +45,9 @@ class Registers(Client):
 
     async def open(self) -> None:
         sentinels = [node.address("sentinel") for node in self.nodes]
-        self.redis = Sentinel([(at.host, at.port) for at in sentinels], socket_timeout=1).master_for("main")
+        finder = Finder([(at.host, at.port) for at in sentinels], socket_timeout=1)
+        finder.routes = {node.peers[node.id]: node.address("peer") for node in self.nodes if node.clients}
+        self.redis = finder.master_for("main")
 
     async def read(self, key: str) -> Any:
         return await self.redis.get(key)
@@ -96,6 +108,7 @@ class Redis(Driver):
     program = "redis-server"
     version_command = (program, "--version")
     ports = {"peer": 6379, "sentinel": 26379}
+    service = Service("peer", {"REDIS_URL": "redis://{primary}"})
     failover_time = 2
     links = "per_destination"
     clients = {"kv": Registers, "txn": Lists, "queue": Queue, "stream": Stream}

@@ -12,7 +12,7 @@ from typing import Any
 from kazoo import exceptions
 from kazoo.client import KazooClient
 
-from seatrial.api import Client, Driver, Failed, Node, Status
+from seatrial.api import Client, Driver, Failed, Node, Service, Status
 from seatrial.systems.documented import POWER, lost_in
 from seatrial.systems.java import java_lacks
 
@@ -98,6 +98,7 @@ class ZooKeeper(Driver):
     program = "zookeeper-[0-9]*.jar"
     version_command = (*JAVA, "org.apache.zookeeper.version.VersionInfoMain")
     ports = {"peer": 2888, "election": 3888, "client": 2181}
+    service = Service("client", {"ZOOKEEPER_CONNECT": "{nodes}"})
     failover_time = 3
     client_ports = ("client",)
     clients = {"kv": Registers}

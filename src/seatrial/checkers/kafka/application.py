@@ -136,6 +136,7 @@ def judge_application(
     anomalies = tuple(_anomaly(name, *one) for name, findings in found.items() for one in findings[:SHOWN_MAX])
     stats: dict[str, Json] = {name: len(findings) for name, findings in found.items()}
     stats |= {"inputs": len(seen.inputs), "outputs": len(seen.values if seen.outputs is None else seen.outputs)}
+    stats |= {"anomalies": {name: len(findings) for name, findings in found.items() if findings}}
     stats |= {**result.counts, "not_checked": dict(result.not_checked), "approximate": dict(result.approximate)}
     if anomalies:
         return Verdict(checker="application", validity=Validity.INVALID, anomalies=anomalies, stats=stats)

@@ -62,6 +62,22 @@ class Companion(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     start: Literal["before", "after", "once"] = "before"
 
 
+@dataclass(frozen=True, slots=True)
+class Service:
+    """How applications connect to a system.
+
+    Attributes:
+        port: The name of the port that they use. It may also be a port between nodes.
+        variables: Environment variable -> connection string, the main one first. `{primary}` stands for one address
+            that follows the leader, and `{nodes}` for the addresses of all nodes, separated by commas.
+        protocol: "postgres" or "mysql" enables the faults of single commits.
+    """
+
+    port: str
+    variables: Mapping[str, str]
+    protocol: Literal["", "postgres", "mysql"] = ""
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Status:
     """One node's view of its cluster. A field that the system does not report is None.
@@ -103,6 +119,7 @@ class Driver:
     node_ports: Sequence[str] = ()  # the `ports` to whose number each node adds its id
     # "netns" if the system needs network namespaces, because it uses UDP or listens on 0.0.0.0.
     required_environment: Literal["netns"] | None = None
+    service: Service | None = None  # for `seatrial up` and `cluster.url`
     start_timeout: float | None = None  # seconds for a node to become ready; None means 20
     # The names of other programs of the node whose exit also counts as a crash.
     critical_processes: Sequence[str] = ()
@@ -193,6 +210,12 @@ class Driver:
         services = self.companion_drivers.items()
         beside = [companion_port(name, port) for name, other in services for port in other.linked_ports]
         return (*(port for port in self.ports if port not in self.client_ports), *beside)
+
+    @property
+    def proxied_ports(self) -> dict[str, int]:
+        """The ports on which faults between clients and nodes act."""
+        names = (*self.client_ports, *([self.service.port] if self.service else []))
+        return {name: number for name, number in self.ports.items() if name in names}
 
     def take_option(self, name: str, choices: Collection[str]) -> str:
         """Remove an option from `options` and return its value. The default is the first choice.
@@ -304,6 +327,10 @@ class Driver:
 
     async def digest(self, node: Node) -> str:
         """Read this node's own replica and return a hash of its state. It is called after the final reads."""
+        raise NotImplementedError
+
+    async def select(self, node: Node, sql: str) -> Sequence[Sequence[Any]]:
+        """Run a read-only query for `check_application`, and return its rows. Raise ValueError if it is invalid."""
         raise NotImplementedError
 
     async def send_invalid_requests(self, node: Node) -> None:

@@ -233,6 +233,10 @@ class Links:
         return [message for segment in segments if (message := message_of(*segment)) is not None]
 
     @property
+    def server(self) -> ProxyClient:
+        return self._client
+
+    @property
     def has_clients(self) -> bool:
         """Whether clients also reach the nodes through proxies."""
         return bool(self._client_ports)

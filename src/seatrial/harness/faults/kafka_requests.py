@@ -1,5 +1,7 @@
 """Faults of single Kafka requests on the built-in server: errors, lost or late responses, rebalances and fencing.
 
+On a SQL database, `request-error` and `drop-response` act on commits instead (see `sql_requests`).
+
 The nodes apply them (`server.kafka.request_faults`), and the evidence is the number of requests that they affected.
 """
 
@@ -7,17 +9,15 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Mapping
 from itertools import cycle
-from typing import Annotated, Any, ClassVar, Final
-
-import msgspec
+from typing import Any, ClassVar, Final
 
 from seatrial.env import Rng
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.faults.base import Delay, Effect, Fault, node_names
+from seatrial.harness.faults.sql_requests import SQL_ERRORS, Count, on_requests, speaks_sql
 from seatrial.harness.faults.targets import Target
 from seatrial.inputs.suggestions import unknown_name_message
-
-Count = Annotated[int, msgspec.Meta(ge=1)]
+from seatrial.inputs.wording import plural
 
 # The ids of the harness's own clients in an application test. They must not use up a fault that is meant for the
 # application.
@@ -65,6 +65,7 @@ class _RequestFault(Fault):
     takes_out: ClassVar[bool] = False
     explicit_only: ClassVar[bool] = True  # it has no effect without a Kafka workload
     duration_range_us: ClassVar[tuple[int, int] | None] = (2_000_000, 3_000_000)
+    on_sql: ClassVar[bool] = False  # whether it also applies to SQL databases
     client_id: str = ""
 
     def rules(self) -> list[dict[str, Any]]:
@@ -74,8 +75,11 @@ class _RequestFault(Fault):
         raise NotImplementedError
 
     def unavailable(self, cluster: Cluster) -> str | None:
+        if self.on_sql and speaks_sql(cluster.driver):
+            return cluster.unsupported_reason("clients")
         if not cluster.driver.test_hooks:
-            return f"{self.name} requires the built-in server (--system own) with the option test_hooks=true"
+            sql = ", or a SQL database" if self.on_sql else ""
+            return f"{self.name} requires the built-in server (--system own) with the option test_hooks=true{sql}"
         return None
 
     def reach(self, cluster: Cluster, nodes: tuple[int, ...]) -> tuple[int, ...]:
@@ -108,13 +112,15 @@ class _OfApi(_RequestFault):
 
 
 class RequestError(_OfApi):
-    """Reject the next `count` Kafka requests of an API on each target with an error code, without applying them.
+    """Reject the next `count` Kafka requests of an API, or SQL writes, on each target without applying them.
 
     `error` is the name of a Kafka error. If `api` lists several APIs, `error` may list one name for each, separated by
     commas. The default is a transient error that Apache Kafka itself returns for the API. The error is sent as given,
-    although Kafka never sends KAFKA_STORAGE_ERROR to Fetch v4 or v5, or NOT_ENOUGH_REPLICAS for `acks=1`.
+    although Kafka never sends KAFKA_STORAGE_ERROR to Fetch v4 or v5, or NOT_ENOUGH_REPLICAS for `acks=1`. On a SQL
+    database, `error` is serialization-failure (the default), deadlock or read-only.
     """
 
+    on_sql: ClassVar[bool] = True
     error: str = ""
 
     @classmethod
@@ -127,6 +133,19 @@ class RequestError(_OfApi):
         super().__post_init__()
         if self.error.count(",") not in (0, self.api.count(",")):
             raise ValueError(f"'error' must be one error name, or one for each API in {self.api}, not {self.error!r}")
+
+    def unavailable(self, cluster: Cluster) -> str | None:
+        if speaks_sql(cluster.driver) and "," not in self.error and self.error not in ("", *SQL_ERRORS):
+            return unknown_name_message("SQL error", self.error, SQL_ERRORS)
+        return super().unavailable(cluster)
+
+    def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
+        if not speaks_sql(cluster.driver):
+            return super().inject(cluster, nodes, rng)
+        # A generated fault lists one Kafka error for each of several APIs.
+        error = rng.choice(SQL_ERRORS) if "," in self.error else self.error or SQL_ERRORS[0]
+        attributes = {"count": self.count, "error": SQL_ERRORS.index(error)}
+        return on_requests(cluster, nodes, "request_error", attributes, f"{error} for {plural(self.count, 'write')}")
 
     def rules(self) -> list[dict[str, Any]]:
         errors = cycle(error.strip() for error in self.error.split(","))
@@ -141,7 +160,15 @@ class RequestError(_OfApi):
 
 
 class DropResponse(_OfApi):
-    """Apply the next `count` Kafka requests of an API on each target, and disconnect instead of responding."""
+    """Apply the next `count` Kafka requests of an API, or SQL commits, on each target, and disconnect the client."""
+
+    on_sql: ClassVar[bool] = True
+
+    def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
+        if not speaks_sql(cluster.driver):
+            return super().inject(cluster, nodes, rng)
+        action = f"drop the response to {plural(self.count, 'commit')}"
+        return on_requests(cluster, nodes, "drop_response", {"count": self.count}, action)
 
     @classmethod
     def draw(cls, rng: Rng) -> dict[str, Any]:

@@ -6,7 +6,17 @@ import inspect
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from seatrial.harness.faults import clients, companions, kafka_requests, machine, messages, network, operations, process
+from seatrial.harness.faults import (
+    clients,
+    companions,
+    kafka_requests,
+    machine,
+    messages,
+    network,
+    operations,
+    process,
+    sql_requests,
+)
 from seatrial.harness.faults.base import Fault
 from seatrial.inputs import plugins
 from seatrial.inputs.fault_names import fault_name
@@ -38,6 +48,7 @@ FAULTS: Mapping[str, type[Fault]] = {
         messages.Messages,
         kafka_requests.RequestError,
         kafka_requests.DropResponse,
+        sql_requests.DropRequest,
         kafka_requests.DelayResponse,
         kafka_requests.Rebalance,
         kafka_requests.FenceProducer,

@@ -151,9 +151,12 @@ class ProcessCluster(Nodes, Cluster):
         if not self._closing:
             self._refusing[node] = asyncio.ensure_future(self._set_down(node, down=True))
 
+    @property
+    def client_proxies(self) -> Links | None:
+        return self._proxies if self._network is None else self._network.clients
+
     async def _set_down(self, node: int, *, down: bool) -> None:
-        links = self._proxies if self._network is None else self._network.clients
-        if links is not None:
+        if (links := self.client_proxies) is not None:
             await links.set_down(node, down)
 
     async def _proxies_updated(self, node: int) -> None:

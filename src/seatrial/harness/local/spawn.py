@@ -178,7 +178,7 @@ def _with_client_addresses(
     lease: AddressLease,
     stack: AsyncExitStack,
 ) -> dict[int, Node]:
-    ports = {name: port for name, port in driver.ports.items() if name in driver.client_ports}
+    ports = driver.proxied_ports
     if not spec.well_known:
         return {
             node: replace(
@@ -299,11 +299,12 @@ async def _links(cluster: ProcessCluster, lease: AddressLease) -> Links:
         for name, (source, target) in proxy_names(style, cluster.nodes).items()
         for port in ports
     ]
-    for_clients = list(cluster.places[0].clients)
+    for_clients, service = list(cluster.places[0].clients), cluster.driver.service
     proxies += [
         {
             "name": client_proxy(place.id, port),
             "listen": place.clients[port],
+            "protocol": service.protocol if service and service.port == port else "",
             "upstream": str(place.address(port)),
             "enabled": True,
         }

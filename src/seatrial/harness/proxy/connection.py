@@ -20,6 +20,9 @@ from seatrial.env import Rng
 from seatrial.harness.proxy.counters import ProxyCounters
 from seatrial.harness.proxy.events import EventLog
 from seatrial.harness.proxy.link import Link
+from seatrial.harness.proxy.mysql import MysqlSession
+from seatrial.harness.proxy.postgres import PostgresSession
+from seatrial.harness.proxy.sql_session import SqlSession
 from seatrial.harness.proxy.stages import End, Stage
 from seatrial.harness.proxy.toxic import Toxic
 from seatrial.harness.proxy.traffic_log import FollowedLink, Segments
@@ -27,6 +30,7 @@ from seatrial.harness.proxy.traffic_log import FollowedLink, Segments
 CONNECT_TIMEOUT_SECONDS = 30.0
 WRITE_BUFFER_BYTES = 512 * 1024
 LINGER_ZERO = struct.pack("ii", 1, 0)
+PROTOCOLS: Mapping[str, type[SqlSession]] = {"postgres": PostgresSession, "mysql": MysqlSession}
 
 
 class Keeper(Protocol):
@@ -52,6 +56,9 @@ class Keeper(Protocol):
 
     @property
     def sources(self) -> Mapping[str, str]: ...
+
+    @property
+    def protocol(self) -> str: ...
 
     def forget(self, connection: Connection) -> None: ...
 
@@ -140,6 +147,13 @@ class Connection:
         self.downstream = self._link("downstream")
         self.client = Endpoint(self, self.upstream, self.downstream)
         self.server = Endpoint(self, self.downstream, self.upstream)
+        self._session: SqlSession | None = None
+        if proxy.protocol:
+            self._session = PROTOCOLS[proxy.protocol](
+                self.upstream.from_source, self.downstream.from_source, self.close
+            )
+            self.client.data_received = self._session.from_client  # type: ignore[method-assign]
+            self.server.data_received = self._session.from_server  # type: ignore[method-assign]
 
     def _link(self, stream: str) -> Link:
         proxy = self.proxy
@@ -173,6 +187,8 @@ class Connection:
         A toxic is omitted if it is restricted to another node, or if its `toxicity` does not select this connection.
         """
         acting = [t for t in toxics if t.acts_on(rng=self.proxy.rng, connection=self.number, caller=self.caller)]
+        if self._session is not None:
+            self._session.toxics = acting
         for link in (self.upstream, self.downstream):
             if self.over:
                 return
@@ -201,6 +217,8 @@ class Connection:
             self.proxy.counters.connections_abandoned += 1
             self.abort("client gave up before the hold ended")
             return
+        if self._session is not None:
+            self._session.ended(by_client=endpoint is self.client)
         endpoint.outgoing.source_end(how)
 
     def lost(self, endpoint: Endpoint, *, reset: bool) -> None:

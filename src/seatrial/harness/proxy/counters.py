@@ -33,6 +33,8 @@ class ToxicCounters:
     connections_affected: int = 0
     connections_closed: int = 0
     connections_reset: int = 0
+    connections_unreadable: int = 0
+    requests_affected: int = 0
     bytes_seen: int = 0
     bytes_held: int = 0
     bytes_delayed: int = 0

@@ -44,7 +44,9 @@ class Proxy:
         segments: Segments,
         callers: Callers,
         sources: Mapping[str, str],
+        protocol: str = "",
     ) -> None:
+        self.protocol = protocol  # the database protocol that the connections are read as, if any
         self.name = name
         self.listen = listen_text
         self.upstream = upstream
@@ -72,6 +74,7 @@ class Proxy:
             "enabled": self.enabled,
             "toxics": [toxic.as_json() for toxic in self.toxics_in_order()],
             "counters": self.counters.as_json(),
+            **({"protocol": self.protocol} if self.protocol else {}),
         }
 
     def start(self, address: Address) -> None:

@@ -13,6 +13,7 @@ from typing import Any, TypeVar
 from seatrial.env import Rng
 from seatrial.harness.proxy.addresses import parse_upstream, resolve_listen
 from seatrial.harness.proxy.caller_lookup import Callers
+from seatrial.harness.proxy.connection import PROTOCOLS
 from seatrial.harness.proxy.errors import (
     ApiError,
     bad_request_body,
@@ -29,7 +30,7 @@ from seatrial.harness.proxy.traffic_log import Segments
 
 T = TypeVar("T")
 # `counters` only appears in responses. It is ignored if a client sends it back.
-FIELDS = ("name", "listen", "upstream", "enabled", "toxics", "counters")
+FIELDS = ("name", "listen", "upstream", "enabled", "toxics", "counters", "protocol")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -41,6 +42,7 @@ class ProxySpec:
     upstream: str
     enabled: bool | None
     toxics: list[Toxic]
+    protocol: str = ""
 
 
 class Registry:
@@ -165,6 +167,7 @@ class Registry:
             segments=self.segments,
             callers=self.callers,
             sources=self.sources,
+            protocol=wanted.protocol,
         )
         if wanted.enabled is not False:
             await self._start(proxy)
@@ -223,7 +226,10 @@ def read_proxy(body: object) -> ProxySpec:
     if not upstream:
         raise missing_field("upstream")
     parse_upstream(upstream)
+    if (protocol := read_string(fields, "protocol")) not in ("", *PROTOCOLS):
+        raise bad_request_body(f"protocol must be {' or '.join(PROTOCOLS)}, not {describe(protocol)}")
     return ProxySpec(
+        protocol=protocol,
         name=name,
         upstream=upstream,
         listen=read_string(fields, "listen"),

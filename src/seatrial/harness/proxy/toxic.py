@@ -15,6 +15,7 @@ from seatrial.harness.proxy import toxics_delay, toxics_destructive
 from seatrial.harness.proxy.counters import ToxicCounters
 from seatrial.harness.proxy.errors import bad_request_body, invalid_stream, invalid_toxic_type
 from seatrial.harness.proxy.json_bodies import describe, fields_of, json_object, read_string
+from seatrial.harness.proxy.sql_session import DROP_REQUEST, DROP_RESPONSE, REQUEST_ERROR
 from seatrial.harness.proxy.stages import Host, Stage
 
 STREAMS = ("upstream", "downstream")
@@ -43,6 +44,10 @@ TYPES: Mapping[str, ToxicType] = {
     "stall": ToxicType(toxics_delay.Stall, {"probability": 0.0, "duration": 200}, ours=True),
     "corrupt": ToxicType(toxics_destructive.Corrupt, {"bytes": 0}, ours=True),
     "half_open": ToxicType(toxics_destructive.HalfOpen, {}, ours=True),
+    # A connection's `SqlSession` applies these, because they need both of its directions.
+    DROP_RESPONSE: ToxicType(Stage, {"count": 1}, ours=True),
+    DROP_REQUEST: ToxicType(Stage, {"count": 1}, ours=True),
+    REQUEST_ERROR: ToxicType(Stage, {"count": 1, "error": 0}, ours=True),
 }
 
 
@@ -72,6 +77,7 @@ class Toxic:
         self.attributes = attributes
         self.caller = caller
         self.ordinal = 0
+        self.strikes = 0  # the number of SQL requests that it has affected
         self.counters = ToxicCounters()
 
     def acts_on(self, *, rng: Rng, connection: int, caller: str | None) -> bool:

@@ -19,7 +19,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from seatrial.harness.cluster.driver import Driver, NoAnswer, Status, accepts
+from seatrial.harness.cluster.driver import Driver, NoAnswer, Service, Status, accepts
 from seatrial.harness.cluster.driver_calls import fetch_json, request
 from seatrial.harness.cluster.errors import Unavailable
 from seatrial.harness.node import Node
@@ -56,6 +56,7 @@ class EtcdDriver(Driver):
     links = "per_destination"
     ports: Mapping[str, int] = {"peer": 2380, "client": 2379}
     client_ports = ("client",)
+    service = Service("client", {"ETCDCTL_ENDPOINTS": "{nodes}"})
     failover_time = 0.6
     default_workloads = ("kv", "set", "kv-txn")
     maintenance = ("defragment",)

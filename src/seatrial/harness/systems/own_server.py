@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
-from seatrial.harness.cluster.driver import Driver, NoAnswer, Status
+from seatrial.harness.cluster.driver import Driver, NoAnswer, Service, Status
 from seatrial.harness.cluster.driver_calls import fetch, fetch_json
 from seatrial.harness.node import Node
 from seatrial.harness.systems import certificates
@@ -71,6 +71,7 @@ class OwnDriver(Driver):
     group = "metadata"
     status_is_atomic = True
     client_ports = ("kafka", "http")
+    service = Service("kafka", {"BOOTSTRAP_SERVERS": "{nodes}"})
     default_workloads = ("log", "kv")
     gives_digests = True
     maintenance = ("snapshot",)

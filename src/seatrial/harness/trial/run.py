@@ -158,7 +158,7 @@ def lacks(trial: Trial, need: str) -> str | None:
     """
     if need == "clients" and trial.environment == "sim":
         return "clients reach simulated nodes directly: run it on processes (--env local)"
-    if need == "clients" and not systems.by_name(trial.system, trial.version, trial.options).client_ports:
+    if need == "clients" and not systems.by_name(trial.system, trial.version, trial.options).proxied_ports:
         return f"{trial.system} has no port that clients alone use"
     if need in DRIVER_NEEDS:
         if trial.environment == "sim" and need != "leaders":
@@ -195,7 +195,7 @@ def _spec(trial: Trial, run: RunDirectory, plan: FaultPlan) -> ClusterSpec:
         version=trial.version,
         environment=trial.environment,
         options=options_of(trial, plan),
-        clients="clients" in needs,
+        clients="clients" in needs or ("messages" in needs and trial.system != "own"),
         needs=needed_at_start(needs) | tracked,
         seed=trial.seed,
         directory=run.root,

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable
+from threading import RLock
 
 from seatrial.env import Clock
 from seatrial.harness.workloads.base import Completion, Request
@@ -15,7 +16,7 @@ from seatrial.history import History, Json, Op, OpType
 
 
 class Recorder:
-    """The only writer of a run's history. Use it from one event loop and never from a thread.
+    """The only writer of a run's history. Several threads may use it.
 
     Args:
         clock: The source of the events' times, which are recorded in nanoseconds.
@@ -38,6 +39,7 @@ class Recorder:
         self._sunk = 0
         self._begin_us = clock.now_us() if begin_us is None else begin_us
         self._clients = 0
+        self._lock = RLock()
         self._open: dict[int, Request] = {}
 
     def now_ns(self) -> int:
@@ -50,20 +52,23 @@ class Recorder:
 
     def new_client(self) -> int:
         """Return an unused client number."""
-        self._clients += 1
-        return self._clients - 1
+        with self._lock:
+            self._clients += 1
+            return self._clients - 1
 
     def invoke(self, client: int, request: Request) -> None:
         """Record that `client` is about to try `request`."""
         assert client not in self._open, f"client {client} already has an operation open"
         self._open[client] = request
-        self._append(client, OpType.INVOKE, request, value=request.value, error=None, node=request.node)
+        with self._lock:
+            self._append(client, OpType.INVOKE, request, value=request.value, error=None, node=request.node)
 
     def complete(self, client: int, completion: Completion) -> None:
         """Record the outcome of the client's open operation."""
         request = self._open.pop(client)
         node = completion.node if completion.node is not None else request.node
-        self._append(client, completion.type, request, value=completion.value, error=completion.error, node=node)
+        with self._lock:
+            self._append(client, completion.type, request, value=completion.value, error=completion.error, node=node)
 
     def total(self, kind: OpType) -> int:
         """Return the number of recorded events of this type."""

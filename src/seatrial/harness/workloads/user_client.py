@@ -234,7 +234,7 @@ class _Connection:
     def __init__(self, client: Client, *, threads: bool) -> None:
         self.client = client
         self._threads = threads
-        self._thread: _Thread | None = None
+        self._thread: CallThread | None = None
         self._context = copy_context()  # context variables set in `open` are visible to other methods
 
     async def call(self, name: str, arguments: Sequence[Json]) -> Any:
@@ -253,7 +253,7 @@ class _Connection:
                 "change it, or use --env local"
             )
         if self._thread is None:
-            self._thread = _Thread(type(self.client).__name__)
+            self._thread = CallThread(type(self.client).__name__)
         answer = await self._thread.run(lambda: function(*arguments))
         return await cancellation.await_user_code(answer, self._context) if inspect.isawaitable(answer) else answer
 
@@ -267,7 +267,7 @@ class _Connection:
             await self.client.http.aclose()
 
 
-class _Thread:
+class CallThread:
     """A daemon thread that runs blocking calls in order. A call that never returns does not block exit."""
 
     def __init__(self, name: str) -> None:

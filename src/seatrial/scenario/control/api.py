@@ -9,8 +9,10 @@
                                        or for single links: {"fault": "cut", "links": [[1, 2], [2, 1]]}, also latency
     DELETE /faults/ID, /faults         heal one or all; responds with the evidence when everything runs again
     POST   /records                    {"topic": "orders", "count": 1000, "rate": 100, "value": "order {n}"}
+                                       or requests to an application: {"url": "http://127.0.0.1:8000/payments/{n}"}
     POST   /drain                      {"input": "orders", "group": "shop"}: wait until the group has committed it all
     POST   /verdict                    {"input": "orders", "output": "shipped", "group": "shop", "id": "header:number"}
+                                       or for requests: {"results": "SELECT id FROM payments"}
     GET    /events                     the fault events as JSON lines; ?follow=true keeps streaming
 
 Every error is JSON {"error"}. `harness.view.http` checks access.
@@ -22,6 +24,7 @@ import asyncio
 import contextlib
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from ipaddress import ip_address
 from typing import Any, TypeAlias
 
 import msgspec
@@ -32,8 +35,10 @@ from starlette.routing import Route
 
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.status import NodeStatus
+from seatrial.harness.faults.registry import by_name
+from seatrial.harness.faults.sql_requests import speaks_sql
 from seatrial.harness.report.spacetime import draw_messages
-from seatrial.harness.view.frame import MESSAGES_NS, SHOWN, commit_rates, events_at, on_links, shades
+from seatrial.harness.view.frame import MESSAGES_NS, SHOWN, commit_rates, events_at, faults_at, on_links, shades
 from seatrial.harness.view.http import PAGE, refusal, refused
 from seatrial.history import to_json
 from seatrial.inputs import plugins
@@ -41,7 +46,9 @@ from seatrial.inputs.structs import parse_struct_json
 from seatrial.scenario import ScenarioCluster
 from seatrial.scenario.application_shape import Shape, as_topics
 from seatrial.scenario.control.active_faults import ActiveFaults
+from seatrial.scenario.control.planned_faults import PlannedFaults
 from seatrial.scenario.feed import Records, Sending
+from seatrial.scenario.request_feed import Requests
 
 Endpoint: TypeAlias = Callable[[Request], Awaitable[Response]]
 
@@ -50,6 +57,10 @@ RATES_NS = 60_000_000_000
 RATES_PAUSE_S = 1.0
 PAUSE_PER_SAMPLE = 20
 MESSAGES_KEPT = 5000
+ACTIONS = (  # the faults for which the page has a button
+    *("kill", "pause", "isolate", "cut-clients", "slow-disk", "disk-full", "clock-skew"),
+    *("request-error", "drop-response", "drop-request", "rebalance"),
+)
 
 
 class FaultRequest(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
@@ -67,22 +78,22 @@ class FaultRequest(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
 
 
 class VerdictRequest(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
-    """The body of `POST /verdict`, which checks a Kafka application's outputs and offset commits.
+    """The body of `POST /verdict`, which checks an application.
 
     The fields are the arguments of `ScenarioCluster.check_application`.
     """
 
-    input: str | list[str]
+    input: str | list[str] | None = None
     output: str | list[str] | None = None
     group: str | None = None
     id: str = "value"
     output_id: str | None = None
     expect: list[Any] | dict[str, list[Any]] | None = None
-    results: list[Any] | dict[str, Any] | None = None
+    results: list[Any] | dict[str, Any] | str | None = None
     final: dict[str, Any] | None = None
     final_key: str = "key"
     final_value: str = "value"
-    exactly_once: bool = False
+    exactly_once: bool | None = None
     settle_s: float = 10.0
 
 
@@ -103,6 +114,7 @@ class ControlApi:
         self._cluster = cluster
         self._token = token
         self.faults = ActiveFaults(cluster)
+        self.planned: PlannedFaults | None = None  # the faults of `--faults`
         self.sending = Sending(cluster.bootstrap_servers)
         self._committed: deque[tuple[int, int]] = deque(maxlen=1000)  # (time, total commit index) per sample
         self._application: dict[str, Any] | None = None  # the last verdict, for the page
@@ -114,7 +126,7 @@ class ControlApi:
             Route("/leader/{group:path}", self._guarded(self.leader)),
             Route("/faults", self._guarded(self.all_faults), methods=["GET", "POST", "DELETE"]),
             Route("/faults/{number:int}", self._guarded(self.one_fault), methods=["DELETE"]),
-            Route("/records", self._guarded(self.records), methods=["POST"]),
+            Route("/records", self._guarded(self._interruptible(self.records)), methods=["POST"]),
             Route("/drain", self._guarded(self._interruptible(self.drain)), methods=["POST"]),
             Route("/verdict", self._guarded(self._interruptible(self.verdict)), methods=["POST"]),
             Route("/events", self._guarded(self.events)),
@@ -216,12 +228,18 @@ class ControlApi:
         del messages[:-MESSAGES_KEPT]
         begin_ns = max(self._committed[0][0], now_ns - RATES_NS)
         shaded = shades(events, begin_ns, now_ns)
+        requested = [self._with_links(fault.to_json()) for fault in self.faults.active()]
+        recorded = faults_at(events, now_ns, self._cluster.nodes) if self.planned else []
+        described = {fault.get("description") for fault in requested}
         return JSONResponse(
             {
                 "system": self._cluster.system,
+                "variables": self._cluster.variables,
+                "actions": [name for name in ACTIONS if by_name(name)().unavailable(self._cluster) is None],
+                "is_sql": speaks_sql(self._cluster.driver),
                 "now_ns": now_ns,
                 "nodes": nodes,
-                "faults": [self._with_links(fault.to_json()) for fault in self.faults.active()],
+                "faults": [*requested, *(one for one in recorded if one["description"] not in described)],
                 "events": events_at(events, now_ns),
                 "application": self._application,
                 "messages": draw_messages(messages, self._cluster.nodes, now_ns - MESSAGES_NS, now_ns),
@@ -259,6 +277,17 @@ class ControlApi:
 
     async def records(self, request: Request) -> Response:
         body = parse_struct_json(await request.body(), Records)
+        if bool(body.topic) == bool(body.url):
+            raise ValueError("give either a `topic`, or the `url` of an application")
+        if body.url:
+            if (body.key, body.keys, body.values) != (None, None, None):
+                raise ValueError("`key`, `keys` and `values` apply only to a Kafka topic")
+            requests = Requests(
+                body.url, body.count, body.rate, body.value, body.headers, body.first, body.method, body.rejected
+            )
+            _require_local(request, "`url`")
+            await self._cluster.applications.requests.begin(requests)
+            return JSONResponse({}, 202)
         records = body.build()
         self._cluster.applications.begin(self._cluster.bootstrap_servers)
         await self.sending.begin(body.topic, records, body.rate)
@@ -275,14 +304,24 @@ class ControlApi:
         return JSONResponse({})
 
     async def verdict(self, request: Request) -> Response:
-        """Handle `POST /verdict`, which checks a Kafka application's outputs and offset commits.
-
-        It first waits until all records requested by `POST /records` have been sent.
-        """
-        body = msgspec.structs.asdict(parse_struct_json(await request.body(), VerdictRequest))
-        shape = Shape(inputs=as_topics(body.pop("input")), outputs=as_topics(body.pop("output")), **body)
+        """Handle `POST /verdict`. It first waits until everything that `POST /records` requested has been sent."""
+        body = parse_struct_json(await request.body(), VerdictRequest)
+        if body.input is None:
+            if (body.output, body.group, body.expect, body.final) != (None, None, None, None):
+                raise ValueError("`output`, `group`, `expect` and `final` require the field `input`")
+            if isinstance(body.results, str):
+                _require_local(request, "a SQL query")
+            names = {"input": "requests", "output": "results"}
+        else:
+            fields = msgspec.structs.asdict(body) | {"exactly_once": bool(body.exactly_once)}
+            shape = Shape(inputs=as_topics(fields.pop("input")), outputs=as_topics(fields.pop("output")), **fields)
+            names = {"input": ", ".join(shape.inputs), "output": ", ".join(shape.outputs) or "results"}
         await self.sending.wait()
-        found = await self._cluster.applications.verdict(self._cluster.bootstrap_servers, shape)
+        async with self._without_planned_faults() as kinds:
+            if body.input is None:
+                found = await self._cluster.request_verdict(body.results, body.exactly_once, body.settle_s, kinds)
+            else:
+                found = await self._cluster.applications.verdict(self._cluster.bootstrap_servers, shape)
         stats = dict(found.stats)
         described = {
             "validity": found.validity.name,
@@ -293,9 +332,25 @@ class ControlApi:
             "approximate": stats.pop("approximate"),
             "stood_still_ms": stats.pop("stood_still_ms"),
         }
-        self._application = {"input": ", ".join(shape.inputs), "output": ", ".join(shape.outputs) or "results"}
-        self._application |= {"time_ns": self._cluster.records.now_ns(), **described}
+        self._application = {**names, "time_ns": self._cluster.records.now_ns(), **described}
         return JSONResponse(described)
+
+    @contextlib.asynccontextmanager
+    async def _without_planned_faults(self) -> AsyncIterator[Sequence[str]]:
+        """Wait until the application has met the faults of `--faults`, and suspend them. Yield their kinds."""
+        if self.planned is None:
+            yield ()
+            return
+        requests = self._cluster.applications.requests
+        if requests.endless_since_ns is None:
+            await requests.wait()
+        else:
+            await self.planned.until_each_took_effect(requests.endless_since_ns)
+        try:
+            await self.planned.stop()
+            yield self.planned.kinds
+        finally:
+            self.planned.start()
 
     async def events(self, request: Request) -> Response:
         follow = request.query_params.get("follow", "false") == "true"
@@ -314,6 +369,12 @@ class ControlApi:
         return StreamingResponse(lines(), media_type="application/x-ndjson")
 
 
+def _require_local(request: Request, what: str) -> None:
+    """Raise ValueError for a caller on another host, which must not reach this host's files and ports."""
+    if request.client is None or not ip_address(request.client.host).is_loopback:
+        raise ValueError(f"{what} is accepted only from a client on this host")
+
+
 def _committed(nodes: Sequence[Mapping[str, Any]]) -> int:
     """Return the sum of all groups' commit indexes."""
     by_group: dict[str, int] = {}
@@ -325,6 +386,7 @@ def _committed(nodes: Sequence[Mapping[str, Any]]) -> int:
 def describe(cluster: ScenarioCluster, node: int) -> dict[str, Any]:
     """Return a node's number, client addresses and process state."""
     reached = cluster.addresses(node).clients
+    reached = {"client" if name == "peer" else name: address for name, address in reached.items()}
     addresses = {name: f"http://{address}" if name == "http" else address for name, address in reached.items()}
     state = cluster.node_state(node)
     return {"node": node, **addresses, "state": state.state, "pid": state.pid}

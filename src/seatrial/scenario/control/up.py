@@ -13,23 +13,29 @@ import socket
 import sys
 from asyncio.subprocess import Process
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
 from seatrial.exit_status import UNKNOWN, print_error
-from seatrial.harness.cluster.errors import ClusterError
+from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded
 from seatrial.harness.cluster.machine_faults import NEEDS
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.local.machine_faults import machine_lacks, needed_at_start
 from seatrial.harness.node import KafkaLogin
+from seatrial.harness.trial.model import Trial
+from seatrial.harness.trial.resolver import resolve
+from seatrial.harness.trial.run import plan_of
 from seatrial.harness.view.http import listen, served, url_of
 from seatrial.harness.workloads.base import SetupFailed
 from seatrial.harness.workloads.kafka.aiokafka_final_reads import create_topic
 from seatrial.harness.workloads.kafka.security import for_librdkafka
 from seatrial.inputs import cancellation
+from seatrial.inputs.terminal import printable
 from seatrial.scenario import ScenarioCluster, local
 from seatrial.scenario.control.api import ControlApi, describe
+from seatrial.scenario.control.planned_faults import PlannedFaults
 
 LEADER_TIMEOUT_S = 60.0
 TOPIC_TIMEOUT_S = 30.0
@@ -46,6 +52,7 @@ class UpOptions:
         users: A file of the users who may log in.
         topics: The topics to create, each with its number of partitions.
         control: The address of the control API.
+        faults: The kinds of faults to inject while the cluster runs, in plans that are generated from `seed`.
         command: A command to run against the cluster.
     """
 
@@ -61,6 +68,8 @@ class UpOptions:
     control: str = "127.0.0.1:8475"
     token: str = ""
     user_faults: Sequence[str] = ()
+    faults: Sequence[str] = ()
+    seed: int | None = None
     json: bool = False
     command: Sequence[str] = ()
 
@@ -97,6 +106,7 @@ async def _up(options: UpOptions) -> int:
 
 async def _live(options: UpOptions, stopped: asyncio.Event) -> int:
     """Run until `stopped` is set, the command ends or a node exits by itself. Return the exit status."""
+    trial = _trial(options)
     listening = listen(options.control, options.token, "--control")
     async with local(
         system=options.system,
@@ -108,6 +118,7 @@ async def _live(options: UpOptions, stopped: asyncio.Event) -> int:
         # Disk images are excluded, because their files would be invisible in --directory and lost with this process.
         needs=needed_at_start([need for need in NEEDS if need != "images" and machine_lacks(need) is None]),
         well_known=True,
+        seed=trial.seed if trial else 0,
     ) as cluster:
         if cluster.driver.tells_leader:
             await cluster.wait_for_leader(LEADER_TIMEOUT_S)
@@ -120,23 +131,42 @@ async def _live(options: UpOptions, stopped: asyncio.Event) -> int:
                 timeout=TOPIC_TIMEOUT_S,
             )
         control = ControlApi(cluster, options.token, options.user_faults)
+        planned = control.planned = PlannedFaults(cluster, trial) if trial else None
         rates = asyncio.create_task(control.keep_rates())
         async with served(control.app, listening):
             if options.json or not options.command:
                 print(_format_addresses(options, cluster, listening), flush=True)
             command = await _start_command(options, cluster, listening)
+            if planned and trial:
+                print(f"faults={','.join(trial.faults)}  --seed {trial.seed}", file=sys.stderr, flush=True)
+                planned.start()
             while not (stopped.is_set() or cluster.crashes() or (command and command.returncode is not None)):
                 await asyncio.sleep(WATCH_INTERVAL_S)
             status = await _stop_command(command)
             crashes = [str(error) for error in cluster.crashes()]
             rates.cancel()
             control.stop()
+            if planned:
+                await planned.stop(for_good=True)
+                print(printable("\n".join(planned.describe())), file=sys.stderr, flush=True)
             await control.faults.end_all()
         if not crashes:
-            await cluster.terminate_all()
+            with suppress(DeadlineExceeded):  # Closing the cluster kills the slow nodes.
+                await cluster.terminate_all()
     for crash in crashes:
         print_error(crash)
     return UNKNOWN if crashes else status
+
+
+def _trial(options: UpOptions) -> Trial | None:
+    """Return the trial from which the faults are generated, as in `seatrial run`, or None if there are none."""
+    if not options.faults:
+        return None
+    request = {"system": options.system, "version": options.version, "options": dict(options.options)}
+    fields = {**request, "nodes": options.nodes, "environment": options.environment, "faults": tuple(options.faults)}
+    trial = resolve(fields | ({} if options.seed is None else {"seed": options.seed}))
+    plan_of(trial, lambda names: ())  # Report an invalid fault before the cluster starts.
+    return trial if trial.faults else None
 
 
 async def _start_command(options: UpOptions, cluster: ScenarioCluster, listening: socket.socket) -> Process | None:
@@ -144,8 +174,9 @@ async def _start_command(options: UpOptions, cluster: ScenarioCluster, listening
     if not options.command:
         return None
     control = url_of(listening)
-    print(f"control={control}  (open it in a browser)", file=sys.stderr, flush=True)
-    values = {"SEATRIAL_CONTROL": control, "SEATRIAL_CONTROL_TOKEN": options.token}
+    lines = [] if options.json else [f"{name}={value}" for name, value in cluster.variables.items()][:1]
+    print(*lines, f"control={control}  (open it in a browser)", sep="\n", file=sys.stderr, flush=True)
+    values = {**cluster.variables, "SEATRIAL_CONTROL": control, "SEATRIAL_CONTROL_TOKEN": options.token}
     servers = _servers([describe(cluster, node) for node in cluster.nodes])
     login = cluster.bootstrap_servers.login
     values |= {f"SEATRIAL_KAFKA_{name.upper()}": value for name, value in _login(login).items()}
@@ -202,6 +233,7 @@ def _format_addresses(options: UpOptions, cluster: ScenarioCluster, listening: s
     servers, login = _servers(nodes), cluster.bootstrap_servers.login
     if options.json:
         values: dict[str, Any] = {"control": control, "nodes": nodes}
+        values |= {"url": cluster.url, "variables": cluster.variables} if cluster.variables else {}
         values |= {f"kafka_{name}": value for name, value in _login(login).items()}
         return json_library.dumps({"bootstrap_servers": servers, **values} if servers else values)
     lines = ["  ".join(f"{name} {value}" for name, value in node.items()) for node in nodes]
@@ -210,6 +242,7 @@ def _format_addresses(options: UpOptions, cluster: ScenarioCluster, listening: s
         [
             *lines,
             "",
+            *([] if servers else [f"{name}={value}" for name, value in cluster.variables.items()]),
             *_hints(options.system, servers, nodes, login, has_token=has_token),
             *_control_hints(control),
             "",

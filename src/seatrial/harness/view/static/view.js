@@ -3,7 +3,8 @@
 
 const ACTIONS = [["kill", "Kill"], ["pause", "Pause"], ["isolate", "Isolate"], ["cut-clients", "Disconnect clients"],
   ["slow-disk", "Slow disk"], ["disk-full", "Fill disk"], ["clock-skew", "Skew clock", { offset_ms: 60000 }],
-  ["request-error", "Fail a produce"], ["drop-response", "Drop a response"], ["rebalance", "Rebalance"]];
+  ["request-error", "Fail a produce"], ["drop-response", "Drop a response"], ["drop-request", "Drop a commit"], ["rebalance", "Rebalance"]];
+const SQL_TEXTS = { "request-error": "Fail a commit" };
 const SVG = ["g", "line", "circle", "text", "svg", "rect", "path", "title"];
 const $ = (id) => document.getElementById(id);
 let chosen = null; // the selected link, such as "1-2"
@@ -76,19 +77,20 @@ function node(one, told, committed) {
   const where = Object.entries(one).filter(([name]) => !["node", "state", "pid", "leads", "groups"].includes(name));
   const behind = Object.entries(one.groups).reduce((sum, [name, group]) => sum + Math.max(0, committed[name] - (group.last_applied ?? committed[name])), 0);
   const log = Object.values(one.groups).reduce((sum, group) => sum + (group.last_applied ?? 0), 0);
-  const buttons = isStored(told) ? [] : own.map((fault) =>
+  const buttons = own.filter((fault) => fault.id !== undefined).map((fault) =>
     button(`undo-${fault.id}`, `Heal: ${fault.fault}`, () => act("DELETE", `faults/${fault.id}`), "undo"));
   if (one.state === "running" && !isStored(told)) {
     for (const [fault, text, settings = {}] of ACTIONS) {
-      if (own.every((other) => other.fault !== fault)) {
-        buttons.push(button(`${fault}-${one.node}`, text, () => begin(fault, { target: [one.node], settings })));
+      if (told.actions.includes(fault) && own.every((other) => other.fault !== fault)) {
+        buttons.push(button(`${fault}-${one.node}`, (told.is_sql && SQL_TEXTS[fault]) || text, () => begin(fault, { target: [one.node], settings })));
       }
     }
     buttons.push(button(`restart-${one.node}`, "Restart", () => begin("restart", { target: [one.node], duration_s: 0 })));
   }
   const lines = [where.map(([name, address]) => (address.startsWith("http") ? address : `${name} ${address}`)).join(" · ")];
-  if (one.state === "running" && log) lines.push(`${log.toLocaleString("en")} entries applied${behind ? `, ${behind.toLocaleString("en")} behind` : ""}`);
-  if (isStored(told)) lines.push(own.map((fault) => fault.description).join(" · "));
+  const applied = hasEntries([one]) ? `${log.toLocaleString("en")} entries applied` : `applied up to position ${log.toLocaleString("en")}`;
+  if (one.state === "running" && log) lines.push(`${applied}${behind ? `, ${behind.toLocaleString("en")} behind` : ""}`);
+  lines.push(own.filter((fault) => fault.id === undefined).map((fault) => fault.description).join(" · "));
   return element("article", { class: `card node ${stateOf(one, told)}` },
     element("h3", {}, `Node ${one.node}`, element("span", {}, stateOf(one, told) + leadership(one, committed))),
     ...lines.map((line) => element("p", {}, line)),
@@ -135,28 +137,33 @@ function linkButtons(faults) {
   if (!chosen) return [];
   const [a, b] = chosen.split("-").map(Number), links = [[a, b], [b, a]], fault = onLink(chosen, faults);
   const name = element("strong", {}, `Node ${a} and node ${b}:`);
+  if (fault && fault.id === undefined) return [name, ` ${fault.description}`];
   if (fault) return [name, button("heal-link", "Heal", () => act("DELETE", `faults/${fault.id}`), "undo")];
   return [name, button("cut-link", "Cut", () => begin("cut", { links })),
     button("slow-link", "Add latency", () => begin("latency", { links, settings: { latency_ms: 200 } }))];
 }
 
+// Without a commit index, a position is in the system's own unit, such as bytes of its log.
+const hasEntries = (nodes) => nodes.some((one) => Object.values(one.groups).some((group) => group.commit_index != null));
+
 function committedBy(nodes) {
   const committed = {};
   for (const one of nodes) {
-    for (const [name, group] of Object.entries(one.groups)) committed[name] = Math.max(committed[name] ?? 0, group.commit_index ?? 0);
+    for (const [name, group] of Object.entries(one.groups)) committed[name] = Math.max(committed[name] ?? 0, group.commit_index ?? group.last_applied ?? 0);
   }
   return committed;
 }
 
 function groups(nodes, committed) {
-  const head = element("tr", {}, ...["Group", "Leader", "Term", "Commit index", "Largest lag"].map((text) => element("th", {}, text)));
-  return [head, ...Object.keys(committed).sort().map((name) => {
+  const head = ["Group", "Leader", "Term", hasEntries(nodes) ? "Commit index" : "Position", "Largest lag"];
+  const rows = Object.keys(committed).sort().map((name) => {
     const told = nodes.map((one) => [one.node, one.groups[name]]).filter(([, group]) => group);
     const [leader, group] = told.find(([, one]) => one.role === "leader") ?? [];
-    const behind = Math.max(...told.map(([, one]) => committed[name] - (one.last_applied ?? committed[name])));
-    const cells = [name, leader ? `node ${leader}` : "none", group?.term ?? "", committed[name] ? committed[name].toLocaleString("en") : "", behind ? behind.toLocaleString("en") : ""];
-    return element("tr", {}, ...cells.map((text) => element("td", {}, String(text))));
-  })];
+    const behind = Math.max(0, ...told.map(([, one]) => committed[name] - (one.last_applied ?? committed[name])));
+    return [name, leader ? `node ${leader}` : "none", group?.term ?? "", committed[name] ? committed[name].toLocaleString("en") : "", behind ? behind.toLocaleString("en") : ""];
+  });
+  const applies = (_, place) => place === 4 || rows.some((cells) => cells[place] !== "");
+  return [head, ...rows].map((cells) => element("tr", {}, ...cells.filter(applies).map((text) => element(cells === head ? "th" : "td", {}, String(text)))));
 }
 
 // Labels each shaded fault with as much of its description as fits before the next fault.
@@ -227,10 +234,13 @@ function messages(drawn) {
 // Shows the result of the last POST /verdict.
 function application(told) {
   const total = (name) => (told.stats[name] ?? 0).toLocaleString("en");
+  const counts = told.stats.requests
+    ? `${total("lost")} lost, ${total("duplicated")} applied twice, ${total("rejected-but-applied")} rejected but applied`
+    : `${total("inputs")} records went in, ${total("outputs")} came out; ${total("lost")} lost, ${total("reordered")} reordered, ${total("repeated")} repeated`;
   const still = Object.entries(told.stood_still_ms).map(([fault, ms]) => `${ms.toLocaleString("en")} ms after ${fault}`).join(", ");
   return [
     element("p", {}, element("span", { class: `badge ${told.validity.toLowerCase()}` }, told.validity),
-      ` ${told.input} → ${told.output} at ${seconds(told.time_ns)}: ${total("inputs")} records went in, ${total("outputs")} came out; ${total("lost")} lost, ${total("reordered")} reordered, ${total("repeated")} repeated. ${told.reason}`),
+      ` ${told.input} → ${told.output} at ${seconds(told.time_ns)}: ${counts}. ${told.reason}`),
     still && element("p", {}, `Its output stalled for ${still}.`),
     element("ul", {}, ...told.anomalies.map((anomaly) => element("li", {}, `${anomaly.name}: ${anomaly.message}`))),
   ].filter(Boolean);
@@ -272,7 +282,11 @@ async function show() {
   $("link").hidden = !chosen;
   replace($("link"), linkButtons(told.faults));
   replace($("groups"), groups(told.nodes, committed));
-  replace($("rates"), charts(told));
+  $("connect").hidden = !Object.keys(told.variables ?? {}).length;
+  const variables = Object.entries(told.variables ?? {}).map(([name, value]) => `${name}=${value}`).join("\n");
+  if ($("connect").textContent !== variables) $("connect").textContent = variables; // keeps a selection
+  if (hasEntries(told.nodes) || isStored(told)) $("rates").parentElement.hidden = false;
+  if (!$("rates").parentElement.hidden) replace($("rates"), charts(told));
   $("application").hidden = !told.application;
   if (told.application) replace($("judged"), application(told.application));
   $("spacetime").hidden = !told.messages;

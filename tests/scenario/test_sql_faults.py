@@ -1,0 +1,114 @@
+"""The faults of single commits, and the verdict on an application, with real servers and their usual clients."""
+
+from contextlib import closing, suppress
+from itertools import count
+from urllib.parse import urlsplit
+
+import pytest
+
+from seatrial.scenario import CheckFailed, NotSupported
+
+psycopg, pymysql = pytest.importorskip("psycopg"), pytest.importorskip("pymysql")
+pytestmark = [pytest.mark.slow, pytest.mark.external]
+ERRORS = (psycopg.Error, pymysql.Error)
+INSERT = "INSERT INTO t VALUES (%s)"
+NUMBERS = count(1_000_000)
+
+
+def connect(cluster):
+    if cluster.system == "postgres":
+        return psycopg.connect(cluster.url, autocommit=True, prepare_threshold=0)
+    url = urlsplit(cluster.url)
+    return pymysql.connect(host=url.hostname, port=url.port, user=url.username, database=url.path[1:], autocommit=True)
+
+
+def run(db, sql, *values):
+    cursor = db.cursor()
+    cursor.execute(sql, values or None)
+    return cursor.fetchall() if cursor.description else None
+
+
+def write(db, how, number):
+    if how == "pipeline":
+        with db.pipeline():
+            for sql in ("BEGIN", INSERT % number, "COMMIT", "SELECT 1"):
+                db.execute(sql)
+    elif how == "copy":
+        with db.cursor().copy("COPY t FROM STDIN") as copy:
+            copy.write_row([number])
+    elif how == "transaction":
+        run(db, "BEGIN")
+        run(db, INSERT, number)
+        db.commit()
+    else:
+        run(db, INSERT + (" RETURNING id" if how == "returning" else ""), number)
+
+
+class Commits:
+    ways = ("autocommit", "returning", "transaction")
+
+    @pytest.mark.parametrize(
+        ("fault", "error", "is_applied"),
+        [
+            ("drop-response", "", True),
+            ("drop-request", "", False),
+            ("request-error", "serialization-failure", False),
+            ("request-error", "deadlock", False),
+            ("request-error", "read-only", False),
+        ],
+    )
+    def test_a_fault_hits_one_commit(self, cluster, fault, error, is_applied):
+        with closing(connect(cluster)) as observer:
+            run(observer, "CREATE TABLE IF NOT EXISTS t (id bigint)")
+            for how in self.ways:
+                db, hit, spared = connect(cluster), next(NUMBERS), next(NUMBERS)
+                write(db, how, next(NUMBERS))  # The connection and its prepared statements predate the fault.
+                with cluster.inject(fault, "all", **({"error": error} if error else {})) as injection:
+                    run(db, "SELECT 1")
+                    with pytest.raises(ERRORS) as raised:
+                        write(db, how, hit)
+                    if error:
+                        assert self.codes[error] in (getattr(raised.value, "sqlstate", None), raised.value.args[0]), how
+                        if error != "serialization-failure":  # A failed commit has already ended the transaction.
+                            db.rollback()
+                    write(db if error else observer, how, spared)
+                found = [row[0] for row in run(observer, "SELECT id FROM t WHERE id >= %s ORDER BY id", hit)]
+                assert found[:-1] == [hit] * is_applied + [spared], how
+                assert (injection.bit, injection.evidence) == (True, {"requests_affected": 1})
+                db.close()
+
+    @pytest.mark.parametrize("is_idempotent", [False, True])
+    def test_a_retry_after_a_lost_response_needs_idempotence(self, cluster, is_idempotent):
+        table = f"paid_{is_idempotent}".lower()
+        guard = f" WHERE NOT EXISTS (SELECT 1 FROM {table} WHERE id = {{0}})" * is_idempotent
+
+        def pay(number):
+            for _ in range(3):
+                with suppress(*ERRORS), closing(connect(cluster)) as db:
+                    return run(db, f"INSERT INTO {table} SELECT {{0}}{guard}".format(number))
+            raise TimeoutError
+
+        with closing(connect(cluster)) as db:
+            run(db, f"CREATE TABLE {table} (id bigint)")
+        with cluster.inject("drop-response", "all", count=2), cluster.feed(pay, count=10):
+            pass
+        if is_idempotent:
+            assert cluster.check_application(results=f"SELECT id FROM {table}").stats["acknowledged"] == 10
+        else:
+            with pytest.raises(CheckFailed, match=r"request \d+, sent at .* was applied 2 times"):
+                cluster.check_application(results=f"SELECT id FROM {table}")
+        with pytest.raises(ValueError, match="the query failed"):
+            cluster.check_application(results=f"DELETE FROM {table}")
+        with pytest.raises(NotSupported, match="no Kafka topics"):
+            cluster.check_application("payments", results=[])
+
+
+@pytest.mark.cluster(system="postgres", nodes=1, scope="class", timeout=150)
+class TestPostgres(Commits):
+    ways = (*Commits.ways, "pipeline", "copy")
+    codes = {"serialization-failure": "40001", "deadlock": "40P01", "read-only": "25006"}  # noqa: RUF012
+
+
+@pytest.mark.cluster(system="galera", nodes=1, scope="class", timeout=150)
+class TestMariaDb(Commits):
+    codes = {"serialization-failure": 1213, "deadlock": 1213, "read-only": 1290}  # noqa: RUF012
