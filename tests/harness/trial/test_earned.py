@@ -8,7 +8,7 @@ from seatrial.checkers.base import Evidence, Validity, merge
 from seatrial.checkers.registry import by_model
 from seatrial.harness.faults.registry import FAULTS
 from seatrial.harness.trial.checking import Checks
-from seatrial.harness.trial.earned import check_assumptions
+from seatrial.harness.trial.earned import Claims, check_assumptions
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.verdict import claims_of
 from seatrial.harness.workloads.key_scope import ScopedChecker
@@ -43,10 +43,10 @@ def fault(kind, number, begin=2, end=4, *, bit=True, **evidence):
 BOTH = [*fault("kill", 0), *fault("pause", 1, 6, 12)]
 
 
-def judged(operations=None, faults=BOTH, *, trial=TRIAL, unfinished=(), bypasses=(), standstills=()):
+def judged(operations=None, faults=BOTH, *, trial=TRIAL, unfinished=(), standstills=(), **observed):
     ops = history(*load() if operations is None else operations)
     evidence = Evidence(history=ops, faults=faults, standstills=standstills, duration_ns=20 * SECOND)
-    return check_assumptions(claims_of(trial, bypasses=bypasses), evidence, unfinished)
+    return check_assumptions(claims_of(trial, observed=Claims(**observed)), evidence, unfinished)
 
 
 def assert_unknown(verdict, text):
@@ -101,6 +101,22 @@ def test_one_workload_or_partition_cannot_show_the_recovery_of_another():
     assert_unknown(judged([*load(), *fine, *stuck]), "no write of t/1 was acknowledged after the last fault")
 
 
+@pytest.mark.parametrize(("at_first", "validity"), [("ok", Validity.UNKNOWN), ("fail", Validity.VALID)])
+def test_a_node_must_accept_writes_again_if_it_did_beside_another_one(at_first, validity):
+    def outcome(second):  # Node 1 is the leader at the end. Node 2 accepted writes too at first, or only later.
+        return at_first if second < 2 else "ok" if second < 6 else "fail"
+
+    second_node = [(second + 0.1, "write", "kv.2", 1, outcome(second), 1) for second in range(20)]
+    ops = History(replace(op, node=2 if op.key == "kv.2" else 1) for op in history(*load(), *second_node))
+    verdict = check_assumptions(claims_of(TRIAL), Evidence(history=ops, faults=BOTH))
+    assert verdict.validity is validity
+    assert verdict.reason.startswith("node 2 no longer accepted writes of kv") is (validity is Validity.UNKNOWN)
+
+
+def test_acknowledgements_must_come_from_the_nodes():
+    assert_unknown(judged(unserved="kv"), "writes of kv were acknowledged while every node was paused")
+
+
 def test_a_mismatch_does_not_show_that_writes_succeed():
     later = [(second + 0.2, "cas", "kv.0", [0, 1], "mismatch", None) for second in range(12, 20)]
     operations = [*load(range(12)), *load(range(12, 20), write="fail"), *later]
@@ -150,7 +166,9 @@ def test_a_read_must_return_a_written_value(model, empty, write, shown):
     [
         (15, "Mine.open (mine.py:3)", "Mine.open (mine.py:3) blocked the harness for 15 of 20 s"),
         (15, None, "the harness was suspended or starved of CPU for 15 of 20 s"),
-        (5, "Mine.open (mine.py:3)", "no response"),
+        (6, "Mine.open (mine.py:3)", "Mine.open (mine.py:3) blocked the harness for 6 of 20 s"),
+        (6, None, "no response"),
+        (2, "Mine.open (mine.py:3)", "no response"),
     ],
 )
 def test_a_harness_that_did_not_keep_up_does_not_blame_the_system(seconds, place, text):

@@ -13,7 +13,7 @@ import socket
 import struct
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from ipaddress import IPv6Address
 from pathlib import Path
@@ -27,6 +27,7 @@ LISTEN, TIME_WAIT = "0A", "06"
 ANY_HOST: Final = "0.0.0.0"
 PIDFD_OPEN, PIDFD_GETFD = 434, 438  # These have the same numbers on every architecture.
 SIOCGSTAMP: Final = 0x8906
+_LIBC: Final = ctypes.CDLL(None, use_errno=True)
 BRIEF_CONNECTIONS_MIN: Final = 10  # Start-up and reconnecting clients leave a few closed connections too.
 
 
@@ -47,10 +48,12 @@ class Bypass:
     protocol: str
     source: int | None
     target: int
-    port: int
+    port: int = 0
 
     def describe(self, ports: Mapping[str, int]) -> str:
         """Name the traffic and its remedy. `ports` holds the numbers of the driver's ports by name."""
+        if self.protocol == "unix":
+            return f"node {self.source} connects to a Unix socket of node {self.target}; let the nodes use TCP"
         name = next((name for name, number in ports.items() if number == self.port), None)
         port = f"port {self.port}" if name is None else f"the port {name} ({self.port})"
         if self.protocol == "udp":
@@ -73,6 +76,7 @@ class Sockets:
             for pid in family
             for descriptor, inode in _socket_descriptors(pid)
         }
+        self._nodes = {pid: node for node, family in pids.items() for pid in family}
         self._table = list(_read_tables())
         self._held = [(self._owners[one.inode][0], one) for one in self._table if one.inode in self._owners]
         self._listeners = {one.local: node for node, one in self._held if one.protocol == "tcp" and one.state == LISTEN}
@@ -87,6 +91,10 @@ class Sockets:
                     found.append(Bypass("tcp", node, target or 0, one.remote.port))
             elif (not one.remote.port or one.remote in receivers) and _has_received(*self._owners[one.inode][1:]):
                 found.append(Bypass("udp", None, node, one.local.port))
+        for inode in self._owners.keys() & _accepted_unix_sockets():
+            node, pid, descriptor = self._owners[inode]
+            if (source := self._nodes.get(_peer_of(pid, descriptor), node)) != node:
+                found.append(Bypass("unix", source, node))
         return found
 
     def with_brief_connections(self) -> set[int]:
@@ -136,17 +144,37 @@ def _address(text: str) -> Address:
     return Address(ANY_HOST if full.is_unspecified else str(full.ipv4_mapped or full), int(port, 16))
 
 
-def _has_received(pid: int, descriptor: int) -> bool:
-    """Return whether a process has read a datagram from one of its sockets, or True if the host does not reveal it."""
-    syscall = ctypes.CDLL(None, use_errno=True).syscall
+def _accepted_unix_sockets() -> set[str]:
+    """Return the inodes of the connected Unix sockets that have a name, which only the accepting end has."""
+    lines = map(bytes.split, Path("/proc/net/unix").read_bytes().splitlines()[1:])
+    return {fields[6].decode() for fields in lines if len(fields) > 7 and fields[5] == b"03"}
+
+
+@contextmanager
+def _borrowed(pid: int, descriptor: int) -> Iterator[int]:
+    """Yield a duplicate of a descriptor of another process. Raises OSError."""
     with ExitStack() as stack:
         copy = pid
         for number, arguments in ((PIDFD_OPEN, (0,)), (PIDFD_GETFD, (descriptor, 0))):
-            if (copy := syscall(*map(ctypes.c_long, (number, copy, *arguments)))) < 0:
-                return ctypes.get_errno() not in (errno.ESRCH, errno.EBADF)
+            if (copy := _LIBC.syscall(*map(ctypes.c_long, (number, copy, *arguments)))) < 0:
+                raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
             stack.callback(os.close, copy)
-        try:
+        yield copy
+
+
+def _has_received(pid: int, descriptor: int) -> bool:
+    """Return whether a process has read a datagram from one of its sockets, or True if the host does not reveal it."""
+    try:
+        with _borrowed(pid, descriptor) as copy:
             fcntl.ioctl(copy, SIOCGSTAMP, bytes(16))
-        except OSError:  # There is no last datagram, or the descriptor is no longer a socket.
-            return False
+    except OSError as error:  # Otherwise there is no last datagram, or the socket has been closed.
+        return error.errno in (errno.EPERM, errno.ENOSYS)
     return True
+
+
+def _peer_of(pid: int, descriptor: int) -> int:
+    """Return the process at the other end of a Unix socket, or 0 if the socket is closed or the host hides it."""
+    credentials, size = (ctypes.c_int * 3)(), ctypes.c_uint(12)
+    with suppress(OSError), _borrowed(pid, descriptor) as copy:
+        _LIBC.getsockopt(copy, socket.SOL_SOCKET, socket.SO_PEERCRED, credentials, ctypes.byref(size))
+    return int(credentials[0])

@@ -23,6 +23,8 @@ MANY_KINDS: Final = 12
 IDLE_NS_MIN: Final = 1_500_000_000  # At the lowest rate, a shorter time without a request is the usual pause.
 STALLED_SHARE_MAX: Final = 0.5
 STALLED_NS_MIN: Final = 2_000_000_000
+BLOCKED_NS_MAX: Final = 5_000_000_000  # for one call of a user's method, during which no fault is injected or healed
+REFUSING_NS_MIN: Final = 5_000_000_000  # A node that was tried for less time may still have been starting.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -34,12 +36,14 @@ class Claims:
         recovery: Whether the load continued after the last fault, so that the system had to serve it.
         stores: The key prefix of each workload whose checker passes if all reads are empty, by the workload's name.
         bypasses: The traffic between nodes that was seen outside the proxies.
+        unserved: A workload whose writes succeeded while all nodes were paused, if there is one.
     """
 
     kinds: Mapping[str, str] = field(default_factory=dict)
     recovery: bool = False
     stores: Mapping[str, str] = field(default_factory=dict)
     bypasses: Sequence[str] = ()
+    unserved: str = ""
 
 
 def faults_took_effect(claims: Claims, evidence: Evidence) -> Iterator[str]:
@@ -71,39 +75,45 @@ def system_recovered(claims: Claims, evidence: Evidence) -> Iterator[str]:
     if not claims.recovery:
         return
     healed_ns = max((event.time_ns for event in evidence.faults if event.type == "heal"), default=None)
-    recovery = Recovery(since_ns=healed_ns or 0)
+    first_ns = min((event.time_ns for event in evidence.faults if event.type == "inject"), default=None)
+    recovery = Recovery(healed_ns or 0, first_ns)
     for op in evidence.history:
         recovery.add(op)
-    for (service, access), error in recovery.missing().items():
-        what = f"no {access} of {service} was"
-        when = "" if healed_ns is None else " after the last fault"
-        if error is None:
+    when = "" if healed_ns is None else " after the last fault"
+    for part, error in recovery.missing().items():
+        what = f"no {part.access} of {part.service} was"
+        if part.node is not None:
+            if recovery.parts[part].failed_ns - recovery.since_ns >= REFUSING_NS_MIN:
+                yield f"node {part.node} no longer accepted writes of {part.service}{when} ({error}): see its log"
+        elif error is None:
             yield f"{what} sent{when}: keep the workload sending until the run ends"
-        elif healed_ns is None:
-            yield f"{what} acknowledged (last error: {error}): check the client and the nodes' logs"
         else:
-            yield (
-                f"{what} acknowledged{when} (last error: {error}): check the nodes' logs, and declare a longer "
-                "failover_time if the system recovers slowly"
-            )
+            slow = ", and declare a longer failover_time if it recovers slowly" if when else ""
+            yield f"{what} acknowledged{when} (last error: {error}): see the system's logs{slow}"
 
 
 def checkers_could_fail(claims: Claims, evidence: Evidence) -> Iterator[str]:
-    """At least one read returned a written value."""
+    """At least one read returned a written value, and the acknowledgements came from the nodes."""
+    if claims.unserved:
+        yield (
+            f"writes of {claims.unserved} were acknowledged while every node was paused: make the client "
+            "wait for the response of a process that the driver starts"
+        )
     for workload, prefix in claims.stores.items():
         if not _shows_a_write(op for op in evidence.history if (op.key or "").startswith(prefix)):
             yield f"no read of {workload} returned a written value: check that the client reads and writes real data"
 
 
 def harness_kept_up(claims: Claims, evidence: Evidence) -> Iterator[str]:
-    """The harness was running for at least half of the time."""
+    """The harness was running for at least half of the time, and no method of the user's blocked it for long."""
     last_ns = max(evidence.duration_ns, evidence.standstills[-1].end_ns if evidence.standstills else 0)
     whole_ns = max(last_ns, evidence.history[-1].time_ns if len(evidence.history) else 0)
+    is_blocked = any(still.place and still.end_ns - still.time_ns > BLOCKED_NS_MAX for still in evidence.standstills)
     for end_ns in (whole_ns, evidence.duration_ns):
         places: Counter[str | None] = Counter()
         for still in evidence.standstills:
             places[still.place] += max(0, min(still.end_ns, end_ns) - still.time_ns)
-        if places.total() > max(STALLED_SHARE_MAX * end_ns, STALLED_NS_MIN):
+        if is_blocked or places.total() > max(STALLED_SHARE_MAX * end_ns, STALLED_NS_MIN):
             time = f"for {places.total() / 1e9:.0f} of {end_ns / 1e9:.0f} s"
             if place := next((place for place, _ in places.most_common() if place), None):
                 yield f"{place} blocked the harness {time}: use asyncio.to_thread, or write the method as a plain `def`"

@@ -24,6 +24,7 @@ from seatrial.harness.faults.registry import by_name
 from seatrial.harness.node import through_client_proxies
 from seatrial.harness.rundir import CannotRecord, RecordWriter, RunDirectory
 from seatrial.harness.trial.convergence import converged
+from seatrial.harness.trial.earned import Claims
 from seatrial.harness.trial.loop_watchdog import take_users_method
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.recovery import Recovery
@@ -38,14 +39,15 @@ from seatrial.inputs.plugins import BadExtension
 
 if TYPE_CHECKING:
     from seatrial.harness.report.console import Progress
-    from seatrial.harness.trial.bypass_watch import BypassWatch
     from seatrial.harness.trial.crash_watch import CrashWatch
+    from seatrial.harness.trial.probes import Probes
 
 LEADER_TIMEOUT_S = 20.0
 SETUP_TIMEOUT_S = 30.0
 SETTLE_S = 1.0  # the load continues this long after the last heal, so that recovery is visible
 CONSENSUS_TIMEOUT_S = 30.0
 RECOVERY_FAILOVERS = 3  # The wait for recovery is this many failover times, if that is more than CONSENSUS_TIMEOUT_S.
+BLOCKED_S_MAX = 15.0
 SILENT_S = 3.0  # The wait for recovery ends if the clients send nothing that could show it for this long.
 QUIET_READS_MAX = 100  # for each workload and node
 FINAL_TIMEOUT_S = 60.0
@@ -115,7 +117,7 @@ class Collected:
     watch: CrashWatch | None = None  # Only a run on real processes has one.
     shape: LoadShape = field(default_factory=LoadShape)
     recovery: Recovery = field(default_factory=Recovery)
-    bypasses: list[str] = field(default_factory=list)  # traffic between nodes that network faults did not reach
+    observed: Claims | None = None  # the results of the probes
     in_files: bool = False  # the history and the statuses must be read from the run directory
     violated: bool = False  # whether a violation ended the run
     faults_ns: int = 0  # when the fault phase ended
@@ -155,7 +157,7 @@ async def carry_out(
     begun: Callable[[Collected], None] = lambda collected: None,
     violation: Awaitable[str] | None = None,
     watch: CrashWatch | None = None,
-    bypasses: BypassWatch | None = None,
+    probes: Probes | None = None,
 ) -> Collected:
     """Run a trial on a started cluster, from the first operation to the last final read, and return its records.
 
@@ -184,8 +186,8 @@ async def carry_out(
         stack.push_async_callback(cancel_and_wait, load)
         enough = asyncio.Event()
         nemesis = _nemesis(trial, cluster, plan, collected, sinks, enough)
-        if bypasses is not None:
-            background.append(asyncio.ensure_future(bypasses.run(collected.faults)))
+        if probes is not None:
+            background.append(asyncio.ensure_future(probes.run(collected.faults)))
         if violation is not None:
             background.append(asyncio.ensure_future(_end_early(violation, enough, collected)))
         if watch is not None:
@@ -193,8 +195,7 @@ async def carry_out(
         await _until(trial, nemesis, enough, load, collected)
         collected.faults_ns = recorder.now_ns()
         await _await_recovery(cluster, workloads, endpoints, collected, poll, rng, load)
-        if bypasses is not None and not collected.unfinished:
-            collected.bypasses = await bypasses.probe()
+        await _probe(probes, collected)
         stop.set()
         await asyncio.gather(*load, return_exceptions=True)
         collected.unfinished.extend(_broken(load))
@@ -241,6 +242,7 @@ def _record_fault(collected: Collected, sinks: Sinks, event: FaultEvent) -> None
         collected.recovery.since_ns = event.time_ns
     if event.type == "inject":
         collected.active[event.id] = event.description
+        collected.recovery.first_fault_ns = collected.recovery.first_fault_ns or event.time_ns
     else:
         collected.active.pop(event.id, None)
 
@@ -377,28 +379,46 @@ async def _await_recovery(
     began = loop.time()
     while collected.recovery.since_ns and (missing := collected.recovery.missing()) and not is_over():
         if loop.time() - began >= (timeout if any(missing.values()) else SILENT_S):
-            return
+            break
+        collected.shape.directed = [(f"{part.service}.", part.node) for part in missing if part.node is not None]
         await asyncio.sleep(PULSE_S)
+    collected.shape.directed = []
+
+
+async def _probe(probes: Probes | None, collected: Collected) -> None:
+    if probes is None or collected.unfinished or _lost_nodes(collected):
+        return
+    try:
+        collected.observed = await probes.finish(collected.recovery, collected.recorder)
+    except ClusterError as error:
+        collected.unfinished.append(f"the nodes could not be probed after the faults: {error}")
+
+
+def _is_blocked(collected: Collected) -> bool:
+    """Return whether the user's code has blocked the harness for so long that waiting for responses is pointless."""
+    blocked_ns = sum(still.end_ns - still.time_ns for still in collected.standstills if still.place)
+    return blocked_ns > max(BLOCKED_S_MAX * 1e9, collected.recorder.now_ns() / 2)
 
 
 async def _unless_node_lost(finish: Coroutine[Any, Any, None], collected: Collected) -> None:
     """Await `finish`, the final phase of the trial.
 
     If a node has crashed and stays down, the phase is cancelled after a grace period, because it would keep waiting for
-    that node.
+    that node. The same happens if the user's code keeps blocking the harness.
     """
     if collected.watch is None:
         await finish
         return
     task = asyncio.ensure_future(finish)
     try:
-        while not task.done() and not _lost_nodes(collected):
+        while not (task.done() or _lost_nodes(collected) or _is_blocked(collected)):
             await asyncio.wait([task], timeout=PULSE_S)
         await asyncio.wait([task], timeout=WITHOUT_NODE_S)
         if task.done():
             task.result()
         else:
-            collected.unfinished.append("the final reads were cut short, because a node was lost")
+            cause = "a node was lost" if _lost_nodes(collected) else "the harness was blocked"
+            collected.unfinished.append(f"the final reads were cut short, because {cause}")
     finally:
         await cancel_and_wait([task])
     collected.watch.scan()

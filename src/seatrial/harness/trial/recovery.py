@@ -1,63 +1,103 @@
-"""Follows whether each workload has had a read and a write acknowledged since a point in time.
+"""Follows whether each workload has had a read and a write acknowledged since the last fault.
 
 A run uses this to keep the load going until the system has recovered, and the judge to confirm that it did.
+
+Many systems accept writes only at their leader. But if several nodes accepted every write before the first fault, each
+of them must accept writes again.
 """
 
 from __future__ import annotations
 
 import re
-from typing import Final
+from collections import defaultdict
+from dataclasses import dataclass
+from typing import Final, NamedTuple
 
 from seatrial.checkers.access import Access, access_of
 from seatrial.history import Op, OpType
 
 _PARTITION: Final = re.compile(r".+/\d+")
-_WORKLOAD: Final = re.compile(r"[^./]*")
+_WORKLOAD_END: Final = re.compile(r"[./]")
 
-Part = tuple[str, Access]  # a workload or a partition of a topic, and the kind of access to it
+
+class Part(NamedTuple):
+    """The reads or the writes of a workload or of a topic's partition, at one node or at any."""
+
+    service: str
+    access: Access
+    node: int | None = None
+
+
+@dataclass(slots=True)
+class Progress:
+    """The latest starts of a part's acknowledged and of its other operations, and the last error."""
+
+    acknowledged_ns: int = -1
+    failed_ns: int = -1
+    error: str = ""
 
 
 class Recovery:
-    """Counts only the operations that start at or after `since_ns`. That time may be moved forward."""
+    """Counts only operations that start at or after `since_ns`. The first fault began at `first_fault_ns`.
 
-    def __init__(self, since_ns: int = 0) -> None:
+    A run in progress updates both times.
+    """
+
+    def __init__(self, since_ns: int = 0, first_fault_ns: int | None = None) -> None:
         self.since_ns = since_ns
-        self._open: dict[int, tuple[Part, int]] = {}  # by client
-        self._acknowledged_ns: dict[Part, int] = {}  # the latest start of an acknowledged operation, or -1
-        self._errors: dict[Part, tuple[int, str]] = {}  # the latest start of any other operation, and its error
+        self.first_fault_ns = first_fault_ns
+        self.parts: defaultdict[Part, Progress] = defaultdict(Progress)
+        self._open: dict[int, tuple[Part, Op]] = {}  # by client
+        self._accepted_all: dict[Part, bool] = {}  # for the writes at each node before the first fault
 
     def add(self, op: Op) -> None:
         """Take the next event of the history."""
         if op.type is OpType.INVOKE:
             if (access := access_of(op)) is not None:
-                part = _service_of(op, access), access
-                self._open[op.client] = part, op.time_ns
-                self._acknowledged_ns.setdefault(part, -1)
-        elif op.client in self._open:
-            part, began_ns = self._open.pop(op.client)
-            if op.type is OpType.OK:
-                self._acknowledged_ns[part] = max(self._acknowledged_ns[part], began_ns)
-            elif began_ns >= self.since_ns and (part not in self._errors or not _is_cut_off(op)):
-                self._errors[part] = began_ns, " ".join((op.error or "none").split())[:120]
+                part = Part(_service_of(op), access)
+                self._open[op.client] = part, op
+                self.parts.setdefault(part, Progress())
+            return
+        if op.client not in self._open:
+            return
+        part, request = self._open.pop(op.client)
+        self._complete(part, request, op)
+        if part.access == "write" and "/" not in part.service and op.error != "mismatch":
+            for node in {request.node, op.node} - {None}:
+                self._complete(at_node := part._replace(node=node), request, op)
+                if self.first_fault_ns is None or op.time_ns < self.first_fault_ns:
+                    self._accepted_all[at_node] = self._accepted_all.get(at_node, True) and op.type is OpType.OK
+
+    def _complete(self, part: Part, request: Op, response: Op) -> None:
+        progress = self.parts[part]
+        if response.type is OpType.OK:
+            progress.acknowledged_ns = max(progress.acknowledged_ns, request.time_ns)
+            return
+        # The error of an operation that the end of the run cut off says less than an earlier one.
+        if progress.failed_ns < self.since_ns or not (response.error or "").startswith("cut off"):
+            progress.error = response.error or "none"
+        progress.failed_ns = max(progress.failed_ns, request.time_ns)
 
     def missing(self) -> dict[Part, str | None]:
-        """Return the parts without an acknowledgement, each with its last error, or None if no request was sent."""
-        found: dict[Part, str | None] = {}
+        """Return the parts without an acknowledgement, each with its last error, or None if no request was sent.
+
+        The single nodes of a service are listed only if the service as a whole has recovered.
+        """
         waiting = {part for part, _ in self._open.values()}
-        for part, acknowledged_ns in self._acknowledged_ns.items():
-            if acknowledged_ns < self.since_ns:
-                began_ns, error = self._errors.get(part, (-1, ""))
-                found[part] = error if began_ns >= self.since_ns else "no response" if part in waiting else None
+        writers = [part for part, accepted_all in self._accepted_all.items() if accepted_all]
+        found: dict[Part, str | None] = {}
+        for part in [*(part for part in self.parts if part.node is None), *writers]:
+            progress = self.parts[part]
+            is_alone = part.node is not None and sum(other.service == part.service for other in writers) == 1
+            if progress.acknowledged_ns >= self.since_ns or is_alone or part._replace(node=None) in found:
+                continue
+            has_failed = progress.failed_ns >= self.since_ns
+            found[part] = (
+                " ".join(progress.error.split())[:120] if has_failed else "no response" if part in waiting else None
+            )
         return found
 
 
-def _is_cut_off(op: Op) -> bool:
-    return (op.error or "").startswith("cut off")
-
-
-def _service_of(request: Op, access: Access) -> str:
+def _service_of(request: Op) -> str:
     key = request.key or request.f
-    if access == "write" and request.f == "append" and _PARTITION.fullmatch(key):
-        return key
-    workload = _WORKLOAD.match(key)
-    return workload[0] if workload else key
+    return key if request.f == "append" and _PARTITION.fullmatch(key) else _WORKLOAD_END.split(key, maxsplit=1)[0]

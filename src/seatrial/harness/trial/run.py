@@ -31,13 +31,13 @@ from seatrial.harness.report.html import render
 from seatrial.harness.rundir import RecordWriter, RunDirectory, client_log_of, writing
 from seatrial.harness.systems import registry as systems
 from seatrial.harness.trial import loop_watchdog
-from seatrial.harness.trial.bypass_watch import BypassWatch
 from seatrial.harness.trial.checking import Checks, verdict_of_exits
 from seatrial.harness.trial.crash_watch import CrashWatch
 from seatrial.harness.trial.log_sizes import sampling_logs
 from seatrial.harness.trial.model import BadTrial, Trial
 from seatrial.harness.trial.online_check import checked_online
 from seatrial.harness.trial.phases import Collected, CouldNotRun, carry_out, files_of, prepare
+from seatrial.harness.trial.probes import Probes
 from seatrial.harness.trial.sizing import plan_for, with_generated, workloads_of
 from seatrial.harness.trial.verdict import claims_of, document, nearly_full, with_system, write
 from seatrial.harness.workloads.base import Endpoint, Workload
@@ -94,7 +94,7 @@ async def _on_processes(
             begun=lambda collected: sample_logs(collected.recorder.now_ns),
             violation=violation,
             watch=CrashWatch(cluster, run, console.notice),
-            bypasses=BypassWatch.of(cluster, plan),
+            probes=Probes(cluster, plan),
         )
         collected = await loop_watchdog.watched(under_way)
     return collected, cluster
@@ -237,7 +237,7 @@ def conclude(
     ended_early = bool(collected.unfinished) and collected.faults_ns < trial.duration_s * 1e9
     verdicts = checks.judge(
         evidence,
-        claims=claims_of(trial, ended_early=ended_early, bypasses=collected.bypasses),
+        claims=claims_of(trial, ended_early=ended_early, observed=collected.observed),
         more=[verdict_of_exits(collected.crashes), *more],
         unfinished=collected.unfinished,
     )

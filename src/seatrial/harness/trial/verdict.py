@@ -10,7 +10,7 @@ import platform
 import shutil
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import asdict
+from dataclasses import asdict, replace
 
 import msgspec
 
@@ -30,17 +30,18 @@ from seatrial.inputs import plugins
 ROOM_MIN = 64 << 20  # With less free space than this, the built-in server rejects records.
 
 
-def claims_of(trial: Trial, *, ended_early: bool = False, bypasses: Sequence[str] = ()) -> Claims:
+def claims_of(trial: Trial, *, ended_early: bool = False, observed: Claims | None = None) -> Claims:
     """Return what a VALID of this trial would claim. Raises ValueError if a user-defined fault cannot be loaded.
 
-    If the run `ended_early`, which is reported anyway, its faults are not missed.
+    If the run `ended_early`, which is reported anyway, its faults are not missed. `observed` holds the results
+    of the probes of the live cluster.
     """
     kinds = {by_name(choice.kind).name: "" for choice in parse_kinds(",".join(trial.faults))}
     for fault in sorted(trial.plan, key=lambda fault: fault["at_us"]):
         at_s = fault["at_us"] / 1e6
         too_late = f"it is planned at {at_s:g} s, but the trial lasts {trial.duration_s:g} s"
         kinds.setdefault(by_name(fault["kind"]).name, too_late if at_s >= trial.duration_s else "")
-    return Claims(kinds={} if ended_early else kinds, recovery=True, bypasses=bypasses)
+    return replace(observed or Claims(), kinds={} if ended_early else kinds, recovery=True)
 
 
 def nearly_full(run: RunDirectory) -> str | None:

@@ -44,6 +44,8 @@ class LoadShape:
     def __init__(self, rng: Rng | None = None, last: tuple[int, float] | None = None) -> None:
         self._rng = rng
         self._last = last
+        # Key prefixes, each with a node that must get some of their requests, because it has yet to show that it works.
+        self.directed: list[tuple[str, int]] = []
         self._burst_until = -math.inf
         self._quiet_from = self._quiet_until = -math.inf
         self._quiet_under: int | None = None  # the id of the fault that began the quiet period
@@ -87,6 +89,11 @@ class LoadShape:
     def resume(self) -> None:
         """End the quiet period, if there is one."""
         self._quiet_until = -math.inf
+
+    def direct(self, request: Request, client: int) -> Request:
+        """Return the request of the client with this index, addressed to one of the `directed` nodes if it is due."""
+        nodes = [node for prefix, node in self.directed if (request.key or "").startswith(prefix)]
+        return replace(request, node=nodes[client]) if client < len(nodes) and request.node is None else request
 
     def is_quiet(self, now: float) -> bool:
         return self._quiet_from <= now < self._quiet_until

@@ -140,7 +140,7 @@ class _Slot:
             if request is None:
                 await asyncio.sleep(IDLE_S)
                 continue
-            completion = await _attempt(self.client, request, self.record, logical)
+            completion = await _attempt(self.client, self.shape.direct(request, self.number), self.record, logical)
             self.generator.completed(request, completion)
             errors = 0 if completion.type is OpType.OK else errors + 1
             if completion.type is OpType.INFO:
