@@ -2,7 +2,7 @@
 
 Every requested fault gets one episode of its own. The remaining time is filled with more single-fault episodes, and
 with compound episodes, which combine several outages to expose recovery bugs. The faults keep their planned order and
-spacing even if restarts and elections are slow.
+spacing even if restarts and elections are slow. A short outage closes the plan, and the clients fall quiet during it.
 
 Invariant: the same requested faults, settings and seed give the same plan. The plan contains only the requested kinds
 of fault. A fault that was requested with a target always has that target.
@@ -36,6 +36,8 @@ FAILOVERS: Final = 3  # The longest fault lasts this many failover times.
 CRASHES: Final = ("kill", "power-failure", "terminate")  # The faults that stop a node and restart it.
 # The faults that make a node completely unreachable.
 OUTAGES: Final = (*CRASHES, "pause", "partition", "isolate", "timeout")
+CLOSING_KINDS: Final = ("kill", "terminate", "partition", "isolate", "pause")  # in order of preference
+CLOSING_US: Final = 2 * SECOND_US
 COMPOUND_CHANCE: Final = 0.75
 RESTART_US_MAX: Final = 4 * SECOND_US  # The estimated time of a restart. It is used only to fit the plan into the run.
 # How long a cluster may be left without a majority. This must be well below a node's start timeout.
@@ -54,12 +56,14 @@ class Setting:
     Attributes:
         duration_range_us: The shortest and the longest duration of a fault.
         snapshot_transfer: The pattern of the line that a node logs when it starts to receive a snapshot, if known.
+        closes: Whether the plan ends with a short outage. The plans of release 0.2 did not.
     """
 
     nodes: int
     duration_range_us: tuple[int, int]
     tells_leader: bool = True
     snapshot_transfer: str = ""
+    closes: bool = True
 
     @property
     def failover_us(self) -> int:
@@ -83,7 +87,8 @@ def generate_episodes(choices: Sequence[Choice], setting: Setting, *, duration_u
     episodes = _required(choices, setting, seed)
     rng = Rng(seed).child("episodes")
     at_us = rng.integer(*FIRST_AT_US)
-    left_us, misfits = duration_us - at_us - sum(episode.cost_us for episode in episodes), 0
+    closing = _Composer(choices, setting, rng.child("closing")).closing() if setting.closes else []
+    left_us, misfits = duration_us - at_us - sum(episode.cost_us for episode in (*episodes, *closing)), 0
     composer = _Composer(choices, setting, rng.child("more"))
     untried = composer.compounds()  # Every kind of compound episode gets a turn before any gets a second one.
     rng.shuffle(untried)
@@ -96,7 +101,7 @@ def generate_episodes(choices: Sequence[Choice], setting: Setting, *, duration_u
             left_us -= episode.cost_us
     rng.shuffle(episodes)
     faults: list[PlannedFault] = []
-    for episode in episodes:
+    for episode in (*episodes, *closing):
         faults += [replace(fault, at_us=at_us + fault.at_us, ordered=True) for fault in episode.faults]
         at_us += _end_us(episode.faults) + episode.calm_us
     return FaultPlan(tuple(sorted(faults, key=lambda fault: fault.at_us)))
@@ -145,6 +150,12 @@ class _Composer:
             duration_us = self._failovers(1.5, 3) if is_long else self._log_uniform(STEADY.on_us[0], self._failover)
             fault = replace(fault, duration_us=duration_us)
         return self.episode([fault])
+
+    def closing(self) -> list[_Episode]:
+        """Return the episode in which one replica misses some writes, or none if no requested fault suits that."""
+        kinds = [kind for kind in CLOSING_KINDS if kind in self._outages and len(self._nodes) > 1]
+        target = Target.FOLLOWER if self._has_leader else Target.ONE
+        return [self.episode([self._fault(kind, target, 0, self._clamped(CLOSING_US))]) for kind in kinds[:1]]
 
     def compounds(self) -> list[Callable[[], list[PlannedFault]]]:
         """Return the functions that generate multi-fault sequences, such as a series of crashes.

@@ -65,8 +65,8 @@ async def run_plan(
         now_ns: Returns the nanoseconds since the run began. Planned times and event times use this clock.
         stop: Ends the plan early when it is set.
         patience: How many seconds a fault may wait for earlier faults to heal. After that it is skipped.
-        overtime_ns: From this time on, an ordered fault is omitted if its kind has already taken effect. A plan that
-            runs late then gets to its remaining kinds sooner.
+        overtime_ns: From this time on, an ordered fault other than the last is omitted if its kind has already taken
+            effect. A plan that runs late then gets to its remaining kinds sooner.
         spares: Faults to inject after the plan, each only if no fault of its kind has taken effect.
 
     Raises:
@@ -140,6 +140,7 @@ class _Nemesis:
         self._stop = stop
         self._patience_s = patience_s
         self._overtime_ns = overtime_ns
+        self._last = len(plan.faults) - 1
         self._steps = Steps(plan.faults, now_ns)
         self._out: dict[int, tuple[int, ...]] = {}  # fault number -> the nodes that it makes unavailable
         self._aiming = asyncio.Lock()  # Faults choose their targets one at a time, in arrival order.
@@ -180,7 +181,8 @@ class _Nemesis:
         try:
             if planned.ordered:
                 due_ns = await self._steps.due_ns(start_of(number, planned))
-                if self._overtime_ns is not None and due_ns >= self._overtime_ns and self._bit.get(fault.name):
+                is_overtime = self._overtime_ns is not None and due_ns >= self._overtime_ns
+                if is_overtime and self._bit.get(fault.name) and number != self._last:
                     return
                 await self._until_ns(due_ns)
             else:

@@ -149,7 +149,7 @@ def check_assumptions(
     return Verdict(
         checker=ASSUMPTIONS,
         validity=Validity.UNKNOWN if problems else Validity.VALID,
-        reason="; ".join([*problems, *excused, *remarks]),
+        reason="; ".join(problems or [*excused, *remarks]),
         stats={"acknowledged": acknowledged, "unfinished": len(unfinished)},
     )
 

@@ -70,7 +70,7 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     clients: int | None = None  # for each workload; None uses the workload's own number
     rate: float | None = None  # operations per second of each workload; 0 means no limit
     value_size: int | None = None  # in bytes
-    load_shape: Literal["steady", "varied"] | None = None  # None means steady.
+    load_shape: Literal["steady", "varied"] | None = None  # None: steady, but quiet during the last fault
     read_from: Literal["leader", "followers"] = "leader"
     client: str | None = None
     # The consistency level for checking transactions. None uses the level that the client declares.
@@ -81,7 +81,7 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     fault_duration_s: tuple[float, float] | None = None  # shortest and longest; None: under two seconds
     planner: Literal[1, 2] | None = None  # 1 or None: one fault after another; 2: episodes (`faults.episodes`)
     tunables: dict[str, str] | None = None  # the options that the seed picked; `options` override them
-    generated: Generated | None = None
+    generated: Generated | None = None  # written by a run: its plan, which a replay uses
 
     def __post_init__(self) -> None:
         if not 1 <= self.nodes <= (most := 9 if self.environment == "sim" else 25):
@@ -122,6 +122,11 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         inputs = (names, self.nodes, self.seed, float(self.duration_s), self.planner or 1)
         limits = [float(limit) for limit in self.fault_duration_s or ()]
         return hashlib.sha256(msgspec.json.encode([inputs, limits])).hexdigest()[:16]
+
+    @property
+    def stored_plan(self) -> tuple[dict[str, Any], ...]:
+        """The generated plan that a run stored, or () if there is none or its settings have changed since."""
+        return self.generated.plan if self.generated and self.generated.inputs == self.plan_inputs else ()
 
     @classmethod
     def load(cls, path: Path) -> Self:
@@ -210,10 +215,10 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     def command(self, stored: Path) -> str:
         """Return the shell command that repeats this trial.
 
-        A handwritten fault plan cannot be expressed as options, so for such a trial the command names the trial file
-        `stored`.
+        A handwritten or stored plan cannot be expressed as options, so for such a trial the command names the
+        trial file `stored`.
         """
-        if self.plan:
+        if self.plan or self.stored_plan:
             return shlex.join(["seatrial", "run", str(stored)])
         # A value is omitted if the resolver would give it anyway.
         implied = msgspec.structs.asdict(Trial()) | dict.fromkeys(("system", "workloads", "duration_s", "seed"))

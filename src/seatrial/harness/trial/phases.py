@@ -291,14 +291,15 @@ async def _time_is_up(trial: Trial, faults: asyncio.Future[None], enough: asynci
     """Set the event `enough` when the trial's duration has passed.
 
     The trial is extended, up to a limit, in three cases. A requested kind of fault has not taken effect yet. A fault of
-    a handwritten plan has not started yet. Or a handwritten plan whose faults must run in order is still running.
+    a handwritten plan has not started yet. Or a plan whose faults must run in order is still running.
     """
     await asyncio.sleep(trial.duration_s)
     kinds = {by_name(choice.kind).name for choice in parse_kinds(",".join(trial.faults))}
     written = {by_name(fault["kind"]).name for fault in trial.plan if fault["at_us"] < trial.duration_s * 1e6}
     is_ordered = any(fault.get("ordered") and fault["at_us"] < trial.duration_s * 1e6 for fault in trial.plan)
+    is_ordered |= trial.planner == 2 and not trial.plan
     late_s = 0.0
-    while not faults.done() and not _lost_nodes(collected):
+    while not (faults.done() or _lost_nodes(collected) or _is_blocked(collected)):
         effective = {event.fault for event in collected.faults if event.bit}
         if kinds <= effective and written <= {event.fault for event in collected.faults} and not is_ordered:
             break

@@ -18,7 +18,7 @@ from seatrial.harness.faults.episodes import OUTAGES
 from seatrial.harness.faults.plan import ALL_KINDS, NO_KINDS, every_kind
 from seatrial.harness.systems import registry as systems
 from seatrial.harness.systems.programs import OPTION as PROGRAM_OPTION
-from seatrial.harness.trial.model import BadTrial, Trial
+from seatrial.harness.trial.model import BadTrial, Generated, Trial
 from seatrial.harness.trial.run import lacks
 from seatrial.harness.trial.sizing import plan_for, sized, tuned
 
@@ -52,7 +52,12 @@ def resolve(options: Mapping[str, Any], file: Mapping[str, Any] | None = None, b
             return trial
         if file is not None and "tunables" in file:  # A run stored it. The tunables belong to its seed and system.
             stored = Trial(**file)
-            return trial if (stored.seed, stored.system) == (trial.seed, trial.system) else tuned(trial, driver)
+            if (stored.seed, stored.system) != (trial.seed, trial.system):
+                return tuned(trial, driver)
+            if trial.faults and trial.generated is None:  # Release 0.2 stored no plan.
+                plan = tuple(plan_for(trial, driver, closes=False).to_data())
+                return replace(trial, generated=Generated(inputs=trial.plan_inputs, plan=plan))
+            return trial
         trial = tuned(sized(trial, driver, may_grow="duration_s" not in request), driver)
     except ValueError as error:
         raise BadTrial(str(error)) from error

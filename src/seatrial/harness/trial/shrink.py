@@ -185,7 +185,7 @@ def shrink_run(run: RunDirectory, verdict: Mapping[str, Any], *, out: TextIO) ->
     plan = plan_of(stored)[1].to_data()
     attempt = _Runs(RunDirectory(run.root / "shrinking"), verdict)
     smallest = run.root / "smallest.toml"
-    steps = [replace(stored, faults=(), plan=_as_it_went(plan, run))]
+    steps = [replace(stored, faults=(), generated=None, plan=_as_it_went(plan, run))]
     steps[0].save(smallest)
     for trial in smaller_trials(steps[0], attempt):
         steps.append(trial)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import math
 from collections.abc import Sequence
 
@@ -28,15 +29,15 @@ COMPOUND_S = (20.0, 120.0)
 STEP_S = 10.0
 
 
-def generated_plan(trial: Trial, *, tells_leader: bool, snapshot_transfer: str = "") -> FaultPlan:
+def generated_plan(trial: Trial, *, tells_leader: bool, snapshot_transfer: str = "", closes: bool = True) -> FaultPlan:
     """Generate the fault plan from the trial's seed and its kinds of faults. Raises ValueError.
 
     `tells_leader` is whether the system reports its leader. `snapshot_transfer` is a regular expression for the line
-    that a node logs when it receives a snapshot.
+    that a node logs when it receives a snapshot. `closes` is false for the plans of release 0.2.
     """
     choices, duration_us = parse_kinds(",".join(trial.faults)), int(trial.duration_s * SECOND_US)
     if trial.planner == 2:
-        setting = _setting(trial, tells_leader, snapshot_transfer)
+        setting = dataclasses.replace(_setting(trial, tells_leader, snapshot_transfer), closes=closes)
         return generate_episodes(choices, setting, duration_us=duration_us, seed=trial.seed)
     pace = wide_pace(*trial.fault_duration_s) if trial.fault_duration_s else None
     return generate(
@@ -44,12 +45,12 @@ def generated_plan(trial: Trial, *, tells_leader: bool, snapshot_transfer: str =
     )
 
 
-def plan_for(trial: Trial, driver: Driver) -> FaultPlan:
+def plan_for(trial: Trial, driver: Driver, *, closes: bool = True) -> FaultPlan:
     """Return the generated plan of a trial on this driver's system, or the one that it stores. Raises ValueError."""
-    if trial.generated is not None and trial.generated.inputs == trial.plan_inputs:
-        return FaultPlan.from_data(trial.generated.plan)
+    if trial.stored_plan:
+        return FaultPlan.from_data(trial.stored_plan)
     snapshot_transfer = driver.log_events.get("snapshot-transfer", "")
-    return generated_plan(trial, tells_leader=driver.tells_leader, snapshot_transfer=snapshot_transfer)
+    return generated_plan(trial, tells_leader=driver.tells_leader, snapshot_transfer=snapshot_transfer, closes=closes)
 
 
 def with_generated(trial: Trial, driver: Driver, workloads: Sequence[Workload]) -> Trial:

@@ -66,6 +66,7 @@ def check_run(run: RunDirectory, *, allow_code: bool = False, consistency: str |
         verdicts.append(Verdict(checker="stored verdict", validity=Validity.UNKNOWN, reason=reason))
     verdict = document(trial=trial, run=run, verdicts=verdicts, evidence=evidence, started=recorded.started)
     verdict["reached"]["snapshots_installed"] = recorded.reached.snapshots_installed
+    verdict["replay"] = recorded.replay or verdict["replay"]
     documented = msgspec.to_builtins(recorded.documented)
     verdict |= {"program": recorded.program} if recorded.program else {}
     return verdict | {"versions": recorded.versions, "documented": documented}
