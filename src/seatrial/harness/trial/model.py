@@ -84,7 +84,8 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     generated: Generated | None = None  # written by a run: its plan, which a replay uses
 
     def __post_init__(self) -> None:
-        if not 1 <= self.nodes <= (most := 9 if self.environment == "sim" else 25):
+        most = 9 if self.environment == "sim" else 25
+        if not 1 <= self.nodes <= most:
             raise BadTrial(f"nodes = {self.nodes}: a cluster has 1 to {most} nodes")
         if not 0 < self.duration_s <= 24 * 3600:
             raise BadTrial(f"duration = {self.duration_s:g} s: it must be between 0 and 24 h")
