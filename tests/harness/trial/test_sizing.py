@@ -141,6 +141,20 @@ def test_a_trial_file_with_planner_2_resolves_like_the_same_options(slow_system)
         assert max(fault.duration_us for fault in faults_of(trial)) > 8 * SECOND
 
 
+@pytest.mark.parametrize("seed", range(10))
+def test_a_plan_crashes_every_node_and_ends_with_a_short_outage(slow_system, seed):
+    faults = faults_of(resolve({"system": slow_system, "faults": ("partition", "kill"), "nodes": 5, "seed": seed}))
+    assert {fault.target for fault in faults if fault.kind == "kill"} >= {(node,) for node in range(1, 6)}
+    assert (faults[-1].kind, faults[-1].target, faults[-1].duration_us) == ("kill", "follower", 2 * SECOND)
+
+
+def test_a_trial_with_episodes_that_release_0_2_stored_keeps_its_plan():
+    faults = ("kill", "partition", "pause", "slow-disk")
+    stored = {"system": "etcd", "faults": faults, "seed": 7, "duration_s": 120.0, "fault_duration_s": (0.2, 9)}
+    plan = plan_of(resolve({}, stored | {"planner": 2, "tunables": {}}))[1]
+    assert hashlib.sha256(json.dumps(plan.to_data()).encode()).hexdigest()[:16] == "94d4bb8a39a598e3"
+
+
 def test_a_trial_file_gets_the_default_workloads_of_its_system():
     assert resolve({}, {"system": "etcd"}).workloads == resolve({"system": "etcd"}).workloads
 

@@ -56,7 +56,7 @@ class Setting:
     Attributes:
         duration_range_us: The shortest and the longest duration of a fault.
         snapshot_transfer: The pattern of the line that a node logs when it starts to receive a snapshot, if known.
-        closes: Whether the plan ends with a short outage. The plans of release 0.2 did not.
+        closes: Whether the plan crashes every node and ends with a short outage. Those of release 0.2 did not.
     """
 
     nodes: int
@@ -92,6 +92,7 @@ def generate_episodes(choices: Sequence[Choice], setting: Setting, *, duration_u
     composer = _Composer(choices, setting, rng.child("more"))
     untried = composer.compounds()  # Every kind of compound episode gets a turn before any gets a second one.
     rng.shuffle(untried)
+    untried += composer.sweeps() if setting.closes else []  # This is tried first.
     while choices and misfits < MISFITS_MAX:
         episode = composer.episode(untried.pop()()) if untried else composer.any_episode()
         if episode.cost_us > left_us:
@@ -157,6 +158,10 @@ class _Composer:
         target = Target.FOLLOWER if self._has_leader else Target.ONE
         return [self.episode([self._fault(kind, target, 0, self._clamped(CLOSING_US))]) for kind in kinds[:1]]
 
+    def sweeps(self) -> list[Callable[[], list[PlannedFault]]]:
+        """Return the function that crashes every node in turn, if the requested faults allow that."""
+        return [self._sweep] if self._crashes and len(self._nodes) > 1 else []
+
     def compounds(self) -> list[Callable[[], list[PlannedFault]]]:
         """Return the functions that generate multi-fault sequences, such as a series of crashes.
 
@@ -201,6 +206,14 @@ class _Composer:
         if causes_failover and self._rng.chance(until_chance):
             return self._until_failover(fault)
         return replace(fault, duration_us=self._log_uniform(self._shortest, self._longest))
+
+    def _sweep(self) -> list[PlannedFault]:
+        """Crash each node briefly, so that data that only one of them holds cannot escape every fault."""
+        faults: list[PlannedFault] = []
+        for node in self._rng.sample(self._nodes, len(self._nodes)):
+            at_us = _end_us(faults) + self._rng.integer(*RAPID.calm_us) if faults else 0
+            faults.append(self._fault(self._crash_kind(), (node,), at_us, self._brief()))
+        return faults
 
     def _crash_storm(self) -> list[PlannedFault]:
         """Crash nodes in quick succession, some of them at a system call, to catch a node between two disk writes."""

@@ -119,6 +119,7 @@ class Collected:
     recovery: Recovery = field(default_factory=Recovery)
     observed: Claims | None = None  # the results of the probes
     in_files: bool = False  # the history and the statuses must be read from the run directory
+    diverged: bool = False  # whether the replicas have already had their time to converge, and did not
     violated: bool = False  # whether a violation ended the run
     faults_ns: int = 0  # when the fault phase ended
     active: dict[int, str] = field(default_factory=dict)  # the currently active faults
@@ -366,8 +367,11 @@ async def _await_recovery(
         return bool(collected.unfinished or _lost_nodes(collected)) or any(task.done() for task in load)
 
     timeout = max(CONSENSUS_TIMEOUT_S, RECOVERY_FAILOVERS * (cluster.driver.failover_time or 0))
-    if collected.shape.ends_quietly and not is_over():
-        if await converged(partial(_digests, cluster, poll), timeout) is not None:
+    if collected.shape.ends_quietly and not (is_over() or cluster.overdue_nodes()):
+        patience = max(timeout, cluster.driver.start_timeout or 0)
+        if (difference := await converged(partial(_digests, cluster, poll), patience)) is not None:
+            collected.unfinished.append(f"the replicas did not converge while the clients were idle: {difference.text}")
+            collected.diverged = True
             return
         for workload in workloads:
             reads = [request for request in workload.final(endpoints) if request.f == "read"]
@@ -442,7 +446,7 @@ async def _finish(
     overdue = cluster.overdue_nodes()
     timeout = OVERDUE_NODE_S if overdue else max(CONSENSUS_TIMEOUT_S, cluster.driver.start_timeout or 0)
     try:  # Wait even after a violation, because reading a replica too early would produce false anomalies.
-        if not _lost_nodes(collected):
+        if not (_lost_nodes(collected) or collected.diverged):
             await cluster.wait_for_consensus(timeout)
     except DeadlineExceeded as error:
         collected.unfinished.append(str(error))
@@ -469,7 +473,8 @@ async def _finish(
                 f"{request.key} on node {request.node}: {why}"
             )
     # If the replicas do not converge, the checkers will see that the last samples differ.
-    await converged(partial(_digests, cluster, poll), AFTER_VIOLATION_S if collected.violated else CONSENSUS_TIMEOUT_S)
+    timeout = 0 if collected.diverged else AFTER_VIOLATION_S if collected.violated else CONSENSUS_TIMEOUT_S
+    await converged(partial(_digests, cluster, poll), timeout)
 
 
 async def _digests(cluster: Cluster, poll: StatusPoll) -> StatusByNode:
