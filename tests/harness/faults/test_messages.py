@@ -17,11 +17,12 @@ from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.faults.base import Injection, injected
 from seatrial.harness.faults.messages import MESSAGE_RULES, Messages
-from seatrial.harness.faults.nemesis import _Nemesis, run_plan
+from seatrial.harness.faults.nemesis import run_plan
 from seatrial.harness.faults.plan import FaultPlan, PlannedFault
 from seatrial.harness.faults.targets import Target
 from seatrial.harness.local.spawn import spawn_cluster
 from seatrial.history import FaultEvent
+from seatrial.scenario.waiting import eventually
 from seatrial.server.transport.filters import RULES
 
 DUMMY = str(Path(__file__).parents[1] / "cluster" / "testdata" / "dummy.toml")
@@ -62,32 +63,27 @@ def test_plans_name_only_rules_that_the_server_has_and_numbers_that_it_takes() -
 
 
 @pytest.mark.slow
-def test_a_plan_of_message_faults_bites_on_every_node_and_leaves_no_filter(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_plan_of_message_faults_bites_on_every_node_and_leaves_no_filter() -> None:
     async def scenario(cluster: Cluster) -> None:
         events: list[FaultEvent] = []
-        keep_active = _Nemesis._keep_active
-
-        async def prolonged(nemesis: _Nemesis, turn: Any, ending: Any) -> None:
-            """Keep the fault active until it has affected a message, because its node can be descheduled."""
-            await keep_active(nemesis, turn, ending)
-            ((node,),) = [event.targets for event in events if event.id == turn.number]
-            await until_counted(cluster, node, ("delayed", "dropped")[turn.number])
-
-        monkeypatch.setattr(_Nemesis, "_keep_active", prolonged)
         began = time.monotonic_ns()
-        faults = [
-            PlannedFault(
-                at_us=number * 700_000,
-                duration_us=500_000,
-                kind="messages",
-                target=Target.LEADER,
-                settings={"rule": rule, "value": value, "direction": "both"},
-            )
-            for number, (rule, value) in enumerate([("delay-messages", 20_000), ("lose-heartbeats", 0.5)])
-        ]
         now_ns = lambda: time.monotonic_ns() - began  # noqa: E731
-        await run_plan(FaultPlan(tuple(faults)), cluster, events.append, now_ns=now_ns, rng=Rng(3))
-        heals = sorted((event for event in events if event.type == "heal"), key=lambda event: event.id)
+        for rule, value, counter in [("delay-messages", 20_000, "delayed"), ("lose-heartbeats", 0.5, "dropped")]:
+            settings = {"rule": rule, "value": value, "direction": "both"}
+            fault = PlannedFault(
+                at_us=0, duration_us=60_000_000, kind="messages", target=Target.LEADER, settings=settings
+            )
+            stop, before = asyncio.Event(), len(events)
+            running = asyncio.ensure_future(
+                run_plan(FaultPlan((fault,)), cluster, events.append, now_ns=now_ns, rng=Rng(3), stop=stop)
+            )
+            try:  # The fault lasts until it has affected a message, because its node can be descheduled.
+                await eventually(lambda: len(events) > before, 30)  # noqa: B023
+                await until_counted(cluster, *events[-1].targets, counter)
+            finally:
+                stop.set()
+            await running
+        heals = [event for event in events if event.type == "heal"]
         assert [event.bit for event in heals] == [True, True], events
         assert heals[0].evidence["delayed"] > 0 and heals[1].evidence["dropped"] > 0
         assert [await filters_of(cluster, node) for node in cluster.nodes] == [[], [], []]

@@ -7,6 +7,7 @@ import json
 import signal
 import time
 from collections.abc import Awaitable, Callable
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -19,7 +20,7 @@ from seatrial.harness.cluster.links import PROOF
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.faults import registry
 from seatrial.harness.faults.base import NoTarget, choose_nodes, injected
-from seatrial.harness.faults.nemesis import _Nemesis, run_plan
+from seatrial.harness.faults.nemesis import run_plan
 from seatrial.harness.faults.plan import FaultPlan, PlannedFault
 from seatrial.harness.faults.targets import Target
 from seatrial.harness.local.spawn import spawn_cluster
@@ -81,36 +82,35 @@ PROCESS_FAULTS: list[tuple[str, dict[str, Any], str]] = [
 ]
 
 
-def prolong_link_faults_until_they_take_effect(cluster: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Keep each fault active until the proxy has counted an effect. A node that is descheduled sends no heartbeat."""
-    keep_active = _Nemesis._keep_active
+async def run_until_it_takes_effect(cluster: Any, fault: PlannedFault) -> list[FaultEvent]:
+    """Keep a link fault active until the proxy has counted an effect. A node that is descheduled sends no heartbeat."""
 
     async def effects() -> int:
         proxies = (await cluster.links._client.proxies()).values()
         toxics = [toxic for proxy in proxies for toxic in proxy["counters"]["toxics"].values()]
         return sum(toxic.get(name, 0) for toxic in toxics for name in PROOF)
 
-    async def prolonged(*arguments: Any) -> None:
-        async def took_effect() -> bool:
-            return await effects() > before
+    async def took_effect() -> bool:
+        return await effects() > before
 
-        before = await effects()
-        await keep_active(*arguments)
+    before, stop = await effects(), asyncio.Event()
+    running = asyncio.ensure_future(run(cluster, replace(fault, duration_us=60_000_000), stop=stop))
+    try:
+        await asyncio.sleep(fault.duration_us / 1e6)
         await eventually(took_effect, 30)
-
-    monkeypatch.setattr(_Nemesis, "_keep_active", prolonged)
+    finally:
+        stop.set()
+    return await running
 
 
 @pytest.mark.parametrize("faults", [NETWORK_FAULTS, PROCESS_FAULTS], ids=["network", "processes"])
 def test_a_fault_bites_takes_out_its_target_and_heals(
-    faults: list[tuple[str, dict[str, Any], str]], monkeypatch: pytest.MonkeyPatch
+    faults: list[tuple[str, dict[str, Any], str]],
 ) -> None:
     async def scenario(cluster: Cluster) -> None:
-        if faults is NETWORK_FAULTS:
-            prolong_link_faults_until_they_take_effect(cluster, monkeypatch)
         for kind, settings, proof in faults:
             one = planned(kind, duration_ms=500, target=Target.HALF, settings=settings)
-            inject, heal = await run(cluster, one)
+            inject, heal = await (run_until_it_takes_effect if faults is NETWORK_FAULTS else run)(cluster, one)
             assert (inject.type, heal.type, inject.id, heal.id) == ("inject", "heal", 0, 0), kind
             assert inject.description == heal.description
             assert heal.bit, heal

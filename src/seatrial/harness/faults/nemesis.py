@@ -1,5 +1,7 @@
 """The nemesis, which executes a fault plan on a cluster and heals the cluster afterwards.
 
+This module injects the faults and records them. `timetable` decides when, and `outages` on which nodes.
+
 Invariants:
 - However the plan ends (completion, `stop`, cancellation or a failed fault), every fault is undone. All nodes are then
   up and all links healthy, or DeadlineExceeded reports what is not.
@@ -14,28 +16,27 @@ import asyncio
 from collections.abc import Callable, Sequence
 from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass, field, replace
+from functools import partial
 from typing import Any
 
 from seatrial.env import Rng
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.errors import ClusterError, NodeExited, StartTimedOut, Unavailable
 from seatrial.harness.cluster.node_group import NodeState
-from seatrial.harness.faults.base import Fault, FaultFailed, Injection, NoTarget, choose_nodes, injected
-from seatrial.harness.faults.ordering import Steps, end_of, start_of
+from seatrial.harness.faults.base import Fault, FaultFailed, Injection, choose_nodes, injected
+from seatrial.harness.faults.outages import Never, Outages, Stopped
 from seatrial.harness.faults.plan import FaultPlan, PlannedFault
 from seatrial.harness.faults.process import Pause
 from seatrial.harness.faults.registry import by_name
-from seatrial.harness.faults.targets import Role, Target, budget_of
-from seatrial.harness.faults.triggers import Event, Trigger, Wait, armed
+from seatrial.harness.faults.targets import Role, Target
+from seatrial.harness.faults.timetable import Timetable, end_of, start_of
+from seatrial.harness.faults.triggers import Trigger, armed
 from seatrial.history import FaultEvent
-from seatrial.inputs.cancellation import cancel_and_wait, run_shielded
+from seatrial.inputs.cancellation import run_shielded
 
 HEAL_TIMEOUT_S = 30.0
 # How long a fault waits for earlier ones to heal. On a slow host, a plan runs late instead of skipping faults.
 PATIENCE_S = 15.0
-# The minimum pause between healing one fault and starting a fault that was waiting for it.
-CALM_S = 0.3
-POLL_S = 0.01
 AGAIN_S = 0.2  # retry interval for a fault that could not start
 CHANCES = 3  # extra attempts for a kind that was injected but never took effect
 # A process cannot be paused or exit gracefully while one of its syscalls is blocked by a trigger. So unless the fault
@@ -77,13 +78,13 @@ async def run_plan(
     heal_timeout += cluster.driver.start_timeout or 0
     nemesis = _Nemesis(plan, cluster, emit, now_ns, rng, stop or asyncio.Event(), patience, overtime_ns)
     faults = [(planned, planned.build()) for planned in plan.faults]
-    tasks = [asyncio.ensure_future(nemesis.carry_out(number, *fault)) for number, fault in enumerate(faults)]
+    tasks = [asyncio.ensure_future(nemesis.execute(number, *fault)) for number, fault in enumerate(faults)]
     try:
         await asyncio.gather(*tasks)
         for chance in range(1, CHANCES + 1):
             # Retry the faults that had no effect one at a time, because other active faults may have masked them.
             for planned in nemesis.missed(plan, spares, chance):
-                tasks.append(asyncio.ensure_future(nemesis.carry_out(len(tasks), planned, planned.build())))
+                tasks.append(asyncio.ensure_future(nemesis.execute(len(tasks), planned, planned.build())))
                 await tasks[-1]
     finally:
         for task in tasks:
@@ -95,14 +96,6 @@ async def _finish(tasks: Sequence[asyncio.Future[None]], cluster: Cluster, timeo
     if tasks:
         await asyncio.wait(tasks, timeout=timeout)
     await cluster.heal_everything(timeout)
-
-
-class _Stopped(Exception):
-    """The run ended before the fault could start."""
-
-
-class _Never(NoTarget):
-    """This fault cannot be injected into this cluster, however long it waits."""
 
 
 @dataclass(slots=True)
@@ -120,7 +113,7 @@ class _Turn:
 
 
 class _Nemesis:
-    """One execution of a plan. It tracks which nodes are unavailable, and emits the fault events."""
+    """One execution of a plan. It injects the faults, and emits the fault events."""
 
     def __init__(
         self,
@@ -141,12 +134,9 @@ class _Nemesis:
         self._patience_s = patience_s
         self._overtime_ns = overtime_ns
         self._last = len(plan.faults) - 1
-        self._steps = Steps(plan.faults, now_ns)
-        self._out: dict[int, tuple[int, ...]] = {}  # fault number -> the nodes that it makes unavailable
+        self._timetable = Timetable(plan.faults, now_ns, stop)
+        self._outages = Outages(cluster, now_ns, stop, patience_s)
         self._aiming = asyncio.Lock()  # Faults choose their targets one at a time, in arrival order.
-        self._overlapped: set[int] = set()  # The faults that shared a target node with another active fault.
-        self._healed_ns = 0
-        self._planned_end_ns: dict[int, int] = {}  # by fault number
         self._bit: dict[str, bool] = {}  # fault kind -> whether any injection took effect
         self._late_ns: dict[int, asyncio.Future[int]] = {}  # by node: the delay of the last fault that names it
 
@@ -169,7 +159,7 @@ class _Nemesis:
         now_us = self._now_ns() // 1000
         return [] if self._stop.is_set() else [replace(fault, at_us=now_us, ordered=False) for fault in found.values()]
 
-    async def carry_out(self, number: int, planned: PlannedFault, fault: Fault) -> None:
+    async def execute(self, number: int, planned: PlannedFault, fault: Fault) -> None:
         """Wait until the fault is due, inject it, and undo it after its duration.
 
         This emits an `inject` and a `heal` event, or a `skip` event if the fault cannot be injected.
@@ -180,20 +170,20 @@ class _Nemesis:
         self._late_ns.update(dict.fromkeys(named, turn.late_ns))
         try:
             if planned.ordered:
-                due_ns = await self._steps.due_ns(start_of(number, planned))
+                due_ns = await self._timetable.due_ns(start_of(number, planned))
                 is_overtime = self._overtime_ns is not None and due_ns >= self._overtime_ns
                 if is_overtime and self._bit.get(fault.name) and number != self._last:
                     return
-                await self._until_ns(due_ns)
+                await self._timetable.until_ns(due_ns)
             else:
                 delays_ns = [await asyncio.shield(delay_ns) for delay_ns in before]
-                await self._until_ns(planned.at_us * 1000 + max(delays_ns, default=0))
+                await self._timetable.until_ns(planned.at_us * 1000 + max(delays_ns, default=0))
             async with turn.trigger:
                 if planned.when is None or await self._triggered(turn, planned.when):
                     await self._try(turn)
         finally:
-            self._steps.reach(start_of(number, planned))
-            self._steps.reach(end_of(number, planned))
+            self._timetable.reach(start_of(number, planned))
+            self._timetable.reach(end_of(number, planned))
             if not turn.late_ns.done():
                 turn.late_ns.set_result(0)
 
@@ -209,8 +199,8 @@ class _Nemesis:
         try:
             nodes = await self._watched(trigger, turn, nodes)
             wait = await turn.trigger.enter_async_context(armed(trigger, self._cluster, nodes))
-            self._steps.reach(start_of(turn.number, turn.planned))
-            event = await self._event_before(wait, self._now_ns() + trigger.within_us * 1000)
+            self._timetable.reach(start_of(turn.number, turn.planned))
+            event = await self._timetable.event_before(wait, self._now_ns() + trigger.within_us * 1000)
             reason = f"there was no {trigger.describe()} within {(self._now_ns() - began_ns) / 1e9:.1f} s"
         except ClusterError as error:
             reason = f"its trigger could not be armed: {error}"
@@ -220,7 +210,7 @@ class _Nemesis:
                 self._event("skip", turn.number, turn.fault.name, description=turn.fault.name, reason=reason)
                 return False
         else:
-            await self._until_ns(self._now_ns() + trigger.delay_us * 1000)
+            await self._timetable.until_ns(self._now_ns() + trigger.delay_us * 1000)
         turn.evidence = {"trigger": event.text} if event else {"trigger_missed": reason}
         if turn.target is Target.TRIGGER:
             turn.target = (event.node,) if event else nodes if len(nodes) == 1 else Target.ONE
@@ -236,20 +226,6 @@ class _Nemesis:
         rng = self._rng.child(f"trigger/{turn.number}")
         return default if trigger.on is None else await choose_nodes(trigger.on, self._cluster, rng)
 
-    async def _event_before(self, wait: Wait, limit_ns: int) -> Event | None:
-        """Return the event that `wait()` produces.
-
-        Return None if the time `limit_ns` is reached or the plan is stopped first.
-        """
-        waiting = asyncio.ensure_future(wait())
-        limit = asyncio.ensure_future(self._until_ns(limit_ns))
-        try:
-            await asyncio.wait([waiting, limit], return_when=asyncio.FIRST_COMPLETED)
-            event = waiting.result() if waiting.done() else None
-        finally:
-            await cancel_and_wait([waiting, limit])
-        return event
-
     async def _try(self, turn: _Turn) -> None:
         """Inject the fault, retrying after temporary errors such as a missing leader.
 
@@ -264,11 +240,11 @@ class _Nemesis:
             try:
                 reason = fault.unavailable(self._cluster)
                 if reason is not None:
-                    raise _Never(reason)
+                    raise Never(reason)
                 targets = await self._aim(turn, rng, deadline_ns)
                 await self._inject(turn, targets, rng)
                 return
-            except _Stopped:
+            except Stopped:
                 break
             except ClusterError as error:
                 what = f"{fault.name} {targets}" if targets else fault.name
@@ -276,11 +252,11 @@ class _Nemesis:
                 if turn.planned.ordered:  # The later steps wait for this one.
                     deadline_ns = min(deadline_ns, self._now_ns() + int(PATIENCE_S * 1e9))
                 # Retry, because a restarting node or a missing leader is temporary.
-                if isinstance(error, (_Never, FaultFailed, Unavailable)) or self._now_ns() >= deadline_ns:
+                if isinstance(error, (Never, FaultFailed, Unavailable)) or self._now_ns() >= deadline_ns:
                     break
             finally:
-                self._out.pop(number, None)
-            self._steps.reach(start_of(number, turn.planned))
+                self._outages.release(number)
+            self._timetable.reach(start_of(number, turn.planned))
             await asyncio.sleep(AGAIN_S)
         if skipped is not None:
             self._event("skip", number, fault.name, **skipped)
@@ -290,14 +266,16 @@ class _Nemesis:
 
         Faults that must wait for healthy nodes choose in arrival order.
         """
+        planned = replace(turn.planned, target=turn.target)
+        choose = partial(self._outages.choose, turn.number, planned, turn.fault, rng, deadline_ns)
         if turn.planned.over_budget and (turn.planned.when or turn.planned.ordered):
-            return await self._choose(turn, rng, deadline_ns)
+            return await choose()
         async with AsyncExitStack() as stack:
             if turn.planned.ordered:
                 start = start_of(turn.number, turn.planned)
-                stack.callback(asyncio.get_running_loop().call_later(BLOCKED_S, self._steps.reach, start).cancel)
+                stack.callback(asyncio.get_running_loop().call_later(BLOCKED_S, self._timetable.reach, start).cancel)
             async with self._aiming:
-                return await self._choose(turn, rng, deadline_ns)
+                return await choose()
 
     async def _inject(self, turn: _Turn, targets: tuple[int, ...], rng: Rng) -> None:
         """Inject the fault, wait and undo it. Raises ClusterError if it could not start."""
@@ -320,9 +298,10 @@ class _Nemesis:
                     self._event("inject", number, fault.name, **fields, evidence=dict(turn.evidence) or None)
                     begun.set()
                     turn.late_ns.set_result(self._now_ns() - planned.at_us * 1000)
-                    self._steps.reach(start_of(number, planned))
+                    self._timetable.reach(start_of(number, planned))
                     before = [self._cluster.node_state(node) for node in targets]
-                    await self._keep_active(turn, ending)
+                    if event := await self._timetable.until_end(number, planned, ending):
+                        turn.evidence["ended_by"] = event.text
                     halt = self._halt_evidence(number, fault, before)
                     if planned.ordered:
                         stack.callback(asyncio.get_running_loop().call_later(BLOCKED_S, self._unblock, turn).cancel)
@@ -340,19 +319,6 @@ class _Nemesis:
                 injection.evidence = {**turn.evidence, **injection.evidence, **halt}
                 self._healed(turn, injection, reason)
 
-    async def _keep_active(self, turn: _Turn, ending: Wait | None) -> None:
-        """Wait until it is time to undo the fault."""
-        planned = turn.planned
-        end_ns = self._now_ns() + planned.duration_us * 1000
-        if ending is not None and planned.until is not None:
-            if event := await self._event_before(ending, end_ns):
-                turn.evidence["ended_by"] = event.text
-                await self._until_ns(min(end_ns, self._now_ns() + planned.until.delay_us * 1000))
-            return
-        await self._until_ns(end_ns)
-        if planned.ordered and planned.when is None:
-            await self._until_ns(await self._steps.due_ns(end_of(turn.number, planned)))
-
     def _unblock(self, turn: _Turn) -> None:
         """If the cluster has no majority, mark this fault as ended, so that the faults scheduled after it can start.
 
@@ -360,12 +326,11 @@ class _Nemesis:
         later faults could otherwise wait forever.
         """
         if self._cluster.connected_majority() is None:
-            self._steps.reach(end_of(turn.number, turn.planned))
+            self._timetable.reach(end_of(turn.number, turn.planned))
 
     def _healed(self, turn: _Turn, injection: Injection, reason: str | None) -> None:
         name = turn.fault.name
-        self._out.pop(turn.number, None)
-        self._healed_ns = self._now_ns()
+        self._outages.healed(turn.number)
         if injection.evidence.get("still_serving"):
             injection.bit = False
         self._bit[name] = self._bit.get(name, False) or injection.bit is not False
@@ -388,7 +353,7 @@ class _Nemesis:
         """
         # A paused node counts only if it was paused throughout. An overlapping fault, or the fault `cpu`, resumes it at
         # times.
-        halts = {"down", "paused"} if isinstance(fault, Pause) and number not in self._overlapped else {"down"}
+        halts = {"down", "paused"} if isinstance(fault, Pause) and number not in self._outages.overlapped else {"down"}
         nodes = [was.node for was in before if was.state in halts and self._cluster.node_state(was.node) == was]
         if not nodes:
             return {}
@@ -396,96 +361,6 @@ class _Nemesis:
         if serving := [node for node in nodes if self._cluster.still_serving(node)]:
             evidence["still_serving"] = serving
         return evidence
-
-    async def _choose(self, turn: _Turn, rng: Rng, deadline_ns: int) -> tuple[int, ...]:
-        """Choose targets so that at most a minority is unavailable, waiting if necessary. Raises NoTarget."""
-        number, planned, fault = turn.number, replace(turn.planned, target=turn.target), turn.fault
-        if not fault.takes_out or planned.over_budget:
-            if fault.takes_out and not planned.ordered and planned.when is None:
-                await self._others_healed(planned)
-            targets = await choose_nodes(planned.target, self._cluster, rng)
-            # Avoid nodes that are already unavailable, because the fault would have no effect. Explicitly named nodes
-            # are always used.
-            while isinstance(planned.target, str) and not fault.takes_out and self._lost().issuperset(targets):
-                if self._stop.is_set():
-                    raise _Stopped
-                if self._now_ns() >= deadline_ns:
-                    break
-                await asyncio.sleep(POLL_S)
-                targets = await choose_nodes(planned.target, self._cluster, rng)
-        else:
-            budget, needed = budget_of(len(self._cluster.nodes)), 1
-            while True:
-                room = await self._room(needed, deadline_ns, 0 if planned.when else CALM_S)
-                targets = await choose_nodes(planned.target, self._cluster, rng, room=room)
-                if self._hit().intersection(targets) and self._now_ns() < deadline_ns:
-                    # The faults would undo each other, for example by killing a node that the other has restarted.
-                    if self._stop.is_set():
-                        raise _Stopped
-                    await asyncio.sleep(POLL_S)
-                    continue
-                left = budget - len(self._lost() - set(targets))
-                if len(targets) <= left:
-                    break
-                if len(targets) > budget or self._now_ns() >= deadline_ns:
-                    raise _Never(
-                        f"it would make {len(targets)} of {len(self._cluster.nodes)} nodes unavailable, but "
-                        f"the budget allows only {max(0, left)} more; nodes {sorted(self._lost())} are "
-                        "already down"
-                    )
-                needed = len(targets)
-        if fault.takes_out:
-            if others := {other for other, nodes in self._out.items() if set(nodes) & set(targets)}:
-                self._overlapped |= {number, *others}
-            self._out[number] = targets
-            self._planned_end_ns[number] = (planned.at_us + planned.duration_us) * 1000
-        return targets
-
-    async def _others_healed(self, planned: PlannedFault) -> None:
-        """Wait until the faults that should have ended by now have healed, so that no recovering node gets a new fault.
-
-        If `planned` names specific nodes, it waits only for the faults that were planned to end before it starts.
-        Raises _Stopped if the plan is stopped meanwhile.
-        """
-        deadline_ns = self._now_ns() + int(self._patience_s * 1e9)
-        while self._now_ns() < deadline_ns:
-            over_by_ns = self._now_ns() if isinstance(planned.target, str) else planned.at_us * 1000
-            if all(self._planned_end_ns[other] > over_by_ns for other in self._out):
-                return
-            if self._stop.is_set():
-                raise _Stopped
-            await asyncio.sleep(POLL_S)
-
-    async def _room(self, needed: int, deadline_ns: int, calm_s: float) -> int:
-        """Wait until `needed` more nodes can be made unavailable without exceeding the limit, normally a minority.
-
-        Also wait until `calm_s` seconds have passed since the last fault healed. Return how many more nodes can be made
-        unavailable. Raises NoTarget at the deadline, or _Stopped if the plan is stopped.
-        """
-        budget = budget_of(len(self._cluster.nodes))
-        while (room := budget - len(self._lost())) < needed or self._now_ns() < self._healed_ns + int(calm_s * 1e9):
-            if self._stop.is_set():
-                raise _Stopped
-            if self._now_ns() >= deadline_ns:
-                raise NoTarget(f"nodes {sorted(self._lost())} were still down when the fault's wait for them timed out")
-            await asyncio.sleep(POLL_S)
-        return room
-
-    def _lost(self) -> set[int]:
-        """Return the nodes that are not running or are made unavailable by an active fault."""
-        return self._hit() | (set(self._cluster.nodes) - set(self._cluster.running()))
-
-    def _hit(self) -> set[int]:
-        return {node for targets in self._out.values() for node in targets}
-
-    async def _until_ns(self, at_ns: int) -> None:
-        """Wait until this time of the run, or until `stop`."""
-        seconds = (at_ns - self._now_ns()) / 1e9
-        if seconds > 0:
-            try:
-                await asyncio.wait_for(self._stop.wait(), seconds)
-            except TimeoutError:
-                return
 
     def _event(self, type: str, number: int, kind: str, **fields: Any) -> None:
         self._emit(

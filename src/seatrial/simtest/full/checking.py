@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from seatrial.checkers.base import Checker, Evidence, Validity, Verdict, run_checkers
+from seatrial.checkers.base import Checker, Evidence, Validity, Verdict
 from seatrial.checkers.kafka.atomic_commit import AtomicCommit
 from seatrial.checkers.kafka.compacted_log import CompactedLog
 from seatrial.checkers.kafka.exactly_once import ExactlyOnce
@@ -18,6 +18,7 @@ from seatrial.checkers.kafka.partition_log import PartitionLog
 from seatrial.checkers.linear.checker import Linearizability
 from seatrial.checkers.raft_invariants import RaftInvariants
 from seatrial.checkers.replica_equality import ReplicaEquality
+from seatrial.harness.trial.checking import Checks
 from seatrial.harness.workloads.kafka.compacted import TOPIC as COMPACTED_TOPIC
 from seatrial.harness.workloads.kafka.groups import TOPIC as GROUPS_TOPIC
 from seatrial.harness.workloads.kafka.raw_producer import TOPIC as RAW_TOPIC
@@ -50,7 +51,7 @@ def judge(
         ReplicaEquality(),
     )
     found: list[Violation] = []
-    for verdict in run_checkers(checkers, evidence):
+    for verdict in Checks(checkers).judge(evidence):
         found.extend(_violations(verdict, history))
     return found
 

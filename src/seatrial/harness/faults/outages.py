@@ -1,0 +1,132 @@
+"""Chooses the targets of a plan's faults, and tracks which nodes they make unavailable.
+
+Invariant: at most a minority of the nodes is out at once, unless a fault is planned as `over_budget`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+
+from seatrial.env import Rng
+from seatrial.harness.cluster.cluster import Cluster
+from seatrial.harness.faults.base import Fault, NoTarget, choose_nodes
+from seatrial.harness.faults.plan import PlannedFault
+from seatrial.harness.faults.targets import budget_of
+
+# The minimum pause between healing one fault and starting a fault that was waiting for it.
+CALM_S = 0.3
+POLL_S = 0.01
+
+
+class Stopped(Exception):
+    """The run ended before the fault could start."""
+
+
+class Never(NoTarget):
+    """This fault cannot be injected into this cluster, however long it waits."""
+
+
+class Outages:
+    """The nodes that the active faults of one plan have made unavailable. Faults are identified by their numbers."""
+
+    def __init__(self, cluster: Cluster, now_ns: Callable[[], int], stop: asyncio.Event, patience_s: float) -> None:
+        self.overlapped: set[int] = set()  # The faults that shared a target node with another active fault.
+        self._cluster = cluster
+        self._now_ns = now_ns
+        self._stop = stop
+        self._patience_s = patience_s
+        self._out: dict[int, tuple[int, ...]] = {}
+        self._planned_end_ns: dict[int, int] = {}
+        self._healed_ns = 0
+
+    def release(self, number: int) -> None:
+        """Give back the nodes that were chosen for a fault."""
+        self._out.pop(number, None)
+
+    def healed(self, number: int) -> None:
+        """Give back the nodes of a fault that was active. The next outage starts only after a pause."""
+        self.release(number)
+        self._healed_ns = self._now_ns()
+
+    async def choose(
+        self, number: int, planned: PlannedFault, fault: Fault, rng: Rng, deadline_ns: int
+    ) -> tuple[int, ...]:
+        """Choose targets so that at most a minority is unavailable, waiting if necessary. Raises NoTarget."""
+        if not fault.takes_out or planned.over_budget:
+            if fault.takes_out and not planned.ordered and planned.when is None:
+                await self._others_healed(planned)
+            targets = await choose_nodes(planned.target, self._cluster, rng)
+            # Avoid nodes that are already unavailable, because the fault would have no effect. Explicitly named nodes
+            # are always used.
+            while isinstance(planned.target, str) and not fault.takes_out and self._lost().issuperset(targets):
+                if self._stop.is_set():
+                    raise Stopped
+                if self._now_ns() >= deadline_ns:
+                    break
+                await asyncio.sleep(POLL_S)
+                targets = await choose_nodes(planned.target, self._cluster, rng)
+        else:
+            budget, needed = budget_of(len(self._cluster.nodes)), 1
+            while True:
+                room = await self._room(needed, deadline_ns, 0 if planned.when else CALM_S)
+                targets = await choose_nodes(planned.target, self._cluster, rng, room=room)
+                if self._hit().intersection(targets) and self._now_ns() < deadline_ns:
+                    # The faults would undo each other, for example by killing a node that the other has restarted.
+                    if self._stop.is_set():
+                        raise Stopped
+                    await asyncio.sleep(POLL_S)
+                    continue
+                left = budget - len(self._lost() - set(targets))
+                if len(targets) <= left:
+                    break
+                if len(targets) > budget or self._now_ns() >= deadline_ns:
+                    raise Never(
+                        f"it would make {len(targets)} of {len(self._cluster.nodes)} nodes unavailable, but "
+                        f"the budget allows only {max(0, left)} more; nodes {sorted(self._lost())} are "
+                        "already down"
+                    )
+                needed = len(targets)
+        if fault.takes_out:
+            if others := {other for other, nodes in self._out.items() if set(nodes) & set(targets)}:
+                self.overlapped |= {number, *others}
+            self._out[number] = targets
+            self._planned_end_ns[number] = (planned.at_us + planned.duration_us) * 1000
+        return targets
+
+    async def _others_healed(self, planned: PlannedFault) -> None:
+        """Wait until the faults that should have ended by now have healed, so that no recovering node gets a new fault.
+
+        If `planned` names specific nodes, it waits only for the faults that were planned to end before it starts.
+        Raises Stopped if the plan is stopped meanwhile.
+        """
+        deadline_ns = self._now_ns() + int(self._patience_s * 1e9)
+        while self._now_ns() < deadline_ns:
+            over_by_ns = self._now_ns() if isinstance(planned.target, str) else planned.at_us * 1000
+            if all(self._planned_end_ns[other] > over_by_ns for other in self._out):
+                return
+            if self._stop.is_set():
+                raise Stopped
+            await asyncio.sleep(POLL_S)
+
+    async def _room(self, needed: int, deadline_ns: int, calm_s: float) -> int:
+        """Wait until `needed` more nodes can be made unavailable without exceeding the limit, normally a minority.
+
+        Also wait until `calm_s` seconds have passed since the last fault healed. Return how many more nodes can be made
+        unavailable. Raises NoTarget at the deadline, or Stopped if the plan is stopped.
+        """
+        budget = budget_of(len(self._cluster.nodes))
+        while (room := budget - len(self._lost())) < needed or self._now_ns() < self._healed_ns + int(calm_s * 1e9):
+            if self._stop.is_set():
+                raise Stopped
+            if self._now_ns() >= deadline_ns:
+                raise NoTarget(f"nodes {sorted(self._lost())} were still down when the fault's wait for them timed out")
+            await asyncio.sleep(POLL_S)
+        return room
+
+    def _lost(self) -> set[int]:
+        """Return the nodes that are not running or are made unavailable by an active fault."""
+        return self._hit() | (set(self._cluster.nodes) - set(self._cluster.running()))
+
+    def _hit(self) -> set[int]:
+        return {node for targets in self._out.values() for node in targets}
