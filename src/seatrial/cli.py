@@ -562,14 +562,33 @@ def catalogue(
     return catalogue_command(what, json=json)
 
 
-def doctor(*, json: Json = False) -> int:
-    """Report which environments and faults work on this host, and how to fix the others.
+def doctor(
+    *,
+    system: Annotated[
+        str | None, Option(help="Check this system instead of the host: a name, FILE.toml or FILE.py:NAME.")
+    ] = None,
+    nodes: Annotated[int | None, Option(help="The number of nodes. Default: 3.")] = None,
+    workload: Annotated[str | None, Option(help="The workloads to try. Default: set by the system.")] = None,
+    client: Annotated[str | None, Option(help="Your client: FILE.py:NAME or exec:COMMAND.")] = None,
+    env: Annotated[str | None, Option(help="Where the nodes run: local or netns. Default: local.")] = None,
+    json: Json = False,
+) -> int:
+    """Report which environments and faults work on this host, or check the description of a system.
+
+    With --system, start the cluster, write and read without faults, and exit with 0 if it is ready for a trial.
 
     Example:
 
     \b
         seatrial doctor
+        seatrial doctor --system mystore.toml
     """
+    workloads = workload and tuple(workload.split(","))
+    given = {"system": system, "nodes": nodes, "workloads": workloads, "client": client, "environment": env}
+    if options := {name: value for name, value in given.items() if value is not None}:
+        from seatrial.harness.doctor.system import system_command
+
+        return system_command(options, json=json)
     from seatrial.harness.doctor.host import host_command
 
     return host_command(json=json)

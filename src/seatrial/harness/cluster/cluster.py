@@ -42,9 +42,6 @@ POLL_S = 0.02
 STATUS_TIMEOUT_S = 1.0
 # The last poll may exceed the deadline by this much, because its results go into the error message.
 LAST_LOOK_S = 0.5
-NO_LOGS = "a log trigger requires real processes: use --env local, or --cluster-env=local in pytest"
-NO_OPERATIONS = "a driver's operations require real processes: use --env local, or --cluster-env=local in pytest"
-NO_PACKETS = "packet faults require network namespaces: use --env netns, or --cluster-env=netns in pytest"
 
 
 class LinkControl(Protocol):
@@ -94,14 +91,9 @@ class Cluster(NodeGroup):
         `need` is "links", "packets", "clients", "messages", "logs", "leaders", "companions", or a key of
         `machine_faults.NEEDS`.
         """
-        if need == "packets":
-            return None if self.has_packets else NO_PACKETS
-        if need == "logs":
-            return None if self.log_files(self.nodes[0]) else NO_LOGS
-        if need in DRIVER_NEEDS:
-            return NO_OPERATIONS if self.answers_at_once and need != "leaders" else driver_lacks(self.driver, need)
-        if need == "companions":
-            return None if self.companions else f"{self.driver.name} has no companion service"
+        if need in (*DRIVER_NEEDS, "packets", "logs", "companions"):
+            environment = "sim" if self.answers_at_once else "netns" if self.has_packets else "local"
+            return driver_lacks(self.driver, need, environment)
         if need == "links":
             return None if self.has_links else "the cluster was started without links (ClusterSpec.links)"
         if need == "clients":
@@ -159,14 +151,14 @@ class Cluster(NodeGroup):
 
     async def maintain(self, operation: str, node: int) -> None:
         """Run one of the driver's maintenance operations on a node. Raises NoAnswer if it fails."""
-        raise Unavailable(NO_OPERATIONS)
+        raise Unavailable(driver_lacks(self.driver, "maintenance", "sim"))
 
     async def operate(self, operation: str, *nodes: int) -> None:
         """Call an optional method of the driver, such as "transfer_leadership", with these nodes as arguments.
 
         `driver.OPERATIONS` lists the valid names. Raises NoAnswer if the operation fails.
         """
-        raise Unavailable(NO_OPERATIONS)
+        raise Unavailable(driver_lacks(self.driver, "maintenance", "sim"))
 
     # -- for the clients of tests and faults
 

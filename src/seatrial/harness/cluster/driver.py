@@ -364,13 +364,20 @@ class Driver:
         return None
 
 
-def driver_lacks(driver: Driver, need: str) -> str | None:
-    """Return why the driver lacks one of `DRIVER_NEEDS`, or None if it provides it."""
+def driver_lacks(driver: Driver, need: str, environment: str = "local") -> str | None:
+    """Return why a system lacks a capability in an environment, or None. This does not examine the host."""
+    if environment == "sim" and need != "leaders" and need in (*DRIVER_NEEDS, "logs"):
+        what = "a log trigger requires" if need == "logs" else "a driver's operations require"
+        return f"{what} real processes: use --env local, or --cluster-env=local in pytest"
+    if need == "packets" and environment != "netns":
+        return "packet faults require network namespaces: use --env netns, or --cluster-env=netns in pytest"
+    if need == "companions" and all(companion.start == "once" for companion in driver.companions.values()):
+        return f"{driver.name} has no companion service"
     if need == "maintenance":
         return None if driver.maintenance else f"the driver of {driver.name} has no maintenance operation"
     if missing := [name for name in OPERATIONS.get(need, ()) if not driver.implements(name)]:
         return f"the driver of {driver.name} does not implement {' and '.join(missing)}"
-    if driver.tells_leader or need == "invalid-requests":
+    if driver.tells_leader or need not in ("leaders", "transfers", "membership"):
         return None
     return f"the driver of {driver.name} does not report its leader (the method `status`, or [status] in a TOML file)"
 
@@ -387,10 +394,9 @@ async def accepts(address: Address) -> None:
 def port_number(driver: Driver, port: str, node: int) -> int:
     """Return the number of a node's port, which may belong to a companion."""
     for name, other in driver.companion_drivers.items():
-        if port not in driver.ports and (its := port.removeprefix(companion_port(name, ""))) in other.ports.keys() - {
-            port
-        }:
-            return port_number(other, its, node)
+        for its in other.ports:
+            if companion_port(name, its) == port:
+                return port_number(other, its, node)
     return driver.ports[port] + (node if port in driver.node_ports else 0)
 
 

@@ -37,7 +37,8 @@ class NodeStatus:
         """Format the status as one line."""
         if self.error is not None:
             return f"{self.group}: {self.error}"
-        parts = [f"{self.group}: {self.role}", f"leader {self.leader or 'unknown'}"]
+        parts = [f"{self.group}: {self.role}"]
+        parts += [f"leader {self.leader or 'unknown'}"] if self.role != REPLICA else []
         parts += [f"term {self.term}"] if self.term is not None else []
         parts += [f"commit {self.commit_index}"] if self.commit_index is not None else []
         parts += [f"applied {self.last_applied}"] if self.last_applied is not None else []

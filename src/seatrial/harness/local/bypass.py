@@ -117,6 +117,12 @@ def describe_bypasses(found: Collection[Bypass], ports: Mapping[str, int]) -> li
     return [one.describe(ports) for one in first.values()]
 
 
+def listeners_of(pids: Sequence[int]) -> list[Socket]:
+    """Return the TCP listeners and unconnected UDP sockets of one node's processes, in their network namespace."""
+    inodes = {inode for pid in pids for _, inode in _socket_descriptors(pid)}
+    return [one for pid in pids[:1] for one in _read_tables(pid) if one.inode in inodes and not one.remote.port]
+
+
 def _socket_descriptors(pid: int) -> Iterator[tuple[int, str]]:
     """Yield the number and the inode of each socket of a process. Raises PermissionError if they are hidden."""
     with unless_gone(pid):
@@ -127,10 +133,10 @@ def _socket_descriptors(pid: int) -> Iterator[tuple[int, str]]:
                     yield int(descriptor), link[8:-1]
 
 
-def _read_tables() -> Iterator[Socket]:
+def _read_tables(process: int | str = "self") -> Iterator[Socket]:
     for table in ("tcp", "tcp6", "udp", "udp6"):
-        with suppress(FileNotFoundError):  # The kernel may have no IPv6.
-            for fields in map(str.split, Path(f"/proc/net/{table}").read_text().splitlines()[1:]):
+        with suppress(FileNotFoundError, ProcessLookupError):  # The kernel may have no IPv6.
+            for fields in map(str.split, Path(f"/proc/{process}/net/{table}").read_text().splitlines()[1:]):
                 yield Socket(table[:3], _address(fields[1]), _address(fields[2]), fields[3], fields[9])
 
 

@@ -70,6 +70,7 @@ class _Node:
         self.place = place
         self.process: NodeTree | None = None
         self.configured = False
+        self.next_command: Command | None = None
         self.starting = False
         self.overdue: str | None = None  # The error message, if this incarnation did not become ready in time.
         self.incarnation = 0
@@ -211,6 +212,11 @@ class Nodes(NodeGroup):
         this.configured = True
         return command
 
+    def preview_command(self, node: int) -> Command:
+        """Return the command that the node's next start will run. Asking twice could give different commands."""
+        command = self._node(node).next_command = self.command(node)
+        return command
+
     @property
     def places(self) -> list[Node]:
         return [node.place for node in self._nodes.values()]
@@ -239,7 +245,7 @@ class Nodes(NodeGroup):
         this = self._node(node)
         if this.process is not None and this.process.alive:
             raise ClusterError(f"node {node} is already {self.node_state(node).describe()}")
-        command = self.command(node)
+        command, this.next_command = this.next_command or self.command(node), None
         logs = self.run.node(node)
         await self._configured(node)
         with suppress(OSError):  # A failure is harmless, because only the report reads this file.

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import os
 import sys
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import replace
 from functools import partial
@@ -22,6 +22,7 @@ from seatrial.harness.cluster.ports import AddressLease, claim_for_clients, leas
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.local.cluster import ProcessCluster
 from seatrial.harness.local.companions import CompanionCluster
+from seatrial.harness.local.diagnosis import check_health_port, with_diagnosis
 from seatrial.harness.local.netns.client import Network
 from seatrial.harness.local.netns.client import unavailable as without_namespaces
 from seatrial.harness.local.nodes import clean_environment, one_try
@@ -46,7 +47,11 @@ PROXY_START_TIMEOUT_S = 30.0  # The proxy normally starts within a second, but t
 
 @asynccontextmanager
 async def spawn_cluster(
-    what: int | ClusterSpec = 3, *, boot: bool = True, driver: Driver | None = None
+    what: int | ClusterSpec = 3,
+    *,
+    boot: bool = True,
+    driver: Driver | None = None,
+    before_boot: Callable[[ProcessCluster], None] = lambda cluster: None,
 ) -> AsyncIterator[ProcessCluster]:
     """Start a local cluster, wait until its nodes are ready, and tear it down on exit.
 
@@ -54,6 +59,7 @@ async def spawn_cluster(
         what: The cluster's spec, or a number of nodes of the built-in server.
         boot: Whether to start the nodes. If false, all nodes are initially down.
         driver: Replaces the driver that the spec names.
+        before_boot: Called when the nodes are about to start.
 
     Raises:
         ValueError: The spec is invalid.
@@ -97,7 +103,13 @@ async def spawn_cluster(
         for name in (name for name, one in driver.companions.items() if one.start == "before"):
             await _start_companion(cluster, name, stack)
         if boot:
-            await _boot(cluster)
+            before_boot(cluster)
+            check_health_port(cluster)
+            try:
+                await _boot(cluster)
+            except ClusterError as error:
+                error.args = (with_diagnosis(cluster, error),)
+                raise
         for name in (name for name, one in driver.companions.items() if one.start != "before"):
             await _start_companion(cluster, name, stack)
         yield cluster

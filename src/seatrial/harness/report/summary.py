@@ -119,6 +119,8 @@ class Reached(msgspec.Struct, frozen=True, kw_only=True):
     def describe(self) -> str:
         """Return the known figures as one line."""
         parts = [] if self.elections is None else [plural(self.elections, "election")]
+        if self.elections == 0 and self.reactions:
+            parts = ["no failover happened"]
         if self.snapshots_installed is not None:
             parts.append(f"{plural(self.snapshots_installed, 'snapshot')} installed")
         parts += [] if self.restarts is None else [plural(self.restarts, "restart")]

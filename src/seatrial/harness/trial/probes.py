@@ -49,13 +49,17 @@ class Probes:
 
     async def finish(self, recovery: Recovery, recorder: Recorder) -> Claims:
         """Probe the healed cluster while the load is running, and return the observations. Raises ClusterError."""
-        for node in sorted(await self._sample()) if self._relies_on_proxies else ():
+        bypasses = await self.find_bypasses() if self._relies_on_proxies else []
+        return Claims(bypasses=bypasses, unserved=await self._unserved(recovery, recorder))
+
+    async def find_bypasses(self) -> list[str]:
+        """Describe the direct traffic that is seen now, under load, or was seen earlier. Raises ClusterError."""
+        for node in sorted(await self._sample()):
             if not self._found:
                 async with self._paused([node]):
                     await asyncio.sleep(PAUSE_S)
                     await self._sample()
-        bypasses = describe_bypasses(self._found, self._cluster.driver.ports) or list(filter(None, [self._problem]))
-        return Claims(bypasses=bypasses, unserved=await self._unserved(recovery, recorder))
+        return describe_bypasses(self._found, self._cluster.driver.ports) or list(filter(None, [self._problem]))
 
     async def _unserved(self, recovery: Recovery, recorder: Recorder) -> str:
         """Return a workload that never had an error, and whose writes succeed while all nodes are paused, or ""."""

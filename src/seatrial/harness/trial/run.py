@@ -15,14 +15,15 @@ from functools import partial
 from seatrial.checkers.base import Evidence, Validity, Verdict, merge
 from seatrial.checkers.registry import by_model
 from seatrial.env import RealClock
-from seatrial.harness.cluster.cluster import NO_LOGS, NO_OPERATIONS, NO_PACKETS, Cluster
-from seatrial.harness.cluster.driver import DRIVER_NEEDS, driver_lacks
+from seatrial.harness.cluster.cluster import Cluster
+from seatrial.harness.cluster.driver import driver_lacks
 from seatrial.harness.cluster.errors import ClusterError, NodeExited
 from seatrial.harness.cluster.machine_faults import NEEDS, simulation_lacks
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.local.cluster import ProcessCluster
+from seatrial.harness.local.diagnosis import with_diagnosis
 from seatrial.harness.local.machine_faults import machine_lacks, needed_at_start
 from seatrial.harness.local.spawn import spawn_cluster
 from seatrial.harness.record_file import FileHistory, RecordFile
@@ -107,8 +108,8 @@ async def _prepared(cluster: ProcessCluster, workloads: Sequence[Workload], cons
     """
     try:
         return await cluster.unless_exited(prepare(cluster, workloads, console))
-    except NodeExited as error:
-        raise CouldNotRun(str(error)) from error
+    except (NodeExited, CouldNotRun) as error:
+        raise CouldNotRun(with_diagnosis(cluster, error)) from error
 
 
 def begin(trial: Trial, run: RunDirectory, workloads: Sequence[Workload]) -> str:
@@ -158,20 +159,11 @@ def lacks(trial: Trial, need: str) -> str | None:
     """
     if need == "clients" and trial.environment == "sim":
         return "clients reach simulated nodes directly: run it on processes (--env local)"
-    if need == "clients" and not systems.by_name(trial.system, trial.version, trial.options).proxied_ports:
-        return f"{trial.system} has no port that clients alone use"
-    if need in DRIVER_NEEDS:
-        if trial.environment == "sim" and need != "leaders":
-            return NO_OPERATIONS
-        return driver_lacks(systems.by_name(trial.system, trial.version, trial.options), need)
-    if need == "logs":
-        return NO_LOGS if trial.environment == "sim" else None
-    if need == "packets":
-        return None if trial.environment == "netns" else NO_PACKETS
-    if need == "companions" and not systems.by_name(trial.system, trial.version, trial.options).companions:
-        return f"{trial.system} has no companion service"
     if need not in NEEDS:
-        return None
+        driver = systems.by_name(trial.system, trial.version, trial.options)
+        if need == "clients" and not driver.proxied_ports:
+            return f"{trial.system} has no port that clients alone use"
+        return driver_lacks(driver, need, trial.environment)
     return simulation_lacks(need) if trial.environment == "sim" else machine_lacks(need)
 
 

@@ -1,0 +1,162 @@
+"""Checks the description of a system on a running cluster, before any fault is injected."""
+
+from __future__ import annotations
+
+import asyncio
+import json as json_library
+import shlex
+from collections.abc import Mapping, Sequence
+from contextlib import AsyncExitStack
+from functools import partial
+from typing import Any, Final
+
+from seatrial.checkers.access import access_of
+from seatrial.env import RealClock, Rng
+from seatrial.harness.cluster.driver import NoAnswer
+from seatrial.harness.cluster.driver_calls import ask
+from seatrial.harness.cluster.errors import ClusterError
+from seatrial.harness.cluster.spec import ClusterSpec
+from seatrial.harness.faults.plan import FaultPlan
+from seatrial.harness.local.cluster import ProcessCluster
+from seatrial.harness.local.diagnosis import file_findings, port_findings
+from seatrial.harness.local.spawn import spawn_cluster
+from seatrial.harness.systems.toml_driver import TomlDriver
+from seatrial.harness.trial.model import BadTrial, Trial
+from seatrial.harness.trial.phases import LEADER_TIMEOUT_S, endpoints_of
+from seatrial.harness.trial.probes import Probes
+from seatrial.harness.trial.resolver import resolve
+from seatrial.harness.trial.run import plan_of
+from seatrial.harness.workloads.base import Workload
+from seatrial.harness.workloads.recorder import Recorder
+from seatrial.harness.workloads.runner import run_final, run_workload
+from seatrial.history import Op, OpType
+from seatrial.inputs import cancellation
+from seatrial.inputs.terminal import printable
+
+REQUEST_TIMEOUT_S: Final = 20.0
+LOAD_S: Final = 1.0  # The nodes need some load to open the connections and files that a trial would see.
+FILE_LINES_MAX: Final = 40
+COULD_NOT: Final = (ClusterError, ValueError, OSError)
+
+
+class Report:
+    """The results by kind, such as "command" or "problem". Unless `quiet` is set, each is printed when it is added."""
+
+    def __init__(self, *, quiet: bool) -> None:
+        self.entries: dict[str, list[str]] = {"problem": []}
+        self._quiet = quiet
+
+    def add(self, kind: str, text: str) -> None:
+        self.entries.setdefault(kind, []).append(text)
+        if not self._quiet:
+            print(f"{kind:9}" + "\n         ".join(map(printable, text.splitlines())), flush=True)
+
+
+def system_command(options: Mapping[str, Any], *, json: bool) -> int:
+    """Check the system that these fields of `Trial` name. Return 0 if it is ready for a trial, and 2 otherwise.
+
+    Raises BadTrial if the description or an option is invalid.
+    """
+    if options.get("environment") == "sim":
+        raise BadTrial("doctor examines real processes: use --env local or --env netns")
+    trial = resolve({**options, "faults": ()})
+    workloads, _ = plan_of(trial)
+    report = Report(quiet=json)
+    cancellation.run(_examine(trial, workloads, report))
+    is_ready = not report.entries["problem"]
+    summary = f"{trial.system} is {'ready' if is_ready else 'not ready'} for a trial"
+    print(json_library.dumps({"ready": is_ready, **report.entries}) if json else f"\n{summary}")
+    return 0 if is_ready else 2
+
+
+async def _examine(trial: Trial, workloads: Sequence[Workload], report: Report) -> None:
+    spec = ClusterSpec(system=trial.system, nodes=trial.nodes, environment=trial.environment)
+    async with AsyncExitStack() as stack:
+        try:
+            cluster = await stack.enter_async_context(spawn_cluster(spec, before_boot=partial(_show_commands, report)))
+        except COULD_NOT as error:
+            report.add("problem", str(error))
+            return
+        try:
+            await cluster.unless_exited(_check_statuses(cluster, report))
+            for workload in workloads:
+                await cluster.unless_exited(_check_requests(cluster, workload, report))
+        except COULD_NOT as error:
+            report.add("problem", str(error))
+        for finding in (*port_findings(cluster), *file_findings(cluster)):
+            report.add("problem" if finding.is_error else "note", finding.text)
+
+
+def _show_commands(report: Report, cluster: ProcessCluster) -> None:
+    for node in cluster.nodes:
+        command = cluster.preview_command(node)
+        own = [f"{k}={v}" for k, v in command.environment.items() if k not in cluster.driver.package_environment]
+        report.add("command", f"node {node}: {shlex.join([*own, *command.argv])}")
+        for path in sorted(cluster.configuration.paths):
+            if path.is_relative_to(directory := cluster.data_directory(node)):
+                lines = path.read_text(errors="replace").splitlines()
+                shown = [f"  | {line}" for line in lines[:FILE_LINES_MAX]] + ["  ..."] * bool(lines[FILE_LINES_MAX:])
+                report.add("file", "\n".join([f"node {node}: {path.relative_to(directory)}", *shown]))
+
+
+async def _check_statuses(cluster: ProcessCluster, report: Report) -> None:
+    """Wait until the nodes agree, as a trial does, and show each node's answer beside what was read from it."""
+    driver = cluster.driver
+    if not (driver.implements("status") or driver.implements("leader")):
+        return report.add("note", "the nodes report no status; add [status] so that faults can target the leader")
+    try:
+        if driver.tells_leader:
+            await cluster.wait_for_leader(LEADER_TIMEOUT_S)
+        await cluster.wait_for_consensus(LEADER_TIMEOUT_S)
+    finally:
+        for place in cluster.places:
+            lines = [f"node {place.id}: {status.describe()}" for status in await cluster.status(place.id)]
+            if isinstance(driver, TomlDriver):
+                try:
+                    async with cluster.open_http() as http, asyncio.timeout(REQUEST_TIMEOUT_S):
+                        lines.append(f"  answer: {' '.join((await ask(http, driver.status_text, place)).split()):.400}")
+                except (NoAnswer, TimeoutError):
+                    lines.append("  no answer")
+            report.add("status", "\n".join(lines))
+
+
+async def _check_requests(cluster: ProcessCluster, workload: Workload, report: Report) -> None:
+    """Run a workload until a write and a later read have succeeded. Meanwhile, look for direct traffic."""
+    endpoints, stop, written = endpoints_of(cluster), asyncio.Event(), asyncio.Event()
+    requests: dict[int, Op] = {}
+    succeeded: dict[str, str] = {}
+    errors: dict[str, str | None] = {}
+
+    def observe(op: Op) -> None:
+        if op.type is OpType.INVOKE:
+            requests[op.client] = op
+        elif (access := access_of(requests.pop(op.client, op))) and op.type is not OpType.OK:
+            errors[access] = op.error
+        elif access == "write" or (access and "write" in succeeded):
+            succeeded.setdefault(access, f"{op.f} {op.key or ''} {json_library.dumps(op.value):.100}")
+            written.set()
+
+    await workload.setup(endpoints, timeout=REQUEST_TIMEOUT_S)
+    record = Recorder(RealClock(), observe)
+    load = asyncio.ensure_future(run_workload(workload, endpoints, record=record, rng=Rng(1), stop=stop))
+    waiting = asyncio.ensure_future(written.wait())
+    try:
+        await asyncio.wait([load, waiting], timeout=REQUEST_TIMEOUT_S, return_when=asyncio.FIRST_COMPLETED)
+        await asyncio.sleep(LOAD_S)
+        bypasses = await Probes(cluster, FaultPlan.from_data([])).find_bypasses() if cluster.proxies else []
+        stop.set()
+        await load
+    finally:
+        await cancellation.cancel_or_abandon([load, waiting])
+    if list(succeeded) == ["write"]:  # Some workloads read only at the end.
+        first = workload.final(endpoints)[:1]
+        await run_final(workload, endpoints, record=record, rng=Rng(2), timeout=REQUEST_TIMEOUT_S, only=first)
+    for access in ("write", "read"):
+        if access not in succeeded:
+            said = f"no {access} of the workload {workload.name} succeeded; last error: {errors.get(access, 'none')}"
+            report.add("problem", f"{said}; check [endpoints], or give a client with --client")
+            break
+        report.add(access, f"{workload.name}: {succeeded[access]}")
+    for bypass in bypasses:
+        if bypass not in report.entries["problem"]:
+            report.add("problem", bypass)
