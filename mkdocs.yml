@@ -44,6 +44,8 @@ nav:
       - guides/pytest.md
       - guides/extending.md
       - guides/client-programs.md
+      - guides/assertions.md
+      - guides/failpoints.md
       - guides/drivers.md
       - guides/write-a-driver.md
       - guides/simulate-asyncio.md

@@ -113,6 +113,21 @@ class Standstill:
     place: str | None = None  # the user's method that was seen running meanwhile, if any
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Assertion:
+    """A report of one node on an assertion in its code. The SDKs report no time."""
+
+    name: str
+    outcome: str  # "held", "failed", "not-reached", or "unreadable" with the error as the name
+    kind: str = ""  # "Always", "Sometimes", "Unreachable", ...
+    node: int | None = None
+    source: str = ""  # the process's name if it is not a node
+    location: str = ""  # "file:line"
+    details: str = ""  # as JSON
+    # The kinds of fault that excuse a failure. If it is empty, every failure is excused, and if it is None, none is.
+    excused_under: tuple[str, ...] | None = None
+
+
 AnyRecord = Op | FaultEvent | StatusSample | MessageSeen | Standstill
 # `asdict` is avoided because its deep copies take longer than the rest of writing a record.
 _FIELDS = {kind: tuple(field.name for field in fields(kind)) for kind in get_args(AnyRecord)}

@@ -43,16 +43,19 @@ MAY_IMPORT = {
     "harness.program": "harness.node",
     "harness.rundir": "",
     "harness.record_file": "",
+    "harness.assertion_files": "harness.rundir",
     "harness.proxy": "",
     "harness.cluster": "harness.node harness.proxy",
     "harness.workloads": "harness.node harness.program checkers",
     "harness.faults": "harness.cluster harness.workloads.kafka",
     "harness.systems": "harness.cluster harness.node harness.workloads.program_client",
-    "harness.local": "harness.cluster harness.node harness.proxy harness.rundir harness.systems",
+    "harness.local": "harness.assertion_files harness.cluster harness.node harness.proxy harness.rundir "
+    "harness.systems",
     "harness.simulated": "harness.cluster harness.node harness.proxy harness.systems harness.workloads server sim",
     "harness.report": "harness.record_file harness.rundir checkers",
     "harness.view": "harness.report harness.rundir",
-    "harness.trial": "harness.cluster harness.faults harness.local harness.node harness.report harness.rundir "
+    "harness.trial": "harness.assertion_files harness.cluster "
+    "harness.faults harness.local harness.node harness.report harness.rundir "
     "harness.record_file harness.simulated harness.systems harness.workloads checkers sim",
     "harness.explore": "harness.cluster harness.local harness.node harness.report harness.rundir harness.systems "
     "harness.trial harness.workloads checkers",

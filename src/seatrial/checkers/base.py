@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from enum import IntEnum
 from typing import Protocol
 
-from seatrial.history import FaultEvent, History, Json, Standstill, StatusSample
+from seatrial.history import Assertion, FaultEvent, History, Json, Standstill, StatusSample
 
 
 class Validity(IntEnum):
@@ -105,6 +105,7 @@ class Evidence:
     nodes: tuple[int, ...] = ()
     duration_ns: int = 0  # length of the phase with faults, from time 0
     standstills: Sequence[Standstill] = ()  # in the order of time
+    assertions: Sequence[Assertion] = ()  # those in the system's own code
 
 
 class Checker(Protocol):

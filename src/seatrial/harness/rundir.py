@@ -12,7 +12,7 @@ verdict.json     the run's verdict and each checker's verdict
 report.html      the report, as one self-contained page
 log.txt          the log of the client libraries, if they logged anything
 client-ports     the offset that `seatrial up --directory` adds to the system's port numbers
-nodes/N/         data directory, command.txt, stdout.log and stderr.log of node N
+nodes/N/         data directory, command.txt, stdout.log and stderr.log of node N, and its assertions/ if it has any
 proxy/           the log of the proxy between the nodes (real processes only)
 network/         the log of the network between the nodes (network namespaces only)
 """

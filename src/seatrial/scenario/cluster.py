@@ -140,7 +140,7 @@ class ScenarioCluster(RecordedCluster):
             if wanted:
                 workloads.append(self._workload(name, scope, rate) if isinstance(wanted, bool) else wanted)
         registry.check_at_level(workloads, consistency)
-        traffic = Traffic(workloads, self.endpoints(), self.records, rng)
+        traffic = Traffic(workloads, self.endpoints(), self.records, rng, self.assertions)
         return self._watched(traffic) if own else traffic.running()
 
     @contextlib.asynccontextmanager
@@ -208,6 +208,7 @@ class ScenarioCluster(RecordedCluster):
             statuses=self.records.statuses,
             nodes=self.nodes,
             duration_ns=self.records.now_ns(),
+            assertions=self.assertions(),
         )
         hosts = {(node, status.group) for node in self.nodes for status in self._last_status.get(node, ())}
         return judge(evidence, names, driver=self.driver, hosts=hosts)

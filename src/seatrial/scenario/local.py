@@ -14,12 +14,16 @@ from typing import Any
 
 import httpx
 
+from seatrial.checkers.assertions import Assertions
+from seatrial.checkers.base import Evidence
 from seatrial.env import Clock, RealClock, Rng
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.local.cluster import ProcessCluster
 from seatrial.harness.local.spawn import spawn_cluster
 from seatrial.harness.workloads.http_outcomes import open_client
+from seatrial.history import History
+from seatrial.scenario.checking import demand_valid
 from seatrial.scenario.cluster import ScenarioCluster
 from seatrial.scenario.corruption import end_of, flipped, is_log_file, newest, torn_write, truncated
 from seatrial.scenario.environment import OWN_OPTIONS, Environment
@@ -55,6 +59,7 @@ async def local(
         ValueError: An argument is invalid.
         Unavailable: The system or environment is not available. This is `cluster.errors.Unavailable`, not the scenario
             error of the same name.
+        CheckFailed: At the end of the block, an assertion in the system's own code has failed.
         NodeExited: A node exited during startup.
         DeadlineExceeded: A node did not become ready in time.
     """
@@ -81,6 +86,18 @@ async def local(
         stack.push_async_callback(cluster.close)
         cluster.variables = await stack.enter_async_context(connection_strings(inner))
         yield cluster
+        _demand_assertions(cluster)
+
+
+def _demand_assertions(cluster: ScenarioCluster) -> None:
+    """Raise CheckFailed if an assertion in the system has failed, and no check has reported that."""
+    __tracebackhide__ = True
+    records = cluster.records
+    if assertions := cluster.assertions():
+        verdict = Assertions().check(Evidence(history=History(), faults=records.faults, assertions=assertions))
+        if not any(one.checker == verdict.checker and one.validity is verdict.validity for one in records.verdicts):
+            records.verdicts.append(verdict)
+            demand_valid([verdict])
 
 
 class LocalOps:

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from dataclasses import asdict, dataclass
 from statistics import median
 
@@ -24,7 +24,7 @@ from seatrial.harness.trial.checking import Checks
 from seatrial.harness.workloads.base import Endpoint, Unsupported, Workload
 from seatrial.harness.workloads.key_scope import prefix_of
 from seatrial.harness.workloads.runner import run_final, run_workload
-from seatrial.history import History, Json, Op, OpType
+from seatrial.history import Assertion, History, Json, Op, OpType
 from seatrial.inputs.wording import plural
 from seatrial.scenario.checking import demand_valid
 from seatrial.scenario.errors import NotSupported, Unavailable
@@ -51,8 +51,14 @@ class Traffic:
     """The background workloads that `cluster.traffic` starts."""
 
     def __init__(
-        self, workloads: Sequence[Workload], endpoints: Sequence[Endpoint], records: Records, rng: Rng
+        self,
+        workloads: Sequence[Workload],
+        endpoints: Sequence[Endpoint],
+        records: Records,
+        rng: Rng,
+        assertions: Callable[[], Sequence[Assertion]] = tuple,
     ) -> None:
+        self._assertions = assertions
         self._workloads = workloads
         self._prefixes = tuple(map(prefix_of, workloads))
         self._endpoints = endpoints
@@ -163,6 +169,7 @@ class Traffic:
             statuses=self._records.statuses,
             nodes=tuple(endpoint.node for endpoint in self._endpoints),
             duration_ns=self._records.now_ns(),
+            assertions=self._assertions(),
         )
         verdicts = Checks(Checks.of(None, self._workloads).history).judge(evidence)
         self._records.verdicts += verdicts

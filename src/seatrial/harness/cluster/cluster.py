@@ -33,6 +33,7 @@ from seatrial.harness.cluster.status import (
     majority_of,
     shard_leaders,
 )
+from seatrial.history import Assertion
 
 T = TypeVar("T")
 CutMode: TypeAlias = Literal["hold", "reset"]
@@ -83,6 +84,8 @@ class Cluster(NodeGroup):
         self.companions: dict[str, Cluster] = {}  # The companion services by name. Their members have the nodes' ids.
         # The exits that a fault explains, as (process name, number of its exit).
         self._excused: set[tuple[str, int]] = set()
+        # Further environment variables for a node's next start only.
+        self.next_environment: dict[int, Mapping[str, str]] = {}
         self.may_exit: Counter[int] = Counter()  # For each node, the number of active faults that allow it to exit.
 
     def unsupported_reason(self, need: str) -> str | None:
@@ -140,6 +143,10 @@ class Cluster(NodeGroup):
                 found.append(exited)
             numbers[exited.who] += 1
         return found
+
+    def assertions(self) -> Sequence[Assertion]:
+        """Return what the nodes have reported through an Antithesis SDK since the cluster started."""
+        return ()
 
     def still_serving(self, node: int) -> bool:
         """Return whether a foreign process, which faults cannot reach, is listening at the node's address."""

@@ -24,7 +24,13 @@ OPERATIONS: Final = {
     "transfers": ("transfer_leadership",),
     "membership": ("remove_member", "add_member"),
 }
-DRIVER_NEEDS: Final = ("leaders", "maintenance", *OPERATIONS)  # The capabilities that depend on the driver.
+DRIVER_NEEDS: Final = ("leaders", "maintenance", "failpoints", *OPERATIONS)  # These depend on the driver.
+# For each library, the variables that set failpoints at start-up and that start its HTTP server.
+FAILPOINT_VARIABLES: Final = {
+    "gofail": ("GOFAIL_FAILPOINTS", "GOFAIL_HTTP"),
+    "pingcap": ("GO_FAILPOINTS", "GO_FAILPOINTS_HTTP"),
+    "fail-rs": ("FAILPOINTS", ""),
+}
 LOG_EVENTS: Final = ("snapshot-transfer", "snapshot-installed")
 
 
@@ -76,6 +82,23 @@ class Service:
     port: str
     variables: Mapping[str, str]
     protocol: Literal["", "postgres", "mysql"] = ""
+
+
+class Failpoints(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The failpoints of a system, for the fault `failpoint`.
+
+    Attributes:
+        library: The library that the system was built with.
+        port: The name of the port that serves the failpoints over HTTP. The Go libraries are told to listen on it.
+            Without a port, a node is restarted with the failpoint in its environment.
+        path: The path of the failpoints on that port, such as "/fail" in TiKV.
+        points: The names from which generated plans choose. With gofail and a port, the default is all.
+    """
+
+    library: Literal["gofail", "pingcap", "fail-rs"]
+    port: str = ""
+    path: str = ""
+    points: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -147,6 +170,10 @@ class Driver:
     tunables: Mapping[str, Sequence[object]] = {}
     # "snapshot-transfer" and "snapshot-installed" -> a regular expression for the line that the receiving node logs.
     log_events: Mapping[str, str] = {}
+    # The message of an assertion in the system's code, in which * matches any text -> the kinds of fault under which it
+    # may fail. An empty list excuses it in every run.
+    excused_assertions: Mapping[str, Sequence[str]] = {}
+    failpoints: Failpoints | None = None
 
     # `maintenance` names the operations that `maintain` supports, for the fault `maintenance` and `seatrial explore`.
     # `explore_options` are the default options under `seatrial explore`.
@@ -373,6 +400,8 @@ def driver_lacks(driver: Driver, need: str, environment: str = "local") -> str |
         return "packet faults require network namespaces: use --env netns, or --cluster-env=netns in pytest"
     if need == "companions" and all(companion.start == "once" for companion in driver.companions.values()):
         return f"{driver.name} has no companion service"
+    if need == "failpoints":
+        return None if driver.failpoints else f"the driver of {driver.name} declares no failpoints ([failpoints])"
     if need == "maintenance":
         return None if driver.maintenance else f"the driver of {driver.name} has no maintenance operation"
     if missing := [name for name in OPERATIONS.get(need, ()) if not driver.implements(name)]:

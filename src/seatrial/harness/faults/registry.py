@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from seatrial.harness.faults import (
     clients,
     companions,
+    failpoints,
     kafka_requests,
     machine,
     messages,
@@ -73,6 +74,7 @@ FAULTS: Mapping[str, type[Fault]] = {
         operations.TransferLeadership,
         operations.ReplaceNode,
         operations.Wipe,
+        failpoints.Failpoint,
     )
 }
 

@@ -15,6 +15,7 @@ from typing import Any
 
 import httpx
 
+from seatrial.harness import assertion_files
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.cluster.driver_calls import ask, statuses_of
@@ -33,6 +34,7 @@ from seatrial.harness.local.process import NodeProcess
 from seatrial.harness.local.process_tree import family
 from seatrial.harness.node import Node
 from seatrial.harness.rundir import RunDirectory
+from seatrial.history import Assertion
 from seatrial.inputs import cancellation
 from seatrial.inputs.cancellation import run_shielded
 
@@ -91,6 +93,10 @@ class ProcessCluster(Nodes, Cluster):
         """Return the crashes. If the seccomp supervisor crashed, omit the later ones, which its absence caused."""
         found = super().crashes()
         return found[: 1 + next((n for n, exited in enumerate(found) if exited.who == disk_faults.NAME), len(found))]
+
+    def assertions(self) -> Sequence[Assertion]:
+        beside = [one for companion in self.companions.values() for one in companion.assertions()]
+        return [*assertion_files.read(self.assertion_files), *beside]
 
     def attach(self, links: Links) -> None:
         """Attach the running proxies, which enables network faults."""

@@ -20,7 +20,8 @@ from typing import Literal, NamedTuple, TypeVar
 
 import httpx
 
-from seatrial.harness.cluster.driver import Driver, NoAnswer, NotReady
+from seatrial.harness import assertion_files
+from seatrial.harness.cluster.driver import FAILPOINT_VARIABLES, Driver, NoAnswer, NotReady
 from seatrial.harness.cluster.driver_calls import ask
 from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded, NodeExited, StartTimedOut, Unavailable
 from seatrial.harness.cluster.file_corruption import ConfigurationFiles
@@ -29,7 +30,7 @@ from seatrial.harness.local.node_tree import NodeTree, spawn_tree
 from seatrial.harness.local.process import NodeProcess, Processes
 from seatrial.harness.node import Node
 from seatrial.harness.rundir import RunDirectory
-from seatrial.harness.systems.unprivileged import as_nobody
+from seatrial.harness.systems.unprivileged import NOBODY, as_nobody
 from seatrial.inputs import cancellation, plugins
 
 T = TypeVar("T")
@@ -74,6 +75,7 @@ class _Node:
         self.starting = False
         self.overdue: str | None = None  # The error message, if this incarnation did not become ready in time.
         self.incarnation = 0
+        self.assertion_file = Path()
 
 
 class Nodes(NodeGroup):
@@ -81,10 +83,12 @@ class Nodes(NodeGroup):
 
     def __init__(self, driver: Driver, run: RunDirectory, places: Mapping[int, Node], *, start_timeout: float) -> None:
         self.driver = driver
+        self.next_environment: dict[int, Mapping[str, str]] = {}
         self.run = run
         self.nodes = tuple(sorted(places))
         # The nodes and proxies that exited without being asked to, oldest first.
         self.unexpected_exits: list[NodeExited] = []
+        self.assertion_files: list[Path] = []  # One for each start of a process.
         self.processes = Processes(self._process_ended)
         self.configuration = ConfigurationFiles()
         self.http_headers = driver.client_view(places[self.nodes[0]]).http_headers
@@ -104,6 +108,7 @@ class Nodes(NodeGroup):
     def _process_ended(self, process: NodeProcess) -> None:
         this = next((this for this in self._nodes.values() if this.process is process), None)
         if this is not None:
+            assertion_files.discard_if_empty(this.assertion_file)
             self._went_down(this.place.id)
         if process.end_requested:
             return
@@ -250,6 +255,9 @@ class Nodes(NodeGroup):
         await self._configured(node)
         with suppress(OSError):  # A failure is harmless, because only the report reads this file.
             self.run.command_line(node).write_text(shlex.join(map(str, command.argv)) + "\n", errors="replace")
+        this.assertion_file = self.new_assertion_file(logs)
+        added = {**self.next_environment.pop(node, {}), assertion_files.VARIABLE: str(this.assertion_file)}
+        command = command._replace(environment={**command.environment, **added})
         argv, inherited = self._wrapped(node, command.argv)
         process = spawn_tree(
             self.processes,
@@ -266,6 +274,15 @@ class Nodes(NodeGroup):
         await self._spawned(node, [process.pid, process.child])
         await self._until_ready(this, process, timeout or self.driver.start_timeout or self._start_timeout)
         this.starting = False
+
+    def new_assertion_file(self, logs: Path) -> Path:
+        """Create the file for the assertions of a process that is about to start. Raises CannotRecord."""
+        file = assertion_files.new_file(logs, self.driver.excused_assertions)
+        if self.driver.unprivileged and os.geteuid() == 0:
+            os.chown(file, NOBODY, NOBODY)
+        if file not in self.assertion_files:  # The name of a file that stayed empty is used again.
+            self.assertion_files.append(file)
+        return file
 
     async def _check_ready(self, this: _Node, process: NodeTree, timeout: float) -> None:
         """Ask the driver once whether the node is ready. Raises NoAnswer, or NodeExited as soon as the node exits."""
@@ -394,6 +411,8 @@ def command_of(driver: Driver, node: Node, *, configure: bool = True) -> Command
         if driver.unprivileged:
             words = as_nobody(words, node.directory)
         environment = {name: str(value) for name, value in driver.environment(node).items()}
+        if (points := driver.failpoints) and points.port and (variable := FAILPOINT_VARIABLES[points.library][1]):
+            environment.setdefault(variable, str(node.address(points.port)))
     except Exception as error:
         raise Unavailable(f"node {node.id} cannot be started: {plugins.where(error)}") from error
     return Command(tuple(map(str, words)), {**driver.package_environment, **environment})

@@ -161,6 +161,8 @@ def _without_own_names(driver: Driver) -> Driver:
 def _check_declarations(driver: Driver) -> None:
     if isinstance(driver.critical_processes, str):
         raise ValueError("critical_processes must be a list of names, not a string")
+    if driver.failpoints and driver.failpoints.port not in ("", *driver.ports):
+        raise ValueError(f"failpoints: {unknown_name_message('port', driver.failpoints.port, driver.ports)}")
     LinkStyle(driver.links)
     for name, values in driver.tunables.items():
         is_list = isinstance(values, list | tuple)

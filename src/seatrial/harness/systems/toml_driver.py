@@ -66,6 +66,12 @@ snapshot_count = [10000, 20]
 [log_events]                            # snapshot-transfer and snapshot-installed, as regular expressions
 snapshot-installed = "restored snapshot"
 
+[excused_assertions]                    # the kinds of fault under which an assertion in the system may fail
+"write failed: *" = ["disk-error"]
+
+[failpoints]                            # for the fault `failpoint`; optional: port, path, points
+library = "gofail"                      # or pingcap, or fail-rs
+
 [companions.etcd]                       # a service that is not a replica; its ports are {etcd_client_address}, ...
 system = "etcd"                         # a name or a TOML file; optional: version, options, count, start
 """

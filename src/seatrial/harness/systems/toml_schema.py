@@ -10,7 +10,7 @@ from typing import Annotated, Any, Literal, get_args
 import msgspec
 from msgspec import Meta
 
-from seatrial.harness.cluster.driver import Companion
+from seatrial.harness.cluster.driver import Companion, Failpoints
 from seatrial.harness.cluster.spec import NODES_MAX
 from seatrial.inputs.durations import seconds
 from seatrial.inputs.files import toml_of
@@ -122,6 +122,8 @@ class SystemFile(Table, frozen=True):
     tunables: dict[str, Any] = {}
     explore_options: dict[str, Any] = {}
     log_events: dict[str, Text] = {}
+    excused_assertions: dict[str, Names] = {}
+    failpoints: Failpoints | None = None
 
 
 def load(file: Path, *, needs_peer: bool) -> tuple[SystemFile, list[str]]:

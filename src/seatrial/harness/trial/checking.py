@@ -11,6 +11,7 @@ import signal
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 
+from seatrial.checkers.assertions import Assertions
 from seatrial.checkers.availability import Availability
 from seatrial.checkers.base import Anomaly, Checker, Evidence, Validity, Verdict, run_checkers
 from seatrial.checkers.catch_up import CatchUp
@@ -95,7 +96,8 @@ class Checks:
             more: Verdicts that were reached elsewhere, such as that on the processes' exits.
             unfinished: The reasons why the run is incomplete, if it is.
         """
-        verdicts = [*run_checkers([*self.history, *self.cluster], evidence), *more]
+        in_system = [Assertions()] if evidence.assertions else []
+        verdicts = [*run_checkers([*self.history, *self.cluster, *in_system], evidence), *more]
         stores = {
             checker.workload: checker.prefix
             for checker, verdict in zip(self.history, verdicts, strict=False)

@@ -23,6 +23,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from seatrial.checkers import assertions
 from seatrial.env import RealClock
 from seatrial.exit_status import EXIT_STATUS, INTERRUPTED, print_error
 from seatrial.harness.report.html import render
@@ -104,10 +105,14 @@ def repeat_command(
     runs.sort(key=lambda run: run["seed"])
     counts = Counter(run["validity"] for run in runs)
     validity = next(word for word in EXIT_STATUS if counts[word] or (problem and word == "UNKNOWN"))
+    in_system = assertions.merged(run["assertions"] for run in runs if "assertions" in run)
     if json:
-        print(json_library.dumps({"validity": validity, "reason": problem, "runs": runs}))
+        more = {"assertions": in_system} if in_system else {}
+        print(json_library.dumps({"validity": validity, "reason": problem, "runs": runs, **more}))
     else:
         print(_summary(validity, counts, runs))
+        if in_system:
+            print(printable(f"assertions in all runs: {assertions.describe(in_system)}"))
     if junit_file is not None:
         cases = [{**run, "checker": f"seed {run['seed']}"} for run in runs]
         cases += [{"checker": "all seeds", "validity": "UNKNOWN", "reason": problem}] if problem else []
@@ -208,6 +213,7 @@ def _in_short(verdict: Verdict) -> Verdict:
     anomalies = [anomaly for checker in checkers for anomaly in checker["anomalies"][:1]]
     return {
         **{name: verdict.get(name) for name in ("seed", "validity", "replay", "stats", "faults")},
+        **{one["checker"]: one["stats"] for one in checkers if one["checker"] == assertions.NAME},
         "reason": verdict.get("reason", "; ".join(reasons)),
         "anomalies": [{"name": anomaly["name"], "message": anomaly["message"]} for anomaly in anomalies],
         **{name: verdict[name] if Path(verdict[name]).exists() else None for name in ("run_directory", "report")},

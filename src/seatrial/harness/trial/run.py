@@ -223,6 +223,7 @@ def conclude(
         standstills=collected.standstills,
         nodes=cluster.nodes,
         duration_ns=collected.faults_ns,
+        assertions=cluster.assertions(),
     )
     extra = map(by_model, trial.checkers)
     checks = Checks.of(cluster.driver, workloads, extra, statuses=statuses, gap_max_s=trial.unavailability_max_s)

@@ -16,6 +16,7 @@ import msgspec
 from seatrial.checkers.base import Checker, Evidence, Validity, Verdict, merge
 from seatrial.checkers.registry import by_model
 from seatrial.checkers.weak_registers import REGISTER_LEVELS
+from seatrial.harness import assertion_files
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.report.loading import read_records
 from seatrial.harness.report.summary import CheckerSummary, RunSummary, load_summary
@@ -114,6 +115,7 @@ def _read_evidence(run: RunDirectory, trial: Trial, recorded: RunSummary) -> tup
         faults=faults,
         statuses=read_records(run.status, StatusSample),
         standstills=read_records(run.standstills, Standstill),
+        assertions=assertion_files.stored_in(run),
         nodes=recorded.node_ids or tuple(range(1, trial.nodes + 1)),
         duration_ns=int(faults_s * 1e9 if isinstance(faults_s, float) else min(last_ns, trial.duration_s * 1e9)),
     )

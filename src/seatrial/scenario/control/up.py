@@ -18,7 +18,8 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
-from seatrial.exit_status import UNKNOWN, print_error
+from seatrial.checkers.base import merge
+from seatrial.exit_status import EXIT_STATUS, UNKNOWN, print_error
 from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded
 from seatrial.harness.cluster.machine_faults import NEEDS
 from seatrial.harness.faults.registry import by_name
@@ -36,6 +37,7 @@ from seatrial.inputs.terminal import printable
 from seatrial.scenario import ScenarioCluster, local
 from seatrial.scenario.control.api import ControlApi, describe
 from seatrial.scenario.control.planned_faults import PlannedFaults
+from seatrial.scenario.errors import CheckFailed
 
 LEADER_TIMEOUT_S = 60.0
 TOPIC_TIMEOUT_S = 30.0
@@ -98,6 +100,9 @@ async def _up(options: UpOptions) -> int:
             if not done:  # interrupted before there was a leader
                 life.cancel()
         return await life
+    except CheckFailed as error:  # An assertion in the system's own code has failed.
+        print_error(str(error))
+        return EXIT_STATUS[merge(error.verdicts).name]
     except asyncio.CancelledError:
         return 0
     finally:

@@ -1,0 +1,107 @@
+"""The fault `failpoint`, on programs with the real libraries."""
+
+import asyncio
+import json
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from seatrial.env import Rng
+from seatrial.harness.cluster.spec import ClusterSpec
+from seatrial.harness.faults.base import injected
+from seatrial.harness.faults.failpoints import Failpoint
+from seatrial.harness.local.spawn import spawn_cluster
+from seatrial.harness.systems.registry import by_name
+
+TESTDATA = Path(__file__).with_name("testdata")
+SYSTEMS = {
+    "gofail": ("go", 'library = "gofail"\nport = "points"'),
+    "pingcap": ("go", 'library = "pingcap"\nport = "points"\npoints = ["tick"]'),
+    "fail-rs": ("cargo", 'library = "fail-rs"\nport = "peer"\npath = "/fail"\npoints = ["tick"]'),
+    "fail-rs at start": ("cargo", 'library = "fail-rs"\npoints = ["tick"]'),
+}
+WAIT_S = 30
+
+
+def real(test):
+    return pytest.mark.slow(pytest.mark.external(pytest.mark.timeout(300)(test)))
+
+
+def system_file(directory, program, table):
+    command = json.dumps([str(program), "{peer_address}"])
+    text = f'name = "s"\ncommand = {command}\nports = {{peer = 7000, points = 7001}}\n[failpoints]\n{table}\n'
+    (directory / "system.toml").write_text(text)
+    return str(directory / "system.toml")
+
+
+@pytest.fixture
+def inject(tmp_path, tmp_path_factory, worker_id):
+    """Return a function that injects the fault until it has a result, and returns it with the node's crashes."""
+    built = tmp_path_factory.getbasetemp() if worker_id == "master" else tmp_path_factory.getbasetemp().parent
+
+    def build(tool):
+        if shutil.which(tool) is None:
+            pytest.skip(f"{tool} is not installed")
+        if tool == "go":
+            subprocess.run(["go", "build", "-o", tmp_path / "node"], cwd=TESTDATA / "go", check=True)
+            return tmp_path / "node"
+        subprocess.run(["cargo", "build", "-q", "--target-dir", built / "rust"], cwd=TESTDATA / "rust", check=True)
+        return built / "rust/debug/node"
+
+    async def scenario(system, *faults):
+        results = []
+        async with spawn_cluster(ClusterSpec(system=system, nodes=1)) as cluster:
+            for fault, takes_effect in faults:
+                seconds = 0.2
+                while True:  # A busy host may need longer to reach the point.
+                    assert fault.unavailable(cluster) is None
+                    async with injected(fault, cluster, [1], Rng(1)) as injection:
+                        await asyncio.sleep(seconds)
+                    if injection.bit or cluster.crashes() or not takes_effect or (seconds := 2 * seconds) > WAIT_S:
+                        break
+                assert cluster.running() == (1,)
+                results.append((injection, cluster.crashes()))
+        return results
+
+    def run(name, *faults):
+        tool, table = SYSTEMS[name]
+        return asyncio.run(scenario(system_file(tmp_path, build(tool), table), *faults))
+
+    return run
+
+
+@real
+@pytest.mark.parametrize(
+    "system", [pytest.param(name, marks=[pytest.mark.nightly] * ("rs" in name)) for name in SYSTEMS]
+)
+def test_each_action_takes_effect_at_a_reached_point_and_none_at_another(system, inject):
+    reached = [
+        Failpoint(nth=3),
+        Failpoint(action="sleep", delay_ms=5),
+        Failpoint(point="tick", action="return", value="no space"),
+        Failpoint(point="tick", at_start=True),
+    ]
+    missed = [Failpoint(point="tock"), Failpoint(point="unused", action="sleep"), Failpoint(point="tick", nth=10**6)]
+    results = inject(system, *((fault, True) for fault in reached), *((fault, False) for fault in missed))
+    assert [(injection.bit, crashes) for injection, crashes in results] == [(True, [])] * 4 + [(False, [])] * 3
+    assert (
+        results[0][0].evidence["panics"] == 1 and results[0][0].description == "panic at the failpoint tick on node 1"
+    )
+    assert "tock" in results[4][0].evidence["note"]
+
+
+@real
+def test_an_exit_without_the_message_of_the_failpoint_is_a_crash(inject):
+    ((_, crashes),) = inject("gofail", (Failpoint(point="tick", action="return", value="crash"), True))
+    assert [crash.exit_status for crash in crashes] == [3]
+
+
+@pytest.mark.parametrize(
+    ("table", "error"),
+    [('library = "gofail"\nport = "point"', "did you mean 'points'"), ('library = "go"', "library"), ("", "library")],
+)
+def test_a_wrong_description_is_rejected(table, error, tmp_path):
+    with pytest.raises(ValueError, match=error):
+        by_name(system_file(tmp_path, "true", table), None, {})
