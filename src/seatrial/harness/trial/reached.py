@@ -34,6 +34,8 @@ def reached(evidence: Evidence, verdicts: Sequence[Verdict]) -> dict[str, Json]:
         "snapshots_installed": None,
         "restarts": sum(max(seen) - min(seen) for seen in incarnations.values()) if incarnations else None,
         "longest_outage_s": availability.get("outage_max_s"),
+        "longest_read_outage_s": availability.get("read_outage_max_s"),
+        "longest_write_outage_s": availability.get("write_outage_max_s"),
         "reactions": _reactions(evidence, elections),
     }
 
