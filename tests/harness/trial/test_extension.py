@@ -18,11 +18,11 @@ def healed(fault, effective):
     ("events", "seconds"),
     [
         ([healed("kill", True), healed("pause", True)], 200),
-        ([healed("kill", True), healed("pause", False)], 300),
+        ([healed("kill", True), healed("pause", False)], 800),
         ([healed("kill", True)], 800),
     ],
 )
-def test_a_kind_that_has_not_had_its_turn_gets_the_longest_extension(events, seconds):
+def test_a_trial_is_extended_while_a_kind_has_had_no_effect(events, seconds):
     async def main(_):
         loop = asyncio.get_running_loop()
         began, trial = loop.time(), Trial(faults=("kill:leader", "pause"), duration_s=200)

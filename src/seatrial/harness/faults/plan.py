@@ -249,12 +249,18 @@ def plan_one(choice: Choice, at_us: int, pace: Pace, rng: Rng, tells_leader: boo
 
 
 def spare_faults(choices: Sequence[Choice], seed: int, tells_leader: bool) -> list[PlannedFault]:
-    """Plan one fault of each requested kind, for use after the plan if no fault of that kind has taken effect."""
-    rng = Rng(seed).child("spares")
-    spares = [
-        plan_one(choice, 0, STEADY, rng.child(str(number)), tells_leader) for number, choice in enumerate(choices)
-    ]
-    return [replace(fault, settings={**fault.settings, **by_name(fault.kind).broadest}) for fault in spares]
+    """Plan one fault of each requested kind, for use after the plan if no fault of that kind has taken effect.
+
+    Unless a target was requested, it hits the leader, which is the busiest node, or the clients of every node.
+    """
+    spares = []
+    for number, choice in enumerate(choices):
+        kind = by_name(choice.kind)
+        leader = Target.LEADER if tells_leader and Target.LEADER in kind.targets else None
+        target = choice.target or (Target.ALL if kind.needs == "clients" else leader)
+        fault = plan_one(Choice(choice.kind, target), 0, STEADY, Rng(seed).child(f"spare/{number}"), tells_leader)
+        spares.append(replace(fault, settings={**fault.settings, **kind.broadest}))
+    return spares
 
 
 # The first four keys are required.

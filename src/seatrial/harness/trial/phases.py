@@ -59,10 +59,9 @@ PROGRESS_INTERVAL_S = 0.5
 MESSAGES_INTERVAL_S = 0.5
 PULSE_S = 0.05
 STANDSTILL_NS_MIN = 250_000_000
-# A plan can run late on a slow host. A trial is extended by up to this much, or by half its duration if that is
-# more, until every kind of fault has taken effect.
+# A plan runs late on a slow host or system. Until every kind of fault has taken effect, a trial is extended by up to
+# this many seconds, or by this many durations if that is more.
 LATE_S_MAX = 60.0
-# While a kind has not had its turn, the extension may last this many durations. Plans underestimate slow restarts.
 LATE_DURATIONS_MAX = 3
 
 
@@ -304,8 +303,7 @@ async def _time_is_up(trial: Trial, faults: asyncio.Future[None], enough: asynci
         effective = {event.fault for event in collected.faults if event.bit}
         if kinds <= effective and written <= {event.fault for event in collected.faults} and not is_ordered:
             break
-        had_turns = kinds <= {event.fault for event in collected.faults if event.type != "inject"}
-        if late_s >= max(LATE_S_MAX, trial.duration_s * (0.5 if had_turns else LATE_DURATIONS_MAX)):
+        if late_s >= max(LATE_S_MAX, trial.duration_s * LATE_DURATIONS_MAX):
             break
         await asyncio.sleep(PROGRESS_INTERVAL_S)
         late_s += PROGRESS_INTERVAL_S
