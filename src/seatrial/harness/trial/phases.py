@@ -400,7 +400,7 @@ async def _probe(probes: Probes | None, collected: Collected) -> None:
 def _is_blocked(collected: Collected) -> bool:
     """Return whether the user's code has blocked the harness for so long that waiting for responses is pointless."""
     blocked_ns = sum(still.end_ns - still.time_ns for still in collected.standstills if still.place)
-    return blocked_ns > max(BLOCKED_S_MAX * 1e9, collected.recorder.now_ns() / 2)
+    return blocked_ns > BLOCKED_S_MAX * 1e9 and 2 * blocked_ns > collected.recorder.now_ns()
 
 
 async def _unless_node_lost(finish: Coroutine[Any, Any, None], collected: Collected) -> None:
