@@ -99,6 +99,8 @@ def test_a_failure_leaves_everything_and_can_be_replayed(
     result.stdout.fnmatch_lines(
         ["*assert 1 == 2*", "*said by the test*", "seed *", "replay with: *", "node 1: running *", "  | *"]
     )
+    section = re.search(r"^seed .*?(?=^(?:-|=))", result.stdout.str(), flags=re.M | re.S)[0]
+    assert sum(-(-len(line) // 80) for line in section.splitlines()) <= 24
     root, page = Path(line_after(result, "run directory:")), Path(line_after(result, "report:"))
     assert {"verdict.json", "history.jsonl", "faults.jsonl", "status.jsonl", "nodes"} <= {
         p.name for p in root.iterdir()

@@ -55,12 +55,22 @@ def lay_out(paragraphs: Sequence[Paragraph], rows_max: int | None = ROWS) -> lis
 def first_screen(text: str) -> str:
     """Return as many of the first lines of a text as fit the screen, each cut to a sixth of it."""
     lines, rows, width = text.split("\n"), 0, COLUMNS * ROWS // 6
-    shown = [line if _width(line) <= width else _split(line[:width], width - 2)[0] + " …" for line in lines[:ROWS]]
+    shown = [clipped(line, width) for line in lines[:ROWS]]
     for place, line in enumerate(shown):
         if (rows := rows + _rows(line)) >= ROWS:
             del shown[place:]
             break
     return "\n".join(shown if shown == lines else [*shown, "  --verbose prints the rest."])
+
+
+def rows_of(lines: Sequence[str]) -> int:
+    """Return the number of rows that lines take on the screen."""
+    return sum(_rows(part) for line in lines for part in line.split("\n"))
+
+
+def clipped(text: str, columns: int) -> str:
+    """Return the start of a line, at most `columns` wide."""
+    return text if _width(text) <= columns else _split(text[:columns], columns - 2)[0] + " …"
 
 
 def without_middle(text: str, columns: int) -> str:

@@ -18,8 +18,9 @@ import pytest
 
 from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
 from seatrial.harness.rundir import RecordWriter, RunDirectory, write_whole
-from seatrial.harness.trial.verdict import results
+from seatrial.harness.trial.verdict import fault_counts, results
 from seatrial.history import AnyRecord, Json
+from seatrial.inputs.screen import COLUMNS, ROWS, clipped, rows_of
 from seatrial.pytest_plugin.unawaited import NeverAwaited
 from seatrial.scenario.errors import CheckFailed
 
@@ -41,14 +42,18 @@ def leave_behind(
     nodeid: str,
     failure: str,
     error: BaseException | None,
+    verbose: bool = False,
 ) -> tuple[str, Path | None]:
     """Write a test's run directory and HTML report. Return the console summary and the report's path.
 
     The path is None if no report could be written. `failure` is pytest's failure text, or "" if the test passed.
-    `error` is the exception that the test raised, if any.
+    `error` is the exception that the test raised, if any. Unless `verbose` is set, the nodes' logs are shortened to
+    fit the screen.
     """
     replay = wanted.replay(nodeid, seed)
-    lines = [f"seed {seed}, {wanted.environment}, system {wanted.system}", f"replay with: {replay}"]
+    version = executor.cluster.driver.program_version if executor else None
+    system = " ".join(filter(None, (wanted.system, version)))
+    lines = [f"seed {seed}, {wanted.environment}, system {system}", f"replay with: {replay}"]
     judged = _verdict_of_test(failure, error, directory)
     if judged.validity is Validity.UNKNOWN:
         lines.append(f"verdict: UNKNOWN: {judged.reason}")
@@ -58,6 +63,9 @@ def leave_behind(
         return "\n".join(lines), None
     cluster = executor.cluster
     page: Path | None = None
+    injected, bit = fault_counts(cluster.records.faults)
+    if counts := ", ".join(f"{kind} {bit[kind]}/{count}" for kind, count in injected.items() if bit[kind]):
+        lines.append(f"faults that took effect: {counts}")
     if (trouble := executor.sample_statuses()) is not None:
         lines.append(trouble)
     try:
@@ -71,15 +79,20 @@ def leave_behind(
             lines.append(f"node files, shared by several tests: {executor.directory}")
     except Exception as error:  # the test's failure is still reported
         lines.append(f"the run directory {directory} could not be written: {type(error).__name__}: {error}")
-    return "\n".join([*lines, *_nodes(cluster)]), page
+    return "\n".join([*lines, *_nodes(cluster, None if verbose else ROWS - rows_of(lines))]), page
 
 
-def _nodes(cluster: ScenarioCluster) -> list[str]:
-    """Return lines with each node's last status and the end of its log."""
+def _nodes(cluster: ScenarioCluster, rows: int | None) -> list[str]:
+    """Return each node's last status and the end of its log. The logs get what the statuses leave of `rows`."""
+    states = {node: f"node {node}: {state}" for node, state in sorted(cluster.last_state().items())}
+    count = LOG_LINES
+    if rows is not None:
+        states = {node: clipped(state, 2 * COLUMNS) for node, state in states.items()}
+        count = min(count, (rows - rows_of([*states.values()])) // len(states))
     lines: list[str] = []
-    for node, state in sorted(cluster.last_state().items()):
-        lines.append(f"node {node}: {state}")
-        lines += [f"  | {line}" for line in cluster.log_tail(node, LOG_LINES).splitlines()]
+    for node, state in states.items():
+        log = [f"  | {line}" for line in cluster.log_tail(node, count).splitlines()] if count > 0 else []
+        lines += [state, *(line if rows is None else clipped(line.expandtabs(), COLUMNS) for line in log)]
     return lines
 
 
@@ -116,7 +129,7 @@ def _verdict(
     `judged` is the result of the test's own assertions, and is listed with the checkers' verdicts. `replay` is the
     command that reruns the test.
     """
-    records = cluster.records
+    records, version = cluster.records, cluster.driver.program_version
     evidence = Evidence(history=records.history, faults=records.faults, statuses=records.statuses, nodes=cluster.nodes)
     return results([judged, *records.verdicts], evidence) | {
         "seed": seed,
@@ -124,7 +137,8 @@ def _verdict(
         "system": wanted.system + (f" {wanted.version}" if wanted.version else ""),
         "nodes": wanted.nodes,
         "environment": wanted.environment,
-        "versions": {"python": platform.python_version()},
+        "versions": ({wanted.system: version} if version else {}) | {"python": platform.python_version()},
+        **({"program": cluster.driver.program_path} if cluster.driver.program_path else {}),
     }
 
 

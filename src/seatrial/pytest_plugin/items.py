@@ -305,6 +305,7 @@ def complete(report: pytest.TestReport, item: pytest.Item, error: BaseException 
         nodeid=item.nodeid,
         failure=report.longreprtext,
         error=error,
+        verbose=item.config.option.verbose > 0,
     )
     report.sections.append(("seatrial", section))
     if page is not None:
