@@ -30,7 +30,7 @@ def judged(outcomes, effects, *, fault_at=1.5, bit=True):
 def test_a_request_of_unknown_outcome_may_be_applied_or_not():
     verdict = judged("+??-+", [1, 2, 5])
     assert verdict.validity.name == "VALID"
-    assert verdict.reason == "2 of 5 requests acknowledged; the longest recovery took 3.5 s (kill node 1)"
+    assert verdict.reason == "2 of 5 requests acknowledged; the longest recovery took 3.5 s"
 
 
 def test_the_verdict_names_and_counts_every_wrong_request():

@@ -121,8 +121,7 @@ def judge_requests(
     stats |= {"not_checked": {} if exactly_once else {"duplicated": "exactly_once is false"}, "approximate": {}}
     summary = f"{outcomes[OpType.OK]:,} of {plural(len(sent), 'request')} acknowledged"
     if pauses:
-        slowest = max(pauses, key=pauses.__getitem__)
-        summary += f"; the longest recovery took {pauses[slowest] / 1000:.1f} s ({slowest})"
+        summary += f"; the longest recovery took {max(pauses.values()) / 1000:.1f} s"
     anomalies = tuple(
         _anomaly(name, n, sent[n], applied[n]) for name, numbers in found.items() for n in numbers[:SHOWN_MAX]
     )

@@ -241,7 +241,7 @@ function application(told) {
   return [
     element("p", {}, element("span", { class: `badge ${told.validity.toLowerCase()}` }, told.validity),
       ` ${told.input} → ${told.output} at ${seconds(told.time_ns)}: ${counts}. ${told.reason}`),
-    still && element("p", {}, `Its output stalled for ${still}.`),
+    still && !told.stats.requests && element("p", {}, `Its output stalled for ${still}.`),
     element("ul", {}, ...told.anomalies.map((anomaly) => element("li", {}, `${anomaly.name}: ${anomaly.message}`))),
   ].filter(Boolean);
 }
