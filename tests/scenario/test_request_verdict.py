@@ -102,3 +102,10 @@ def test_threads_can_record_operations():
     with ThreadPoolExecutor(4) as threads:
         list(threads.map(client, "abcd"))
     assert [op.index for op in history.ops] == list(range(16_000))
+
+
+@pytest.mark.parametrize(("fault", "validity"), [("kill", "VALID"), ("drop-response", "UNKNOWN")])
+def test_a_fault_that_is_still_active_counts_only_if_its_effect_is_certain(fault, validity):
+    began = FaultEvent(type="inject", id=1, fault=fault, description="", time_ns=0)
+    verdict = judge_requests({1: Sent(1, 2, OpType.OK)}, {"1": 1}, [began], exactly_once=True)
+    assert verdict.validity.name == validity

@@ -23,6 +23,7 @@ from seatrial.scenario.primary import primary_of
 from seatrial.scenario.request_feed import RequestFeed, Sent
 
 SHOWN_MAX: Final = 3  # anomalies of each name
+OUTAGES: Final = frozenset({"kill", "terminate", "pause"})  # These have taken effect as soon as they begin.
 PAUSE_S: Final = 0.25
 QUERY_TIMEOUT_S: Final = 60.0
 
@@ -149,7 +150,9 @@ def _untested(
         ends = [healed.get(event.id) for event in began if event.fault == kind]
         if not ends:
             return f"no {kind} was injected while requests were being sent"
-        if not any(end is None or end.bit for end in ends):
+        if not any(ends) and kind not in OUTAGES:
+            return f"{kind} is still active, so its effect is unknown; heal it before the check"
+        if not any(end.bit if end else kind in OUTAGES for end in ends):
             note = next(filter(None, ((end.evidence or {}).get("note") for end in ends if end)), "")
             return f"no {kind} had an observable effect" + (f": {note}" if note else "")
     return ""

@@ -116,8 +116,11 @@ def test_a_lost_write_is_explained_by_the_fault_that_followed_it(synthetic):
     run = synthetic(seconds=20.0, rate=30.0).write("INVALID")
     fault = next(event for event in run.load_faults() if event.type == "inject")
     verdict = json.loads(run.verdict.read_text())
-    write, read = (next(op for op in run.load_history() if op.f == f and op.type == "ok") for f in ("write", "read"))
-    lost = {"name": "lost-write", "time_ns": 1, "ops": [write.index, read.index], "detail": {"first_ns": 1}}
+    write, read = (
+        next(op for op in run.load_history() if op.f == f and op.type == "invoke") for f in ("write", "read")
+    )
+    detail = {"first_ns": 1, "missed_by": [read.index]}
+    lost = {"name": "lost-write", "time_ns": 1, "ops": [write.index, read.index], "detail": detail}
     verdict["checkers"] = [verdict["checkers"][0] | {"anomalies": [lost]}]
     run.verdict.write_text(json.dumps(verdict | {"client_errors": [{"error": "refused", "count": 1}]}))
     sizes = LogSizes(run)

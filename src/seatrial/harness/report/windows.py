@@ -121,18 +121,10 @@ def _offenders(anomaly: AnomalySummary, named: Sequence[Operation]) -> list[Oper
     """
     if isinstance(missed_by := anomaly.detail.get("missed_by"), list | tuple):
         return [o for o in named if o.invoked.index in missed_by][:OPERATIONS_MAX]
-    if anomaly.name == "lost-write":
-        last = {o.invoked.key: o for o in named if o.outcome is OpType.OK and _only_reads(o)}
-        return [*last.values()][:OPERATIONS_MAX]
     if anomaly.name != "nonlinearizable":
         return []
     found = [o for o in named if o.completed is not None and o.completed.time_ns == anomaly.time_ns]
     return found if len(found) == 1 else []
-
-
-def _only_reads(operation: Operation) -> bool:
-    value = operation.invoked.value
-    return all(part[0] == "r" for part in value) if _is_transaction(value) else operation.invoked.f.endswith("read")
 
 
 def _core(anomaly: AnomalySummary) -> list[Mapping[str, Json]]:
