@@ -44,6 +44,7 @@ nav:
       - guides/pytest.md
       - guides/extending.md
       - guides/client-programs.md
+      - guides/maelstrom.md
       - guides/assertions.md
       - guides/failpoints.md
       - guides/drivers.md

@@ -48,7 +48,8 @@ MAY_IMPORT = {
     "harness.cluster": "harness.node harness.proxy",
     "harness.workloads": "harness.node harness.program checkers",
     "harness.faults": "harness.cluster harness.workloads.kafka",
-    "harness.systems": "harness.cluster harness.node harness.workloads.program_client",
+    "harness.maelstrom": "harness.cluster harness.node harness.program harness.workloads.program_client",
+    "harness.systems": "harness.cluster harness.maelstrom harness.node harness.workloads.program_client",
     "harness.local": "harness.assertion_files harness.cluster harness.node harness.proxy harness.rundir "
     "harness.systems",
     "harness.simulated": "harness.cluster harness.node harness.proxy harness.systems harness.workloads server sim",

@@ -15,7 +15,7 @@ _READS: Final = frozenset(
 _WRITES: Final = frozenset({"write", "cas", "delete", "append", "put", "enqueue", "change", "transform", "transact"})
 # These manage consumers or the server's storage. They show neither that data can be read nor that it can be written.
 _NEITHER: Final = frozenset(
-    {"assign", "late-commit", "offset-commit", "offset-fetch", "rejoin", "compact", "fence", "finish"}
+    {"assign", "late-commit", "offset-commit", "offset-fetch", "rejoin", "compact", "fence", "finish", "count-messages"}
 )
 
 

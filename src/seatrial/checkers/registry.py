@@ -16,6 +16,7 @@ from seatrial.checkers.catch_up import CatchUp
 from seatrial.checkers.custom import as_checker
 from seatrial.checkers.durability import DURABLE_OPERATIONS, Durability
 from seatrial.checkers.eventual import BROADCAST, EventualCounter, SetFull
+from seatrial.checkers.gossip import TotalAvailability
 from seatrial.checkers.invariants import BANK_OPERATIONS, GENERATE, Bank, Comments, LongFork, Sequential, UniqueIds
 from seatrial.checkers.kafka.compacted_log import COMPACTED_OPERATIONS, CompactedLog
 from seatrial.checkers.kafka.exactly_once import TRANSACTION_OPERATIONS, ExactlyOnce
@@ -170,6 +171,9 @@ MODELS: Final[Mapping[str, Model]] = {
         EventualCounter,
         ADDING_OPERATIONS,
         needs_invocations=False,
+    ),
+    "total-availability": Model(
+        "every operation succeeds, even during faults", TotalAvailability, frozenset(), by_key=False
     ),
     "durability": Model(
         "every acknowledged write to a list, register or set is in the final reads", Durability, DURABLE_OPERATIONS

@@ -86,6 +86,9 @@ class Traffic:
         loop = asyncio.get_running_loop()
         deadline, begun = loop.time() + timeout, self.acknowledged
         while (done := self.acknowledged - begun) < more:
+            for task in self._load:
+                if task.done():
+                    task.result()  # A broken client explains more than the timeout that it would cause.
             if loop.time() >= deadline:
                 text = f"only {done} of {more} operations of the traffic were acknowledged within {timeout:g} s"
                 raise Unavailable(text, definite=False)

@@ -8,7 +8,12 @@ from seatrial.api import Client
 from seatrial.harness.workloads.registry import UnknownWorkload, by_names, checkers_of, names
 from seatrial.inputs.plugins import BadExtension
 
-NEED_A_CLIENT = ("bank", "queue", "stream")
+NEED_A_CLIENT = (
+    "bank",
+    "queue",
+    "stream",
+    *(n for n, line in names().items() if "Maelstrom" in line and n != "lin-kv"),
+)
 
 
 def test_every_listed_workload_can_be_made_and_bears_its_name() -> None:
@@ -50,7 +55,7 @@ def test_reading_from_followers_is_for_the_log() -> None:
         by_names("kv", read_from="followers")
 
 
-@pytest.mark.parametrize("name", sorted(names().keys() - {"txn"}))
+@pytest.mark.parametrize("name", [name for name in names() if not name.startswith("txn")])
 def test_checkers_need_no_client(name):
     assert all(checker.name.endswith(f"({name})") for checker in checkers_of(name, client="missing.py:Client"))
     assert checkers_of(name)

@@ -7,7 +7,7 @@ import pytest
 from seatrial.checkers.base import Evidence, Validity
 from seatrial.checkers.linear.checker import Linearizability
 from seatrial.harness.workloads.key_scope import ScopedChecker
-from seatrial.harness.workloads.registry import by_names, names
+from seatrial.harness.workloads.registry import checkers_of, names
 from seatrial.harness.workloads.user_workload import UserWorkload, Workload
 from seatrial.history import History, Json, Op, OpType
 
@@ -59,13 +59,7 @@ def test_a_users_workload_names_a_built_in_checker() -> None:
 
 
 def test_no_workload_owns_a_key_of_another() -> None:
-    users = {"bank": "bank.", "queue": "queue.", "stream": "stream."}  # These require a user's client.
-    prefixes = users | {
-        workload.name: checker.prefix
-        for workload in by_names(",".join(names().keys() - users.keys()))
-        for checker in workload.checkers()
-        if isinstance(checker, ScopedChecker)
-    }
+    prefixes = {name: checkers_of(name, consistency="serializable")[0].prefix for name in names()}
     assert set(prefixes) == set(names())
     for name, prefix in prefixes.items():
         assert not any(prefix.startswith(other) for key, other in prefixes.items() if key != name)

@@ -33,6 +33,7 @@ from seatrial.harness.cluster.status import (
     majority_of,
     shard_leaders,
 )
+from seatrial.harness.node import Node
 from seatrial.history import Assertion
 
 T = TypeVar("T")
@@ -61,6 +62,18 @@ class LinkControl(Protocol):
 
     async def clean(self) -> None:
         """Remove all faults from all links."""
+
+
+class RoutedDriver(Driver):
+    """The driver of a system whose messages the harness carries itself, so that it needs no proxies."""
+
+    def routing(self, nodes: Sequence[Node], seed: int) -> AbstractAsyncContextManager[LinkControl]:
+        """Return a context manager that carries the messages of these nodes during its block."""
+        raise NotImplementedError
+
+    def has_traffic(self, node: Node) -> bool:
+        """Return whether any node of this node's cluster has sent a message to another."""
+        raise NotImplementedError
 
 
 class Cluster(NodeGroup):

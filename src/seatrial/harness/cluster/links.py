@@ -33,6 +33,8 @@ PROOF = (
     *("segments_held", "segments_delayed"),  # counters of the simulated network
     *("packets_lost", "packets_duplicated"),  # counters of network namespaces
 )
+# A counter that says that no node has ever sent to another, from a network that carries all of their traffic.
+NO_TRAFFIC = "no_traffic"
 SEVERING = frozenset({"hold", "timeout", "reset_peer"})
 CLIENTS = 0
 

@@ -16,7 +16,7 @@ from typing import Any
 import httpx
 
 from seatrial.harness import assertion_files
-from seatrial.harness.cluster.cluster import Cluster
+from seatrial.harness.cluster.cluster import Cluster, LinkControl
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.cluster.driver_calls import ask, statuses_of
 from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded, NodeExited
@@ -101,6 +101,10 @@ class ProcessCluster(Nodes, Cluster):
     def attach(self, links: Links) -> None:
         """Attach the running proxies, which enables network faults."""
         self._links = self._proxies = links
+
+    def attach_router(self, router: LinkControl) -> None:
+        """Attach the router of a `RoutedDriver`, which then applies the network faults."""
+        self._links = router
 
     def attach_network(self, network: Network) -> None:
         """Attach the network namespaces. Nodes then start in them, and network faults act on packets."""

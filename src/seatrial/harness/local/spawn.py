@@ -15,6 +15,7 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
+from seatrial.harness.cluster.cluster import RoutedDriver
 from seatrial.harness.cluster.driver import Driver, LinkStyle, NoAnswer, companion_port, port_number
 from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded, Unavailable
 from seatrial.harness.cluster.links import Links, client_proxy, proxy_names, suffix_of
@@ -94,12 +95,7 @@ async def spawn_cluster(
         stack.push_async_callback(lambda: run_shielded(cluster.close()))
         if temporary is not None:
             cluster.processes.remove_at_end(temporary.root)
-        if spec.environment == "netns":
-            await _network(cluster, lease)
-        elif spec.clients or (spec.links and spec.nodes > 1):
-            cluster.attach(await _links(cluster, lease))
-        if spec.links or spec.environment == "netns":
-            cluster.make_place = partial(_newcomer, cluster, lease)
+        await _connect(cluster, lease, stack)
         for name in (name for name, one in driver.companions.items() if one.start == "before"):
             await _start_companion(cluster, name, stack)
         if boot:
@@ -113,6 +109,22 @@ async def spawn_cluster(
         for name in (name for name, one in driver.companions.items() if one.start != "before"):
             await _start_companion(cluster, name, stack)
         yield cluster
+
+
+async def _connect(cluster: ProcessCluster, lease: AddressLease, stack: AsyncExitStack) -> None:
+    """Put a router, network namespaces or proxies between the nodes."""
+    spec, driver = cluster.spec, cluster.driver
+    if isinstance(driver, RoutedDriver):
+        if spec.environment == "netns":
+            raise Unavailable(f"the nodes of {driver.name} send no packets; use --env local")
+        cluster.attach_router(await stack.enter_async_context(driver.routing(cluster.places, spec.seed)))
+        return
+    if spec.environment == "netns":
+        await _network(cluster, lease)
+    elif spec.clients or (spec.links and spec.nodes > 1):
+        cluster.attach(await _links(cluster, lease))
+    if spec.links or spec.environment == "netns":
+        cluster.make_place = partial(_newcomer, cluster, lease)
 
 
 async def _boot(cluster: ProcessCluster) -> None:

@@ -14,6 +14,7 @@ from typing import Any
 
 from seatrial.harness.cluster.driver import LOG_EVENTS, Driver, LinkStyle
 from seatrial.harness.cluster.errors import Unavailable
+from seatrial.harness.maelstrom.driver import MaelstromDriver
 from seatrial.harness.systems import companions, installer, programs
 from seatrial.harness.systems.etcd import EtcdDriver
 from seatrial.harness.systems.own_server import OwnDriver
@@ -190,6 +191,8 @@ def _instance(system: object, version: str | None, options: Mapping[str, Any], i
         driver = programs.create(_built_in(system), system, version, options)
         driver.name = system
         return driver
+    if system.startswith("maelstrom:"):
+        return MaelstromDriver(system, version, options)
     if plugins.is_reference(system):
         return _driver_class(system)(version, options)
     if system.endswith(".toml"):
@@ -230,7 +233,8 @@ def systems() -> tuple[SystemEntry, ...]:
     """Return the rows of `seatrial list systems`."""
     entries = [_entry(name) for name in sorted((*DRIVERS, *BUILT_IN))]
     own = SystemEntry("FILE.py:NAME", "Any other system, by a class that extends seatrial.api.Driver.", None)
-    return (*entries, SystemEntry("FILE.toml", _summary(TomlDriver), None), own)
+    maelstrom = SystemEntry("maelstrom:COMMAND", _summary(MaelstromDriver), None)
+    return (*entries, maelstrom, SystemEntry("FILE.toml", _summary(TomlDriver), None), own)
 
 
 def _entry(name: str) -> SystemEntry:

@@ -14,6 +14,7 @@ from typing import Final
 
 from seatrial.checkers.access import is_read_step
 from seatrial.checkers.base import Evidence, Validity, Verdict
+from seatrial.harness.cluster.links import NO_TRAFFIC
 from seatrial.harness.trial.recovery import Recovery
 from seatrial.history import FaultEvent, History, Json, Op, OpType
 
@@ -157,13 +158,16 @@ def check_assumptions(
 def excused_kinds(claims: Claims, faults: Sequence[FaultEvent]) -> dict[str, str]:
     """Return the kinds of fault that need not take effect, each with the observation that excuses it.
 
-    A kind is excused only among many, and only if every injection saw that its targets did not use the resource.
+    A kind is excused only among many, and only if every injection saw that its targets did not use the resource. A
+    network fault is also excused if the nodes never sent each other a message.
     """
     excused = {}
-    for kind in claims.kinds if len(claims.kinds) >= MANY_KINDS else ():
+    for kind in claims.kinds:
         heals = [event for event in faults if event.fault == kind and event.type == "heal"]
         unused = [(heal.evidence or {}).get("unused") for heal in heals if not heal.bit]
-        if heals and len(unused) == len(heals) and all(unused):
+        if heals and all(NO_TRAFFIC in (heal.evidence or {}) for heal in heals):
+            excused[kind] = "the nodes sent each other no messages"
+        elif heals and len(unused) == len(heals) and all(unused) and len(claims.kinds) >= MANY_KINDS:
             excused[kind] = str(unused[-1])
     return excused
 

@@ -15,8 +15,9 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol
 
 from seatrial.env import Clock, Rng
-from seatrial.harness.cluster.cluster import Cluster
+from seatrial.harness.cluster.cluster import Cluster, RoutedDriver
 from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded, NodeExited
+from seatrial.harness.cluster.links import NO_TRAFFIC
 from seatrial.harness.cluster.status import StatusByNode
 from seatrial.harness.faults.nemesis import run_plan
 from seatrial.harness.faults.plan import FaultPlan, parse_kinds, spare_faults
@@ -201,8 +202,16 @@ async def carry_out(
         collected.unfinished.extend(_broken(load))
         await _unless_node_lost(_finish(cluster, workloads, endpoints, collected, poll, rng, audience), collected)
         collected.crashes.extend(cluster.crashes())
-        collected.unfinished.extend(_broken(background))
+        collected.unfinished.extend([*_broken(background), *_missed_traffic(cluster, collected.faults)])
         return collected
+
+
+def _missed_traffic(cluster: Cluster, faults: Sequence[FaultEvent]) -> Iterator[str]:
+    """Yield a sentence for each kind of network fault that ended before the nodes sent their first message."""
+    if isinstance(cluster.driver, RoutedDriver) and cluster.driver.has_traffic(cluster.addresses(cluster.nodes[0])):
+        early = {event.fault for event in faults if NO_TRAFFIC in (event.evidence or {})}
+        for kind in sorted(early - {event.fault for event in faults if event.bit}):
+            yield f"the nodes sent no message during any {kind}, but did later: use a longer --duration"
 
 
 def _load_shape(trial: Trial, plan: FaultPlan, rng: Rng) -> LoadShape:
@@ -300,7 +309,7 @@ async def _time_is_up(trial: Trial, faults: asyncio.Future[None], enough: asynci
     is_ordered |= trial.planner == 2 and not trial.plan
     late_s = 0.0
     while not (faults.done() or _lost_nodes(collected) or _is_blocked(collected)):
-        effective = {event.fault for event in collected.faults if event.bit}
+        effective = {event.fault for event in collected.faults if event.bit or NO_TRAFFIC in (event.evidence or {})}
         if kinds <= effective and written <= {event.fault for event in collected.faults} and not is_ordered:
             break
         if late_s >= max(LATE_S_MAX, trial.duration_s * LATE_DURATIONS_MAX):

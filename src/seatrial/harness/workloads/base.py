@@ -99,6 +99,10 @@ class Workload(Protocol):
         """Return the workload's checkers. Each selects its own operations from the run's history."""
 
 
+# After this time in a quiet period, replicas that agree have converged, even on an unexpected value.
+AGREEMENT_S = 10.0
+
+
 @runtime_checkable
 class Converging(Protocol):
     """A workload whose final reads may need a quiet period, in which the replicas converge."""

@@ -20,7 +20,7 @@ from seatrial.checkers.weak_registers import LINEARIZABLE, register_checkers
 from seatrial.env import Rng
 from seatrial.harness.program import NOT_SUPPORTED
 from seatrial.harness.workloads.bad_answers import TolerantClient
-from seatrial.harness.workloads.base import Client, Completion, Endpoint, Generator, Request
+from seatrial.harness.workloads.base import AGREEMENT_S, Client, Completion, Endpoint, Generator, Request
 from seatrial.harness.workloads.detect_protocol import Dialect, compares_versions, find_dialect, with_http
 from seatrial.harness.workloads.etcd.client import EtcdClient
 from seatrial.harness.workloads.generators import READ, RegisterGenerator
@@ -34,7 +34,6 @@ from seatrial.harness.workloads.user_workload import everywhere, integer, prepar
 from seatrial.history import Json, OpType
 
 PREFIX = "kv."
-AGREEMENT_S = 10.0
 _PLAIN_URL = re.compile(r"http://[\w.-]+:\d+(/|$)")
 SET: Mapping[str, Any] = {"name": "set", "prefix": "set.", "active": 1, "per_key": 1, "reads": 0.0, "rate": 100.0}
 

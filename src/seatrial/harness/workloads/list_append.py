@@ -10,7 +10,7 @@ On etcd, a transaction reads first and then writes on the condition that no key 
 from __future__ import annotations
 
 from collections.abc import Collection, Generator, Mapping, Sequence
-from typing import Any, Final
+from typing import Any, ClassVar, Final
 
 import httpx
 
@@ -105,7 +105,7 @@ class Txn(Workload):
     the values that were read filled in.
     """
 
-    client = EtcdLists
+    client: ClassVar[type[Client]] = EtcdLists
     methods = (TRANSACTION,)
     first = Request(TRANSACTION, value=[[READ, "txn.first", None]])
     checkers = (by_model("list-append"),)

@@ -13,14 +13,14 @@ from seatrial.harness.workloads.base import Endpoint
 
 
 class NodeChoice:
-    """A client's current node. Raises ValueError if there are no endpoints."""
+    """A client's current node. The first is random, or has the index `start`. Raises ValueError if there is none."""
 
-    def __init__(self, endpoints: Sequence[Endpoint], rng: Rng) -> None:
+    def __init__(self, endpoints: Sequence[Endpoint], rng: Rng, start: int | None = None) -> None:
         if not endpoints:
             raise ValueError("no node offers this client's protocol")
         self._endpoints = {e.node: e for e in endpoints}
         self._rng = rng
-        self._current = rng.choice(list(endpoints)).node
+        self._current = (rng.choice(list(endpoints)) if start is None else endpoints[start % len(endpoints)]).node
 
     def pick(self, pinned: int | None) -> Endpoint:
         """Return the endpoint of the node with the id `pinned`, or of the client's current node if `pinned` is None."""

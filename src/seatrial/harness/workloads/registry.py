@@ -10,6 +10,7 @@ from seatrial.checkers.base import Checker
 from seatrial.checkers.txn.levels import canonical
 from seatrial.checkers.weak_registers import REGISTER_LEVELS
 from seatrial.harness.program import split_command
+from seatrial.harness.workloads import gossip
 from seatrial.harness.workloads.bad_answers import TolerantWorkload
 from seatrial.harness.workloads.bank import Bank
 from seatrial.harness.workloads.base import Workload
@@ -119,6 +120,16 @@ _TABLE: Mapping[str, _Row] = {
     "bank": _Row(Bank, "transfer money between accounts of a database, and check that the total never changes", _OWN),
     "queue": _Row(Queue, "enqueue, dequeue and finally drain a queue through a client; no element may be lost", _ALL),
     "stream": _Row(Stream, "append records through a client, and finally read them from every node", _ALL),
+    "echo": _Row(gossip.Echo, "Maelstrom: each reply repeats its request", _OWN),
+    "unique-ids": _Row(gossip.UniqueIds, "Maelstrom: no ID is generated twice", _OWN),
+    "broadcast": _Row(gossip.Broadcast, "Maelstrom: every message reaches every node; reports cost and delay", _OWN),
+    "g-set": _Row(gossip.GrowingSet, "Maelstrom: an eventually consistent set that only grows", _OWN),
+    "g-counter": _Row(gossip.GrowingCounter, "Maelstrom: an eventually consistent counter that only grows", _OWN),
+    "pn-counter": _Row(gossip.Counter, "Maelstrom: like g-counter, with decrements", _OWN),
+    "kafka": _Row(gossip.Log, "Maelstrom: logs with sends, polls and committed offsets", _OWN),
+    "lin-kv": _Row(KvWorkload, "Maelstrom: like kv", _OWN, {"name": "lin-kv", "prefix": "lin-kv.", "rate": 50.0}),
+    "txn-list-append": _Row(gossip.ListTransactions, "Maelstrom: like txn", _OWN),
+    "txn-rw-register": _Row(gossip.RegisterTransactions, "Maelstrom: transactions that read and write registers", _OWN),
 }
 
 
@@ -150,7 +161,7 @@ class Settings:
             return program_client(split_command(self.client))
         if self.client is not None:
             return found(self.client, Client, "client")
-        return self.clients.get(name) or (self.clients.get("kv") if name == "set" else None)
+        return self.clients.get(name) or (self.clients.get("kv") if name in ("set", "lin-kv") else None)
 
 
 class UnknownWorkload(ValueError):

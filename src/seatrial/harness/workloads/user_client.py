@@ -116,12 +116,13 @@ class Session:
         *,
         open_http: Callable[[], Any] = open_client,
         threads: bool = True,
+        start: int | None = None,
         understood: Callable[[Request, Any], Any] = lambda _, answer: answer,
     ) -> None:
         self._understood = understood
         self._kind = kind
         self._endpoints = endpoints
-        self._choice = NodeChoice(endpoints, rng)
+        self._choice = NodeChoice(endpoints, rng, start)
         self._open_http = open_http
         self._threads = threads
         self._open: dict[int, _Connection] = {}

@@ -23,7 +23,7 @@ from seatrial.harness.workloads.base import Completion, Endpoint, Request, Setup
 from seatrial.harness.workloads.http_outcomes import open_client
 from seatrial.harness.workloads.key_scope import ScopedChecker
 from seatrial.harness.workloads.user_client import Client, Session, arguments_of, method_of
-from seatrial.history import OpType
+from seatrial.history import Json, OpType
 from seatrial.inputs import plugins
 
 SETUP_PAUSE_S = 0.2
@@ -77,6 +77,22 @@ class Workload:
         return answer
 
 
+class EveryNodeWorkload(Workload):
+    """A built-in workload that has a client on every node, and whose final reads may wait for a quiet period."""
+
+    name: ClassVar[str]
+    needs_quiet: ClassVar[bool] = False
+    rate = 50.0
+
+    def has_converged(self, key: str, values: Sequence[Json], waited_s: float) -> bool:
+        """See `base.Converging`. The key has no prefix."""
+        return True
+
+
+def _name_of(script: Workload) -> str:
+    return script.name if isinstance(script, EveryNodeWorkload) else plugins.kebab(type(script).__name__)
+
+
 class UserWorkload:
     """The adapter that runs a user's workload in the harness."""
 
@@ -94,7 +110,9 @@ class UserWorkload:
         self.creates_schema = True
         self._open_http = open_http
         self._threads = threads
-        self.name = plugins.kebab(type(script).__name__)
+        self.name = _name_of(script)
+        self._every_node = script if isinstance(script, EveryNodeWorkload) else None
+        self.needs_quiet = self._every_node is not None and self._every_node.needs_quiet
         require_methods(self.name, self.kind, script.methods)
         self.is_transactional = is_transactional(script)
         self.consistency = self.kind.consistency
@@ -106,6 +124,8 @@ class UserWorkload:
         return f"{self.name}."
 
     async def setup(self, endpoints: Sequence[Endpoint], *, timeout: float) -> None:
+        if self._every_node is not None and self.clients == self._script.clients:
+            self.clients = max(self.clients, len(endpoints))
         session = self._session(endpoints, Rng(0))
         first = self._script.first
 
@@ -121,21 +141,26 @@ class UserWorkload:
         return _Scripts(self._script, self._prefix, rng)
 
     def client(self, endpoints: Sequence[Endpoint], number: int, rng: Rng) -> Session:
-        return self._session(endpoints, rng)
+        return self._session(endpoints, rng, None if self._every_node is None else number)
 
-    def _session(self, endpoints: Sequence[Endpoint], rng: Rng) -> Session:
+    def _session(self, endpoints: Sequence[Endpoint], rng: Rng, start: int | None = None) -> Session:
         return Session(
             self.kind,
             endpoints,
             rng,
             open_http=self._open_http,
             threads=self._threads,
+            start=start,
             understood=self._script.answer,
         )
 
     def final(self, endpoints: Sequence[Endpoint]) -> Sequence[Request]:
         wanted = [scoped(request, self._prefix) for request in self._script.final()]
         return [request for each in wanted for request in everywhere(each, endpoints, any_node=self.kind.any_node)]
+
+    def has_converged(self, key: str | None, values: Sequence[Json], waited_s: float) -> bool:
+        own = (key or "").removeprefix(self._prefix)
+        return self._every_node is None or self._every_node.has_converged(own, values, waited_s)
 
     def checkers(self) -> Sequence[Checker]:
         return scoped_checkers(self._script, self.consistency)
@@ -147,7 +172,7 @@ def is_transactional(script: Workload) -> bool:
 
 def scoped_checkers(script: Workload, level: str | None) -> Sequence[Checker]:
     """Return a workload's checkers. Those of transactions check the isolation level `level`. Raises ValueError."""
-    name, has_final = plugins.kebab(type(script).__name__), type(script).final is not Workload.final
+    name, has_final = _name_of(script), type(script).final is not Workload.final
     checkers = [
         replace(checker, consistency=canonical(level)) if level and isinstance(checker, Transactional) else checker
         for checker in map(_checker_of, script.checkers)

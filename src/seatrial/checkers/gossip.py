@@ -1,0 +1,123 @@
+"""Checkers for Maelstrom's workloads that have no model of their own, and the figures of a broadcast."""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from dataclasses import dataclass, replace
+from statistics import median
+from typing import Final
+
+from seatrial.checkers.base import Checker, Evidence, Verdict
+from seatrial.checkers.eventual import BROADCAST, SetFull
+from seatrial.checkers.findings import Findings
+from seatrial.checkers.kafka.partition_log import PartitionLog
+from seatrial.checkers.txn.ops import identity, shown
+from seatrial.checkers.weak_registers import QUIET_NS_MIN
+from seatrial.history import History, Op, OpType
+
+COUNT_MESSAGES: Final = "count-messages"
+COMMIT: Final = "offset-commit"
+
+
+def _acknowledged(history: History, f: str) -> list[tuple[Op, Op]]:
+    return [(begun, ended) for begun, ended in history.pairs() if begun.f == f and ended and ended.type is OpType.OK]
+
+
+class Echoes:
+    """Each reply holds the payload of its request."""
+
+    name = "echo"
+
+    def check(self, evidence: Evidence) -> Verdict:
+        found, echoes = Findings(self.name), _acknowledged(evidence.history, "echo")
+        for begun, ended in echoes:
+            if ended.value != begun.value:
+                found.add("wrong-echo", f"{shown(begun.value)} was echoed as {shown(ended.value)}", begun, ended)
+        if not echoes:
+            found.undecided.append("nothing to check: no echo was answered")
+        return found.verdict({"echoes": len(echoes)})
+
+
+@dataclass(frozen=True, slots=True)
+class AfterQuiet:
+    """A checker of a set or a counter, for which only the reads after the quiet period are final."""
+
+    checker: Checker
+
+    @property
+    def name(self) -> str:
+        return self.checker.name
+
+    def check(self, evidence: Evidence) -> Verdict:
+        last_ns = max((op.time_ns for op in evidence.history if op.f != "read"), default=0)
+        verdict = self.checker.check(replace(evidence, duration_ns=last_ns + QUIET_NS_MIN))
+        if verdict.anomalies or any(op.time_ns >= last_ns + QUIET_NS_MIN for op in evidence.history if op.type == "ok"):
+            return verdict
+        found = Findings(self.name)
+        found.undecided.append("nothing to check: no read succeeded after a quiet period")
+        return found.verdict({})
+
+
+class Broadcasts:
+    """Every node finally has every acknowledged message. The statistics are those that Maelstrom reports."""
+
+    name = BROADCAST
+
+    def check(self, evidence: Evidence) -> Verdict:
+        history = evidence.history.select(lambda op: op.f != COUNT_MESSAGES)
+        verdict = AfterQuiet(SetFull(name=BROADCAST, add=BROADCAST)).check(replace(evidence, history=history))
+        stats, notes = dict(verdict.stats), []
+        for _, counted in _acknowledged(evidence.history, COUNT_MESSAGES)[-1:]:
+            operations = sum(op.type is OpType.INVOKE for op in history) or 1
+            stats["messages_per_operation"] = round(counted.value / operations, 2)
+            notes.append(f"{stats['messages_per_operation']:g} messages per operation")
+        if verdict.stats.get("stable") and not verdict.anomalies and (latencies := _stable_latencies_ms(history)):
+            stats |= {"stable_ms_median": round(median(latencies)), "stable_ms_max": round(max(latencies))}
+            notes.append(f"stable after {median(latencies):,.0f} ms (median), {max(latencies):,.0f} ms at most")
+        return replace(verdict, stats={**stats, "notes": [", ".join(notes)] if notes else []})
+
+
+def _stable_latencies_ms(history: History) -> list[float]:
+    """Return for each message the time from its acknowledgement to the start of the last read that misses it."""
+    sent = sorted((ended.time_ns, begun.value) for begun, ended in _acknowledged(history, BROADCAST))
+    latencies = [0.0] * len(sent)
+    for begun, ended in _acknowledged(history, "read"):
+        messages = set(map(identity, ended.value or ()))
+        for place in range(bisect_left(sent, begun.time_ns, key=lambda one: one[0])):
+            if identity(sent[place][1]) not in messages:
+                latencies[place] = (begun.time_ns - sent[place][0]) / 1e6
+    return latencies
+
+
+class LogWithCommits:
+    """A partition log, in which no consumer is told to start beyond the offsets that were committed."""
+
+    name = "kafka"
+
+    def check(self, evidence: Evidence) -> Verdict:
+        found, committed = Findings(self.name), dict[str | None, int]()
+        for op, request in evidence.history.answered():
+            if op.f == COMMIT and op.type is OpType.INVOKE:
+                committed[op.key] = max(committed.get(op.key, 0), op.value)
+            elif op.f == "assign" and op.type is OpType.OK and request and op.value > committed.get(op.key, 0) + 1:
+                message = f"the committed offset of {op.key} is listed as {op.value}, which no client committed"
+                found.add("uncommitted-offset", message, request, op)
+        verdict = PartitionLog().check(replace(evidence, history=evidence.history.select(lambda op: op.f != COMMIT)))
+        commits = found.verdict({})
+        return commits if commits.validity > verdict.validity else verdict
+
+
+class TotalAvailability:
+    """Every operation succeeded, whatever the faults. A compare-and-set may find another value."""
+
+    name = "total-availability"
+
+    def check(self, evidence: Evidence) -> Verdict:
+        found, operations = Findings(self.name), 0
+        for begun, ended in evidence.history.pairs():
+            operations += 1
+            if ended and ended.type is not OpType.OK and ended.error != "mismatch":
+                found.add("unavailable", f"{begun.f} did not succeed: {ended.error}", begun, ended)
+        if not operations:
+            found.undecided.append("nothing to check: the history has no operation")
+        return found.verdict({"operations": operations})

@@ -1,0 +1,201 @@
+"""The driver of a Maelstrom node program, and the clients of each workload."""
+
+from __future__ import annotations
+
+import contextlib
+import re
+import shutil
+import zlib
+from collections.abc import AsyncIterator, Mapping, Sequence
+from pathlib import Path
+from typing import Any, ClassVar, Final
+
+from seatrial.env import Rng
+from seatrial.harness import program
+from seatrial.harness.cluster.cluster import LinkControl, RoutedDriver
+from seatrial.harness.cluster.driver import NotReady
+from seatrial.harness.maelstrom.pipes import pipe_paths
+from seatrial.harness.maelstrom.router import TOPOLOGIES, Router
+from seatrial.harness.node import Node
+from seatrial.harness.workloads.program_client import MessageClient
+from seatrial.inputs.durations import seconds
+from seatrial.inputs.suggestions import unknown_name_message
+
+LATENCY_S_MAX: Final = 1.0
+_LAUNCH: Final = 'exec >"$2" <"$1" && cd "$3" && shift 3 && exec "$@"'
+# The running routers, by each node's directory. Workloads get their clients from another instance of the driver.
+_routers: dict[Path, Router] = {}
+
+
+def key_number(key: str) -> int:
+    """Return an integer for a key such as "kv.12", because typed programs accept no other keys."""
+    digits = re.search(r"\d*$", key)
+    assert digits is not None
+    return zlib.crc32(key[: digits.start()].encode()) % 2000 * 1_000_000 + int(digits[0] or 0)
+
+
+class _Node(MessageClient):
+    """Registers, transactions, echoes and IDs."""
+
+    reads = frozenset({"read", "final-read", "echo", "generate", "poll", "assign", "count-messages"})
+    timeout = 4.0
+
+    async def open(self) -> None:
+        self._router = _routers[self.node.directory]
+        self._source = f"c{next(self._router.client_numbers)}"
+
+    async def create_schema(self) -> None:
+        if self._router.failure is not None:
+            raise program.ProgramFailed(self._router.failure)
+
+    async def exchange(self, request: str, fields: Mapping[str, Any], *required: str) -> program.Body:
+        if request in ("read", "write", "cas") and "key" in fields:
+            fields = {**fields, "key": key_number(fields["key"])}
+        return await self._router.call(self._source, self.node.id, request, fields, *required)
+
+    async def txn(self, operations: Any) -> Any:
+        keys = {key_number(key): key for _, key, _ in operations}
+        done = await super().txn([[f, key_number(key), value] for f, key, value in operations])
+        try:
+            return [[f, keys[key], value] for f, key, value in done]
+        except (TypeError, ValueError, KeyError):
+            return done  # The workload reports this answer.
+
+    async def echo(self, _: str, payload: str) -> Any:
+        return (await self.ask("echo", {"echo": payload}, "echo"))["echo"]
+
+    async def generate(self, _: str) -> Any:
+        return (await self.ask("generate", {}, "id"))["id"]
+
+
+class _Set(_Node):
+    field: ClassVar[str] = "element"
+
+    async def add(self, _: str, value: int) -> None:
+        await self.ask("add", {self.field: value})
+
+    async def read(self, key: Any) -> Any:
+        return (await self.ask("read", {}, "value"))["value"]
+
+
+class _Broadcast(_Node):
+    async def create_schema(self) -> None:
+        await self._router.send_topology()
+
+    async def broadcast(self, _: str, message: int) -> None:
+        await self.ask("broadcast", {"message": message})
+
+    async def read(self, key: Any) -> Any:
+        return (await self.ask("read", {}, "messages"))["messages"]
+
+    async def count_messages(self, _: str) -> int:
+        return self._router.server_messages
+
+
+class _Log(_Node):
+    """The logs have keys such as "3", because some programs parse them as numbers."""
+
+    async def append(self, key: str, value: int) -> Any:
+        return (await self.ask("send", {"key": _log(key), "msg": value}, "offset"))["offset"]
+
+    async def poll(self, key: str, offset: int) -> Any:
+        return _entry(await self.ask("poll", {"offsets": {_log(key): offset}}, "msgs"), "msgs", key) or []
+
+    async def offset_commit(self, key: str, offset: int) -> None:
+        await self.ask("commit_offsets", {"offsets": {_log(key): offset}})
+
+    async def assign(self, key: str) -> Any:
+        return _entry(await self.ask("list_committed_offsets", {"keys": [_log(key)]}, "offsets"), "offsets", key) or 0
+
+    async def final_read(self, key: str) -> Any:
+        records: list[Any] = []
+        while more := await self.poll(key, offset := records[-1][0] + 1 if records else 0):
+            records += more
+            if more[-1][0] < offset:  # The checker reports this repetition.
+                break
+        return records
+
+
+def _log(key: str) -> str:
+    return key.rpartition(".")[2]
+
+
+def _entry(reply: program.Body, field: str, key: str) -> Any:
+    if not isinstance(reply[field] or {}, dict):
+        raise program.ProgramFailed(f"a node answered with {reply!r:.300}; {field} must be an object")
+    return (reply[field] or {}).get(_log(key))
+
+
+class MaelstromDriver(RoutedDriver):
+    """A Maelstrom node program; options: latency, topology."""
+
+    failover_time = 3.0
+    clients = {  # noqa: RUF012
+        **dict.fromkeys(("kv", "txn", "txn-list-append", "txn-rw-register", "echo", "unique-ids"), _Node),
+        **dict.fromkeys(("g-counter", "pn-counter"), _Set.configured(field="delta")),
+        "g-set": _Set,
+        "broadcast": _Broadcast,
+        "kafka": _Log,
+    }
+
+    def __init__(self, system: str, version: str | None, options: Mapping[str, Any]) -> None:
+        super().__init__(None, options)
+        if version is not None:
+            raise ValueError("a Maelstrom program has no version to choose; omit --system-version")
+        for name in self.options.keys() - {"latency", "topology"}:
+            raise ValueError(unknown_name_message("option", name, ("latency", "topology")))
+        self._topology = self.take_option("topology", TOPOLOGIES)
+        latency = str(self.options.get("latency", 0))
+        self._latency_s = seconds(f"{latency}ms" if latency.isdecimal() else latency)  # Maelstrom's unit
+        if self._latency_s > LATENCY_S_MAX:
+            raise ValueError(f"latency={latency}: give at most {LATENCY_S_MAX:g}s")
+        # The nodes run in their data directories, so the files that the command names need absolute paths.
+        first, *rest = program.split_command(system)
+        self._command = [str(Path(first).expanduser().absolute()) if "/" in first else first]
+        self._command += [str(Path(word).absolute()) if _is_path(word) else word for word in rest]
+        program.fill_command(self._command, Node(id=1))  # Report an unknown placeholder before anything starts.
+        self.name, self.program = "maelstrom", self._command[0]
+
+    def unavailable(self) -> str | None:
+        if shutil.which(self.program) is not None:
+            return None
+        if Path(self.program).is_file():
+            return f"{self.program} is not an executable on the PATH; make it executable, and write ./{self.program}"
+        return f"there is no program {self.program!r}"
+
+    @contextlib.asynccontextmanager
+    async def routing(self, nodes: Sequence[Node], seed: int) -> AsyncIterator[LinkControl]:
+        router = Router(nodes, Rng(seed).child("maelstrom"), latency_s=self._latency_s, topology=self._topology)
+        _routers.update((node.directory, router) for node in nodes)
+        try:
+            yield router
+        finally:
+            for node in nodes:
+                del _routers[node.directory]
+            router.close()
+
+    def has_traffic(self, node: Node) -> bool:
+        return _routers[node.directory].has_traffic
+
+    def start(self, node: Node) -> Sequence[object]:
+        return [
+            "sh",
+            "-c",
+            _LAUNCH,
+            "sh",
+            *pipe_paths(node),
+            node.directory,
+            *program.fill_command(self._command, node),
+        ]
+
+    async def ready(self, node: Node) -> None:
+        router = _routers[node.directory]
+        if node.id not in router.ready and router.failure is None:  # The clients report a failure.
+            raise NotReady("it has not answered init; it must flush stdout after each message")
+
+
+def _is_path(word: str) -> bool:
+    try:
+        return Path(word).is_file() or ("/" in word and Path(word).exists())
+    except OSError:  # The word is too long for a name.
+        return False

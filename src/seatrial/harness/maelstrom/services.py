@@ -1,0 +1,109 @@
+"""Maelstrom's services, which nodes address by name: lin-kv, seq-kv, lww-kv and lin-tso."""
+
+from __future__ import annotations
+
+import itertools
+import json
+from collections import defaultdict, deque
+from collections.abc import Callable, Mapping
+from typing import Any, Final
+
+from seatrial.env import Rng
+from seatrial.harness.program import MALFORMED, MISMATCH, NO_SUCH_KEY, NOT_SUPPORTED, Body
+
+Service = Callable[[str, Body], Body]  # (caller, request) -> reply
+
+STALE_STATES: Final = 32
+LWW_REPLICAS: Final = 5
+_ABSENT: Final[Any] = object()
+_FIELDS: Final = {"read": ("key",), "write": ("key", "value"), "cas": ("key", "from", "to")}
+
+
+def services(rng: Rng) -> Mapping[str, Service]:
+    """Return the services in their initial state."""
+    timestamps = itertools.count()
+
+    def oracle(_: str, request: Body) -> Body:
+        return {"type": "ts_ok", "ts": next(timestamps)} if request["type"] == "ts" else _unsupported(request)
+
+    return {
+        "lin-kv": _VersionedStore(rng.child("lin-kv"), states=1),
+        "seq-kv": _VersionedStore(rng.child("seq-kv"), states=STALE_STATES),
+        "lww-kv": _LastWriteWins(rng.child("lww-kv")),
+        "lin-tso": oracle,
+    }
+
+
+def error(code: int, text: str) -> Body:
+    return {"type": "error", "code": code, "text": text}
+
+
+def _unsupported(request: Body) -> Body:
+    return error(NOT_SUPPORTED, f"this service does not support {request['type']}")
+
+
+def _canonical(value: Any) -> str | None:
+    return None if value is _ABSENT else json.dumps(value, sort_keys=True)
+
+
+def _apply(value: Any, request: Body) -> tuple[Any, Body]:
+    """Return the key's value after a request, and the reply."""
+    kind = request["type"]
+    if kind not in _FIELDS:
+        return value, _unsupported(request)
+    if not all(name in request for name in _FIELDS[kind]):
+        return value, error(MALFORMED, f"{kind} needs the fields {', '.join(_FIELDS[kind])}")
+    if kind == "write":
+        return request["value"], {"type": "write_ok"}
+    if value is _ABSENT and not (kind == "cas" and request.get("create_if_not_exists")):
+        return value, error(NO_SUCH_KEY, "key does not exist")
+    if kind == "read":
+        return value, {"type": "read_ok", "value": value}
+    if value is not _ABSENT and _canonical(value) != _canonical(request["from"]):
+        return value, error(MISMATCH, f"current value {_canonical(value)} is not {_canonical(request['from'])}")
+    return request["to"], {"type": "cas_ok"}
+
+
+class _VersionedStore:
+    """A store that may serve a request from any of its last `states` states, if it changes nothing there.
+
+    No caller sees an earlier state after a later one. With one state, the store is linearizable.
+    """
+
+    def __init__(self, rng: Rng, *, states: int) -> None:
+        self._rng = rng
+        self._states = states
+        self._latest = 0
+        self._seen: dict[str, int] = {}  # by caller
+        self._versions: dict[str | None, deque[tuple[int, Any]]] = defaultdict(lambda: deque([(0, _ABSENT)], states))
+
+    def __call__(self, caller: str, request: Body) -> Body:
+        versions = self._versions[_canonical(request.get("key"))]
+        at = self._rng.integer(max(self._seen.get(caller, 0), self._latest - self._states + 1), self._latest)
+        old = next(value for version, value in reversed(versions) if version <= at)
+        new, reply = _apply(old, request)
+        if new is not old and _canonical(new) != _canonical(old):
+            new, reply = _apply(versions[-1][1], request)
+            at = self._latest = self._latest + 1
+            versions.append((at, new))
+        self._seen[caller] = at
+        return reply
+
+
+class _LastWriteWins:
+    """Independent replicas. Before a random one serves a request, it takes a newer value from one other replica."""
+
+    def __init__(self, rng: Rng) -> None:
+        self._rng = rng
+        self._writes = 0
+        self._copies: dict[str | None, list[tuple[int, Any]]] = defaultdict(lambda: [(0, _ABSENT)] * LWW_REPLICAS)
+
+    def __call__(self, caller: str, request: Body) -> Body:
+        copies = self._copies[_canonical(request.get("key"))]
+        here, other = self._rng.sample(range(LWW_REPLICAS), 2)
+        copies[here] = max(copies[here], copies[other], key=lambda copy: copy[0])
+        new, reply = _apply(copies[here][1], request)
+        if reply["type"] in ("write_ok", "cas_ok"):
+            self._writes += 1
+            copies[here] = self._writes, new
+        return reply
