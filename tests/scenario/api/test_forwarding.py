@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from seatrial.api import Client
+from seatrial.api import Client, Companion
 from seatrial.env import RealClock
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.node_group import NodeState
@@ -65,7 +65,8 @@ def test_the_wrapper_has_no_state_of_its_own():
 def test_a_companion_can_be_killed():
     inner = Idle()
     assert "no companion" in fixture_over(inner).unsupported_reason("companions")
-    inner.companions["etcd"] = Idle()
+    inner.driver.companions, inner.companions["etcd"] = {"etcd": Companion("etcd")}, Idle()
+    assert fixture_over(inner).companions.keys() == {"etcd"}
     fixture_over(inner).inject("kill-companion", 1)
 
 
