@@ -54,6 +54,7 @@ nav:
   - Reference:
       - reference/cli.md
       - reference/faults.md
+      - reference/support.md
       - reference/workloads.md
       - reference/systems.md
       - reference/histories.md

@@ -29,6 +29,7 @@ from seatrial.checkers.txn import levels as isolation
 from seatrial.checkers.txn.levels import ALIASES as LEVEL_ALIASES
 from seatrial.cli import command_line
 from seatrial.harness import rundir
+from seatrial.harness.cluster import spec
 from seatrial.harness.cluster.machine_faults import NEEDS
 from seatrial.harness.faults import registry as faults
 from seatrial.harness.faults.targets import Target
@@ -43,6 +44,7 @@ from seatrial.harness.workloads import registry as workloads
 from seatrial.harness.workloads.kafka import outcomes
 from seatrial.history import FaultEvent, Op, OpType, StatusSample
 from seatrial.inputs.fault_names import fault_name
+from seatrial.pytest_plugin import settings as plugin_settings
 from seatrial.scenario.key_value import KeyValue
 from seatrial.scenario.log import Log
 from seatrial.scenario.members import Members
@@ -294,6 +296,33 @@ def faults_page() -> Iterator[str]:
     )
 
 
+def support() -> Iterator[str]:
+    scripted = {"`run`": ENVIRONMENTS, "pytest": plugin_settings.ENVIRONMENTS, "`up`": spec.ENVIRONMENTS}
+
+    def commands(environment: str, need: str) -> str:
+        # Namespaces support every fault, so a reason that also applies there concerns the system or the host.
+        reason = lacks(Trial(environment=environment), need)
+        if reason and (environment == "sim" or reason != lacks(Trial(environment="netns"), need)):
+            return "no"
+        able = [name for name, its in scripted.items() if environment in its and (name, need) != ("`up`", "images")]
+        return ", ".join(able)
+
+    rows: dict[tuple[str, ...], list[str]] = {}
+    for entry in faults.entries():
+        rows.setdefault(tuple(commands(name, entry.needs) for name in ENVIRONMENTS), []).append(entry.name)
+    explored = ["`explore`" if name == spec.ClusterSpec().environment else "no" for name in ENVIRONMENTS]
+    yield "# What works where"
+    yield (
+        "Each cell lists the commands that can inject these [faults](faults.md) in that "
+        "[environment](../concepts/environments.md). Some faults also need support from the system's driver or from "
+        "the host. `seatrial doctor` checks the host."
+    )
+    yield table(
+        ("Faults", *(f"`{name}`" for name in ENVIRONMENTS)),
+        [*((codes(names), *cells) for cells, names in rows.items()), ("A fault at every file operation", *explored)],
+    )
+
+
 def histories() -> Iterator[str]:
     yield "# History formats"
     yield re.sub(r"^\*\*(.+?)\.\*\* ", r"## \1\n\n", after_first_paragraph(loader), flags=re.MULTILINE)
@@ -516,6 +545,7 @@ PAGES: dict[str, Callable[[], Iterator[str]]] = {
     "systems": systems_page,
     "workloads": workloads_page,
     "faults": faults_page,
+    "support": support,
     "histories": histories,
     "files": files,
     "case-files": case_files,
