@@ -115,9 +115,14 @@ def test_nodes_start_under_the_filter_with_the_default_profile_of_docker(tmp_pat
 
 def test_an_event_loop_gets_no_ring_on_a_kernel_that_hides_its_requests(tmp_path, monkeypatch):
     monkeypatch.setattr(disk_faults, "has_opaque_rings", lambda: True)
-    assert needed_at_start(["power"]) == {"power"}
     action = f"assert ctypes.CDLL(None).syscall(425, 1, ctypes.create_string_buffer(120)) == -1; {WRITE}"
     assert asyncio.run(cut_power(spec_of(tmp_path, action, ["power"]))).evidence["writes_lost"] == 1
+
+    async def start_without_tracking():
+        async with spawn_cluster(spec_of(tmp_path, action, needed_at_start(["power"]))) as cluster:
+            assert cluster.running() == (1,)
+
+    asyncio.run(start_without_tracking())
 
 
 @pytest.mark.skipif(cannot_attach() is not None, reason="a filter cannot be attached")

@@ -27,6 +27,7 @@ NEEDS: Final = {
     "power": "a power failure that loses unsynced writes",
     "images": "an ext4 image for each node",
 }
+NO_RINGS: Final = "no-rings"  # Not a capability: a cluster with this need starts its nodes without io_uring.
 
 CallKind: TypeAlias = Literal["write", "sync", "fsync", "fdatasync", "ftruncate", "fallocate"]
 FileCall: TypeAlias = Literal["write", "sync", "create", "rename", "unlink", "truncate", "mkdir", "link", "any"]

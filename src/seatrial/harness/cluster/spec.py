@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from seatrial.harness.cluster.machine_faults import NEEDS
+from seatrial.harness.cluster.machine_faults import NEEDS, NO_RINGS
 from seatrial.inputs.suggestions import unknown_name_message
 
 ENVIRONMENTS = ("local", "netns")
@@ -53,5 +53,5 @@ class ClusterSpec:
         if self.environment not in ENVIRONMENTS:
             raise ValueError(unknown_name_message("environment for processes", self.environment, ENVIRONMENTS))
         for need in self.needs:
-            if need not in NEEDS:
+            if need not in (*NEEDS, NO_RINGS):
                 raise ValueError(unknown_name_message("need", need, NEEDS))

@@ -21,6 +21,7 @@ from seatrial.harness.cluster.errors import ClusterError, NodeExited, Unavailabl
 from seatrial.harness.cluster.file_corruption import Damage, damaged
 from seatrial.harness.cluster.machine_faults import (
     NEEDS,
+    NO_RINGS,
     WRITTEN_BACK_S,
     CallKind,
     FileCall,
@@ -90,7 +91,7 @@ def needed_at_start(needs: Collection[str]) -> set[str]:
     found = set(needs) & NEEDS.keys()
     if not found & WATCHED or disk_faults.cannot_attach() is not None:
         return found
-    return found - (WATCHED - {"power"} if "power" in found and disk_faults.has_opaque_rings() else WATCHED)
+    return found - WATCHED | ({NO_RINGS} if "power" in found and disk_faults.has_opaque_rings() else set())
 
 
 class LocalMachines(Machines):
@@ -118,6 +119,7 @@ class LocalMachines(Machines):
         self._pid = pid
         self._kill = kill
         self._needs = WATCHED & set(needs) if WATCHED & set(needs) and machine_lacks("disks") is None else set()
+        self._rejects_rings = NO_RINGS in needs or ("power" in self._needs and disk_faults.has_opaque_rings())
         self._open_disks = partial(DiskCalls, processes, logs)
         self._disks: DiskCalls | None = None
         self.exposures: defaultdict[int, Exposure] = defaultdict(Exposure)
@@ -143,6 +145,8 @@ class LocalMachines(Machines):
         active = self._disks is not None and self._disks.is_active(node)
         filtered = bool(needed_at_start(self._needs)) or "power" in self._needs or active
         self.exposures[node].restart(filtered=filtered)
+        if self._rejects_rings:
+            argv = disk_faults.without_rings(argv)
         if not filtered:
             return argv, ()
         disks = self._calls()

@@ -117,13 +117,18 @@ def _probe_attach() -> str | None:
 def has_opaque_rings() -> bool:
     """Return whether this kernel has io_uring but hides a ring's requests, as most kernels before Linux 6.10 do.
 
-    An event loop then looks like a program that writes through io_uring, so nodes whose writes are tracked get no ring.
+    An event loop then looks like a program that writes through io_uring, so nodes that may lose power get no ring.
     """
     try:
         with polling_ring():
             return not only_polls(os.getpid())
     except OSError:
         return False
+
+
+def without_rings(argv: Sequence[str]) -> list[str]:
+    """Return a command that runs `argv` as if the kernel had no io_uring. This does not slow the program."""
+    return [*PYTHON, seccomp_exec.__file__, seccomp_exec.WITHOUT_RINGS, *argv]
 
 
 def _supervisor_command(descriptors: Sequence[int]) -> list[str]:
@@ -176,6 +181,10 @@ def mapped_files(processes: Sequence[int], directory: Path) -> list[str]:
 
 
 def describe_asynchronous_io(node: int, interface: str) -> str:
+    if interface == "io_uring" and has_opaque_rings():
+        return (
+            f'node {node} uses io_uring, whose requests this kernel hides; in pytest, add needs=["power"] to the mark'
+        )
     return (
         f"node {node} uses {interface}, whose writes and syncs power-failure cannot observe; "
         "use ext4-power-failure (it requires root)"
@@ -236,7 +245,7 @@ class DiskCalls:
         If `lasting` is true, the node's unsynced writes are tracked from its start, so that a power failure can lose
         them.
         """
-        scope = self._scopes.get(node, "faults-without-rings" if lasting and has_opaque_rings() else "faults")
+        scope = self._scopes.get(node, "faults")
         return _filtered_command(self._socket, node, directory, argv, lasting=lasting, scope=scope)
 
     async def watch(self, node: int, directory: Path, processes: Sequence[int], *, lasting: bool) -> None:

@@ -2,6 +2,7 @@
 
 The filter makes the kernel report the file system calls of the program and its descendants to `seccomp_supervisor`.
 The supervisor receives NODE and the filter's listener through the inherited SOCKET. SCOPE is a key of `SCOPES`.
+`seccomp_exec.py without-rings PROGRAM ARGUMENT...` only makes `io_uring_setup` fail, which needs no supervisor.
 
 This script runs before every start of a node (`python -I -S`), so it imports as little as possible.
 """
@@ -49,12 +50,11 @@ SCOPES = {
     ),
     "reads": (FOR_RECORDING | READS | LOOKUPS, {"mmap": (3, MAP_SHARED)}),
 }
-# The supervisor rejects every `io_uring_setup` that it receives.
-SCOPES["faults-without-rings"] = (FOR_FAULTS | {"io_uring_setup": 425}, SCOPES["faults"][1])
+WITHOUT_RINGS = "without-rings"
 
 AUDIT_ARCH_X86_64 = 0xC000003E
 LOAD, JUMP_IF_EQUAL, JUMP_IF_AT_LEAST, JUMP_IF_SET, RETURN = 0x20, 0x15, 0x35, 0x45, 0x06
-ALLOW, NOTIFY = 0x7FFF0000, 0x7FC00000
+ALLOW, NOTIFY, FAIL = 0x7FFF0000, 0x7FC00000, 0x00050000
 PR_SET_NO_NEW_PRIVS = 38
 PR_SET_PTRACER, ANYBODY = 0x59616D61, -1
 SYS_SECCOMP, SET_MODE_FILTER = 317, 1
@@ -100,13 +100,22 @@ def lay(scope: str = "faults") -> int:
 
     `scope` names the set of system calls to intercept. Raises OSError.
     """
-    steps, count = instructions(scope)
+    return _install(*instructions(scope), NEW_LISTENER | WAIT_KILLABLE)
+
+
+def _reject_rings() -> None:
+    steps = [(LOAD, 0, 0, 0), (JUMP_IF_EQUAL, 0, 1, FOR_RECORDING["io_uring_setup"])]
+    steps += [(RETURN, 0, 0, FAIL | errno.ENOSYS), (RETURN, 0, 0, ALLOW)]
+    _install(b"".join(struct.pack("<HBBI", *step) for step in steps), len(steps), 0)
+
+
+def _install(steps: bytes, count: int, flags: int) -> int:
     code = ctypes.create_string_buffer(steps)
     program = ctypes.create_string_buffer(struct.pack("<HxxxxxxQ", count, ctypes.addressof(code)))
     libc = ctypes.CDLL(None, use_errno=True)
     libc.prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)  # An unprivileged process needs this to install a filter.
     libc.prctl(PR_SET_PTRACER, ctypes.c_long(ANYBODY), 0, 0, 0)  # Yama then lets the supervisor read call arguments.
-    listener = int(libc.syscall(SYS_SECCOMP, SET_MODE_FILTER, NEW_LISTENER | WAIT_KILLABLE, program))
+    listener = int(libc.syscall(SYS_SECCOMP, SET_MODE_FILTER, flags, program))
     if listener < 0:
         number = ctypes.get_errno()
         raise OSError(number, CAUSES.get(number, os.strerror(number)))
@@ -114,6 +123,9 @@ def lay(scope: str = "faults") -> int:
 
 
 def main(arguments: list[str]) -> None:
+    if arguments[0] == WITHOUT_RINGS:
+        _reject_rings()
+        _execute(arguments[1:])
     descriptor, node, scope, *command = arguments
     supervisor = _socket.socket(fileno=int(descriptor))
     try:
@@ -126,6 +138,10 @@ def main(arguments: list[str]) -> None:
         os._exit(127)  # The supervisor has exited, so writing a message would block forever.
     supervisor.close()
     os.close(listener)
+    _execute(command)
+
+
+def _execute(command: list[str]) -> None:
     try:
         os.execvp(command[0], command)
     except OSError as error:

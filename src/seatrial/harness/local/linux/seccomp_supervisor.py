@@ -348,7 +348,7 @@ class Supervisor:
         node, call = self._listeners[notification.listener], notification.call
         if call.name in ASYNCHRONOUS:
             # Reject asynchronous I/O while recording. A program that never gets it falls back to ordinary syscalls.
-            if isinstance(node.tracker, Recorder) or call.name == "io_uring_setup":
+            if isinstance(node.tracker, Recorder):
                 notification.respond(error=errno.ENOSYS)
                 return
             if not node.asynchronous and (call.name != "io_uring_enter" or not only_polls(call.thread)):
