@@ -3,18 +3,22 @@
 The start-up is the time from executing the unmodified command to its first successful read. An experiment also builds
 the directory, records the node, reads every key, checks the history, writes twice and kills the node. The two
 alternate, so that a change of the machine's speed affects both.
-Usage: python benchmarks/explore.py [--rounds 20] [--systems own,etcd,nats]
+With --against, it instead compares the experiments per CPU second of whole explorations with those of another release.
+Usage: python benchmarks/explore.py [--rounds 20] [--systems own,etcd,nats] [--against OTHER/bin/seatrial]
 """
 
 from __future__ import annotations
 
 import argparse
 import asyncio
+import json
 import logging
 import os
 import signal
 import statistics
 import subprocess
+import sys
+import tempfile
 import time
 
 from seatrial.harness.cluster.errors import Unavailable
@@ -75,13 +79,29 @@ async def compare(system: str, rounds: int) -> None:
     print(f"{system:16} start-up {own:6.0f} ms  experiment {cost:6.0f} ms  ratio {ratio:.2f} ({verdict} {TARGET})")
 
 
+def experiments_per_cpu_second(command: list[str], system: str, faults: str) -> float:
+    """Run one exploration to its end, and count the CPU time of all of its processes."""
+    with tempfile.TemporaryDirectory() as out:
+        options = ["--system", system, "--faults", faults, "--operations", "15", "--jobs", "1", "--out", out, "--json"]
+        before = sum(os.times()[2:4])
+        ran = subprocess.run([*command, "explore", *options], capture_output=True, check=False)
+    return int(json.loads(ran.stdout)["coverage"]["experiments"]) / (sum(os.times()[2:4]) - before)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rounds", type=int, default=20)
     parser.add_argument("--systems", default="own,etcd,nats")
+    parser.add_argument("--against", help="the command of another release")
+    parser.add_argument("--faults", default="kill,power,EMFILE,ENOSPC", help="the fault modes for --against")
     options = parser.parse_args()
     logging.disable()  # Client libraries log every lost connection.
     for system in options.systems.split(","):
+        if options.against:
+            commands = ([sys.executable, "-m", "seatrial"], [options.against])
+            new, old = (experiments_per_cpu_second(command, system, options.faults) for command in commands)
+            print(f"{system} {new:.2f} experiments per CPU second against {old:.2f}: ratio {new / old:.2f}")
+            continue
         try:
             asyncio.run(compare(system, options.rounds))
         except Unavailable as error:

@@ -266,12 +266,16 @@ def _page() -> Any:
 
 
 def explore(
+    command: Annotated[
+        list[str] | None, Argument(help="An ordinary program to explore, after --. It requires --check.")
+    ] = None,
     *,
     system: Annotated[
         str | None,
         Option(
-            help="The system to test: a name from `seatrial list systems`, FILE.toml, or FILE.py:NAME of a driver "
-            "or an embedded store. Default: own, the built-in server."
+            help="The system to test: a name from `seatrial list systems`, FILE.toml, FILE.py:NAME of a driver "
+            "or an embedded store, or exec:COMMAND of an embedded store in any language. "
+            "Default: own, the built-in server."
         ),
     ] = None,
     system_version: Annotated[str | None, Option(help="The version of the system.")] = None,
@@ -281,7 +285,8 @@ def explore(
         int | None, Option(help="The number of nodes: 1 for a single node, or 3 or more for a cluster. Default: 1.")
     ] = None,
     workload: Annotated[
-        str | None, Option(help="The workload to run; only one is allowed. Default: kv, if the system supports it.")
+        str | None,
+        Option(help="One workload to run, or concurrent for kv with four writers. Default: kv, if the system has it."),
     ] = None,
     client: Annotated[str | None, Option(help="Your client: FILE.py:NAME or exec:COMMAND.")] = None,
     operations: Annotated[
@@ -296,6 +301,10 @@ def explore(
             help="Comma-separated fault modes, such as kill,EIO,power, or the groups power-failure, disk-full, "
             "disk-error and corruption. Default: all, which omits corruption."
         ),
+    ] = None,
+    setup: Annotated[str | None, Option(help="A shell command that prepares the directory for COMMAND.")] = None,
+    check: Annotated[
+        str | None, Option(help="A shell command that exits with 0 if COMMAND left an acceptable directory.")
     ] = None,
     seed: Annotated[int | None, Option(help="The seed of the workload. Default: 0.")] = None,
     budget: Annotated[str, Option(help="Stop starting new experiments after this much time, e.g. 30m.")] = "10m",
@@ -322,9 +331,8 @@ def explore(
     \b
         seatrial explore --system etcd --faults kill,power --budget 5m
     """
-    from seatrial.harness.explore.command import default_jobs, explore_command, modes_of, replay_command, resume_command
+    from seatrial.harness.explore import command as commands
     from seatrial.harness.explore.explorer import Limits
-    from seatrial.harness.explore.subject import Subject
 
     fields: dict[str, Any] = {
         "system": system,
@@ -338,16 +346,18 @@ def explore(
     }
     given = {name: value for name, value in fields.items() if value is not None}
     if replay is not None:
-        if given or (faults, jobs, on, out, resume) != (None,) * 5:
+        if given or (faults, jobs, on, out, resume, command, setup, check) != (None,) * 8:
             raise BadTrial("--replay takes its settings from the finding; add only --allow-code, --json or --junit")
-        return replay_command(replay, allow_code=allow_code, json=json, junit_file=junit)
-    modes = modes_of(words("all" if faults is None else faults))
-    limits = Limits(modes=modes, budget_s=parse_duration(budget), jobs=default_jobs() if jobs is None else jobs, on=on)
+        return commands.replay_command(replay, allow_code=allow_code, json=json, junit_file=junit)
+    modes = commands.modes_of(words("all" if faults is None else faults))
+    jobs = commands.default_jobs() if jobs is None else jobs
+    limits = Limits(modes=modes, budget_s=parse_duration(budget), jobs=jobs, on=on)
     if resume is not None:
-        if given or (faults, out) != (None, None):
+        if given or (faults, out, command, setup, check) != (None,) * 5:
             raise BadTrial("--resume takes the system, the workload and the faults from the run directory; omit them")
-        return resume_command(resume, limits, allow_code=allow_code, json=json, junit_file=junit)
-    return explore_command(Subject(**given), limits, out=out, json=json, junit_file=junit)
+        return commands.resume_command(resume, limits, allow_code=allow_code, json=json, junit_file=junit)
+    subject = commands.subject_of(given, command, setup, check)
+    return commands.explore_command(subject, limits, out=out, json=json, junit_file=junit)
 
 
 def up(

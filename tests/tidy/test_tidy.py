@@ -59,7 +59,7 @@ MAY_IMPORT = {
     "harness.faults harness.local harness.node harness.report harness.rundir "
     "harness.record_file harness.simulated harness.systems harness.workloads checkers sim",
     "harness.explore": "harness.cluster harness.local harness.node harness.report harness.rundir harness.systems "
-    "harness.trial harness.workloads checkers",
+    "harness.program harness.trial harness.workloads checkers",
     "harness.doctor": "harness checkers",
     "harness.zoo": "harness.local harness.systems harness.trial",
 }

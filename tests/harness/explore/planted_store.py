@@ -6,6 +6,8 @@
 import json
 import mmap
 import os
+import threading
+import time
 import zlib
 from contextlib import suppress
 
@@ -134,6 +136,24 @@ class KnowsItsFile(Store):
             os.rename(self.path("new"), self.path("marker"))
         if os.stat(self.path("marker")).st_mtime != 1:
             raise ValueError("the directory is a copy")
+
+
+class GroupCommit(Store):
+    """A store for concurrent writers. With a bug, a writer relies on a sync that began before its write."""
+
+    maintenance = ()
+
+    def __init__(self, directory, bug=""):
+        super().__init__(directory, "log-not-synced")
+        self.bug, self.writing, self.syncing = bug, threading.Lock(), threading.Lock()
+
+    def write(self, key, value):
+        with self.writing:
+            super().write(key, value)
+        if self.syncing.acquire(blocking=not self.bug):
+            os.fsync(self.log)
+            time.sleep(0.1 if self.bug else 0)
+            self.syncing.release()
 
 
 class Mapped:

@@ -59,6 +59,15 @@ def test_a_planted_bug_is_reported_once_at_its_site(explore, bug):
     assert site in finding["site"]["label"]
     assert ("live process" in finding["confirmed"]) == (finding["certainty"] == "certain")
     assert ("noauto_da_alloc" in finding["file_systems"]) == (bug == "rename-before-sync")
+    injects = mode in ("kill", "ENOSPC", "EMFILE", "EIO") and shutil.which("strace")
+    assert ("strace" if injects else "saved directory") in finding["script"]
+
+
+@pytest.mark.full
+@pytest.mark.parametrize(("bug", "validity"), [("", "VALID"), ("joins-a-running-sync", "INVALID")])
+def test_concurrent_writers_show_an_acknowledgement_that_overtakes_its_sync(explore, bug, validity):
+    options = ("--option", f"bug={bug}", "--workload", "concurrent", "--operations", 3, "--faults", "power")
+    assert explore("--system", f"{PLANTED}:GroupCommit", *options)["validity"] == validity
 
 
 @pytest.mark.full
@@ -227,6 +236,8 @@ def test_dask_workers_run_the_experiments(explore):
         (["--nodes", "3", "--system", SQLITE], "an embedded store runs as one node"),
         (["--nodes", "3", "--faults", "posix"], "applies to one node only"),
         (["--faults", "kil"], "did you mean 'kill'"),
+        (["--", "true"], "give both a check and a command"),
+        (["--system", "etcd", "--check", "true", "--", "true"], "has no system"),
         (["--jobs", "0"], "--jobs 0"),
         (["--system", "ectd"], "did you mean 'etcd'"),
         (["--system", SQLITE, "--option", "sync=OFF"], "unexpected keyword argument 'sync'"),

@@ -31,7 +31,7 @@ def test_a_row_is_replaced_when_its_bug_is_measured_again(tmp_path: Path) -> Non
     page, both = tmp_path / "zoo.md", list(entries().values())[:2]
     figures = Figures(found=4, of=5, seconds=9, clean=5, of_controls=5)
     write(page, both, {both[0].name: figures, both[1].name: figures})
-    before = page.read_text()
+    page.write_text(before := page.read_text() + "\n## Found by exploration\n\nText.\n")
     write(page, both, {both[1].name: Figures(found=1, of=5, seconds=9, clean=5, of_controls=5)})
     assert page.read_text() == before[::-1].replace("4 of 5"[::-1], "1 of 5"[::-1], 1)[::-1]
 

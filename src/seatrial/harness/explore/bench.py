@@ -12,6 +12,7 @@ import msgspec
 
 from seatrial.harness.cluster.errors import ClusterError, NodeExited
 from seatrial.harness.explore import random_names
+from seatrial.harness.explore.embedded import disconnect, without_redirection
 from seatrial.harness.explore.logs import complaint_in
 from seatrial.harness.explore.records import (
     CORRUPTIONS,
@@ -78,9 +79,10 @@ class Bench(ABC):
     def launch(self, node: int) -> Launch:
         """Return how a node is started, with the full path of its program."""
         command = self.cluster.command(node)
-        program = shutil.which(command.argv[0], path=command.environment.get("PATH")) or command.argv[0]
+        name, *arguments = without_redirection(command.argv)
+        program = shutil.which(name, path=command.environment.get("PATH")) or name
         directory = str(self.cluster.data_directory(node))
-        argv = [word.replace(directory, "$DATA") for word in (program, *command.argv[1:])]
+        argv = [word.replace(directory, "$DATA") for word in (program, *arguments)]
         environment = {name: value.replace(directory, "$DATA") for name, value in command.environment.items()}
         return Launch(argv, environment, directory, self.cluster.addresses(node).http)
 
@@ -135,6 +137,7 @@ class Bench(ABC):
         own = (await recording.finish())[len(history) :]
         record.operations = [*history, *random_names.masked(own, self.subject.random_names)]
         record.log = self._take_log(node)
+        disconnect(self.cluster.data_directory(node))
 
     def accept(self, recordings: Sequence[Incarnation]) -> Sequence[Incarnation]:
         """Validate and return each node's recorded file operations from the run without faults.

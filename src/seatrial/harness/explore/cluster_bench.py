@@ -230,7 +230,7 @@ class _Trial:
         The results are stored in `self.subject`.
         """
         await self._boot()
-        if self.subject.workload_name() == "kv":
+        if self.subject.uses_registers():
             abilities = await actions.probe(self.subject, self._cluster, self._timeout)
             self.subject = msgspec.structs.replace(self.subject, abilities=abilities)
             await self._talk.close()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json as json_library
 import os
 import re
+import shlex
 import sys
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -25,7 +26,8 @@ from seatrial.harness.explore.bench import WorkloadFailed
 from seatrial.harness.explore.confirmation import LIVE, MODELLED, SECOND_TRIAL
 from seatrial.harness.explore.explorer import Checkpoint, Limits, explore, replay
 from seatrial.harness.explore.plan import Entry
-from seatrial.harness.explore.records import MODE_GROUPS, MODES, PARTIAL, Experiment, Outcome
+from seatrial.harness.explore.programs import Commands
+from seatrial.harness.explore.records import CORRUPTIONS, MODE_GROUPS, MODES, PARTIAL, Experiment, Outcome
 from seatrial.harness.explore.results import RECIPE, Recipe, format_finding, write_results
 from seatrial.harness.explore.subject import Subject
 from seatrial.harness.local.linux import disk_faults
@@ -61,10 +63,24 @@ def modes_of(names: Sequence[str]) -> tuple[str, ...]:
     return tuple(dict.fromkeys(mode for name in names for mode in MODE_GROUPS.get(name, (name,))))
 
 
+def subject_of(
+    given: Mapping[str, Any], command: Sequence[str] | None, setup: str | None, check: str | None
+) -> Subject:
+    """Return the subject for these fields, or for an ordinary program. Raises BadTrial."""
+    if (command, setup, check) == (None, None, None):
+        return Subject(**given)
+    if not command or not (check or "").strip():
+        raise BadTrial("to explore a program, give both a check and a command: --check CHECK -- COMMAND")
+    if others := sorted(given.keys() - {"version"}):
+        raise BadTrial(f"a command after -- has no {' and no '.join(others)}; omit that option")
+    program = Commands(command=shlex.join(command), check=check or "", setup=setup or "")
+    return Subject(system=Path(command[0]).name, program=program, **given)
+
+
 def explore_command(subject: Subject, limits: Limits, *, out: Path | None, json: bool, junit_file: Path | None) -> int:
     """Explore a system and return the exit status. Raises BadTrial for invalid options."""
     _validate(subject, limits)
-    name = re.sub(r"[^\w.-]+", "-", Path(subject.system).name)
+    name = re.sub(r"[^\w.-]+", "-", Path(subject.system).name)[:60]
     root = out or Path("runs") / f"{datetime.now():%Y%m%d-%H%M%S}-explore-{name}"
     if root.exists() and (not root.is_dir() or any(root.iterdir())):
         raise BadTrial(f"{root} is not an empty directory; give another --out")
@@ -153,6 +169,8 @@ def _validate(subject: Subject, limits: Limits) -> None:
     if subject.nodes != 1 and subject.nodes not in CLUSTER_SIZES:
         sizes = f"{CLUSTER_SIZES[0]} to {CLUSTER_SIZES[-1]}"
         raise BadTrial(f"--nodes {subject.nodes}: give 1, or {sizes} so that a majority remains while a node is down")
+    if subject.program and set(limits.modes) & set(CORRUPTIONS):
+        raise BadTrial("corruption does not apply to a command after --, whose check cannot refuse to start")
     if subject.nodes > 1 and set(limits.modes) == {"posix"}:
         raise BadTrial("--faults posix applies to one node only; omit --nodes or choose another fault mode")
     for flag, value, allowed in (
@@ -169,7 +187,7 @@ def _validate(subject: Subject, limits: Limits) -> None:
 
 def _require_support(subject: Subject) -> None:
     try:
-        subject.new_workload()
+        subject.driver() if subject.program else subject.new_workload()
     except ValueError as error:
         raise BadTrial(str(error)) from error
     if (reason := disk_faults.unavailable()) is not None:

@@ -30,6 +30,7 @@ class Confirmation:
     trail: tuple[Injection, ...]
     outcome: Outcome
     launch: Launch
+    timeout: float
     file_systems: str
     replays: bool  # Whether the first attempt of the procedure that `--replay` follows reproduced it.
     culprit: str | None = None  # The file whose damage alone causes the failure.
@@ -98,6 +99,7 @@ class Confirmer:
             trail=experiment.trail,
             outcome=outcome,
             launch=self._bench.launch(outcome.node),
+            timeout=self._timeout,
             file_systems=file_systems,
             replays=replays,
             culprit=await self._culprit(experiment, outcome),

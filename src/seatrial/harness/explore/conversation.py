@@ -1,4 +1,4 @@
-"""Sends a workload's requests one at a time, and keeps one history across the restarts of a node."""
+"""Sends a workload's requests in a fixed order, and keeps one history across the restarts of a node."""
 
 from __future__ import annotations
 
@@ -9,11 +9,13 @@ from dataclasses import replace
 from seatrial.checkers.base import Anomaly, Evidence, Validity
 from seatrial.env import Rng
 from seatrial.harness.explore.records import Step, Symptom
+from seatrial.harness.explore.registers import Registers
 from seatrial.harness.trial.checking import Checks
 from seatrial.harness.workloads.base import Client, Completion, Endpoint, Request, Workload
 from seatrial.harness.workloads.http_outcomes import READ_ONLY
 from seatrial.harness.workloads.user_workload import UserWorkload
 from seatrial.history import History, Op, OpType
+from seatrial.inputs import cancellation
 
 RETRY_S = 0.02
 _NO_RESPONSE = Completion(type=OpType.INFO, error="no response")
@@ -32,7 +34,7 @@ async def _no_position() -> int:
 
 
 class Conversation:
-    """A sender of the workload's requests, one at a time.
+    """A sender of the workload's requests: one at a time, or in rounds if the workload has concurrent writers.
 
     Each request and its outcome are appended to the list `steps`, which may already hold requests from before a
     restart. The callback `position` returns the number of file operations that the node has performed so far.
@@ -74,7 +76,16 @@ class Conversation:
         await self.close()
 
     async def advance(self) -> bool:
-        """Send the next request of the workload, and return whether it succeeded."""
+        """Send the next request or round of requests of the workload, and return whether all succeeded."""
+        if not isinstance(self.workload, Registers) or self._turns == 1:
+            return await self._send_next()
+        requests = [asyncio.ensure_future(self._send_next()) for _ in range(self._turns)]
+        try:
+            return all(await asyncio.gather(*requests))
+        finally:
+            await cancellation.cancel_or_abandon(requests)
+
+    async def _send_next(self) -> bool:
         client, self._turn = self._turn % self._turns, self._turn + 1
         request = self._generator.next(client)
         if request is None:
@@ -112,8 +123,9 @@ class Conversation:
         kept = scripted or not _only_reads(request)
         steps, sent = (self._steps, await self._position()) if kept else (self._reads, 0)
         steps.append(step := Step(request, _NO_RESPONSE, sent, sent, scripted, number, session))
+        index = len(steps) - 1
         completion = await connection.perform(request)
-        steps[-1] = step._replace(completion=completion, answered=await self._position() if kept else 0)
+        steps[index] = step._replace(completion=completion, answered=await self._position() if kept else 0)
         if completion.type is not OpType.OK:
             self.last_error = completion.error or completion.type.value
             self.failures += 1

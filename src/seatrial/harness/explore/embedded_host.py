@@ -1,19 +1,27 @@
-"""The process that hosts an embedded store: `python embedded_host.py FILE CLASS DIRECTORY HOST PORT OPTIONS`.
+"""Runs a store that is a Python class: `python embedded_host.py FILE CLASS DIRECTORY OPTIONS THREADS`.
 
-Each connection carries one JSON request, `[method, *arguments]`, and one response, `[error, result]`. The module
-imports only the standard library, because it starts once for every experiment.
+Requests arrive on stdin and replies go to stdout, as JSON lines in Maelstrom's format. If THREADS is "yes", each
+request gets its own thread. The module imports only the standard library, because it starts once for every experiment.
 """
 
 import importlib.util
 import json
 import os
 import signal
-import socket
 import sys
 
+TYPE_CHECKING = False  # Importing typing would lengthen every start.
+if TYPE_CHECKING:
+    from typing import Any
 
-def serve(file: str, name: str, directory: str, host: str, port: str, options: str) -> None:
+NOT_SUPPORTED, CRASH = 10, 13
+
+
+def serve(file: str, name: str, directory: str, options: str, threads: str) -> None:
     """Open the store, serve requests until SIGTERM, and then close the store."""
+    requests, replies = os.fdopen(os.dup(0), "rb"), os.dup(1)
+    os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
+    os.dup2(2, 1)  # The store may print.
     sys.path[0] = os.path.dirname(file)  # noqa: PTH120  (importing pathlib would lengthen every start)
     spec = importlib.util.spec_from_file_location("embedded_store", file)
     assert spec is not None
@@ -27,25 +35,37 @@ def serve(file: str, name: str, directory: str, host: str, port: str, options: s
             store.close()
         sys.exit(0)
 
+    def respond(message: "dict[str, Any]") -> None:
+        body = _perform(store, message["body"]) | {"in_reply_to": message["body"]["msg_id"]}
+        line = json.dumps({"src": message["dest"], "dest": message["src"], "body": body}).encode() + b"\n"
+        while line:
+            line = line[os.write(replies, line) :]
+
     signal.signal(signal.SIGTERM, stop)
-    with socket.create_server((host, int(port))) as server:
-        while True:
-            connection, _ = server.accept()
-            with connection, connection.makefile("rb") as requests:
-                if line := requests.readline():
-                    connection.sendall(_respond(store, *json.loads(line)))
+    for line in requests:
+        if threads == "yes":
+            import threading
+
+            threading.Thread(target=respond, args=(json.loads(line),), daemon=True).start()
+        else:
+            respond(json.loads(line))
 
 
-def _respond(store: object, method: str, *arguments: str) -> bytes:
+def _perform(store: object, request: "dict[str, Any]") -> dict[str, object]:
+    method = request["type"]
+    if method == "init":
+        return {"type": "init_ok"}
+    if not hasattr(store, method):
+        return {"type": "error", "code": NOT_SUPPORTED, "text": f"the store has no method {method}"}
     try:
-        result = getattr(store, method)(*arguments)
+        result = getattr(store, method)(*(request[field] for field in ("key", "value") if field in request))
     except Exception as error:
         print(f"{method} failed: {error!r}", file=sys.stderr, flush=True)
-        return json.dumps([repr(error), None]).encode()
+        return {"type": "error", "code": CRASH, "text": repr(error)}
     if method != "read" or result is None:
-        return b"[null, null]"
+        return {"type": f"{method}_ok", "value": None}
     text = bytes(result).decode(errors="replace") if isinstance(result, bytes | bytearray | memoryview) else str(result)
-    return json.dumps([None, text]).encode()
+    return {"type": "read_ok", "value": text}
 
 
 if __name__ == "__main__":

@@ -16,6 +16,7 @@ from seatrial.harness.explore.bench import Bench, WorkloadFailed
 from seatrial.harness.explore.cluster_bench import ClusterBench
 from seatrial.harness.explore.conversation import Undecided
 from seatrial.harness.explore.node_bench import NodeBench
+from seatrial.harness.explore.program_bench import ProgramBench
 from seatrial.harness.explore.records import Experiment, Outcome
 from seatrial.harness.explore.subject import Subject
 from seatrial.harness.local.spawn import spawn_cluster
@@ -32,7 +33,7 @@ async def open_bench(subject: Subject) -> AsyncIterator[Bench]:
         system=subject.system, nodes=subject.nodes, version=subject.version, seed=subject.seed, links=False
     )
     async with spawn_cluster(spec, boot=False, driver=subject.new_driver()) as cluster:
-        yield (NodeBench if subject.nodes == 1 else ClusterBench)(subject, cluster)
+        yield (ProgramBench if subject.program else NodeBench if subject.nodes == 1 else ClusterBench)(subject, cluster)
 
 
 async def run_experiment(bench: Bench, experiment: Experiment, timeout: float) -> Outcome:

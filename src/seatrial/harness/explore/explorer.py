@@ -113,7 +113,8 @@ async def explore(
         recorded = await home.record()
         modes = limits.modes
         plan = NodePlan(recorded[0], modes, earlier) if subject.nodes == 1 else ClusterPlan(recorded, modes, earlier)
-        version, launches = home.cluster.driver.version, {node: home.launch(node) for node in home.cluster.nodes}
+        version = home.cluster.driver.program_version or home.cluster.driver.version
+        launches = {node: home.launch(node) for node in home.cluster.nodes}
         result = Exploration(subject=home.subject, recorded=recorded, plan=plan, version=version, launches=launches)
         result.notes += _notes(home.subject, recorded)
         result.earlier_findings = () if resumed is None else resumed.findings

@@ -16,6 +16,7 @@ from seatrial.harness.explore.records import (
     NO_START,
     NO_WRITES,
     NOT_HEALED,
+    NOT_SITES,
     OUTAGES,
     PARTIAL,
     RANK,
@@ -122,7 +123,11 @@ class Failure:
         if self.complaint and other.complaint and self.symptom.kind != RESURRECTED:
             if not same_error(self.complaint, other.complaint):
                 return False
-            if self.symptom.kind in (*OUTAGES, CHECK_FAILS):
+            if (
+                self.symptom.kind == CHECK_FAILS
+            ):  # Going on after a failed read is not the same as an interrupted write.
+                return len({one.at.label.split()[0] in NOT_SITES for one in (mine, theirs)}) == 1
+            if self.symptom.kind in OUTAGES:
                 return True
         same_extent = bool(self.extents & other.extents)
         if mine.is_error:

@@ -71,7 +71,7 @@ class NodeBench(Bench):
 
     async def probe(self) -> Subject:
         subject = self.subject
-        if subject.workload_name() != "kv":
+        if not subject.uses_registers():
             return subject
 
         async def script(run: _Run) -> None:
@@ -170,7 +170,9 @@ class NodeBench(Bench):
         steps = [] if state is None else list(state.steps)
         incarnation = Incarnation(configuration=self.configuration[NODE], first=len(history), steps=steps)
         incarnation.set_up_at = 0 if state is not None and state.set_up else None
-        phase, hold_s = (FIRST_BOOT, HOLD_S) if state is None else (RECOVERY, 0.0)
+        # The order of responses and file operations matters only if the node crashes between them.
+        crashes = fault is None or not fault.is_error or fault.mode == SYNC_THEN_POWER
+        phase, hold_s = (FIRST_BOOT, HOLD_S * crashes) if state is None else (RECOVERY, 0.0)
         recording = await self.cluster.record_files(NODE, history=history, phase=phase, hold_s=hold_s, reads=reads)
         call_fault = None if fault is None else call_fault_of(fault)
         armed = None if call_fault is None else await self.arm(recording, call_fault)

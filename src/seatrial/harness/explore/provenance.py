@@ -44,6 +44,12 @@ def copy_code(subject: Subject, directory: Path) -> Subject:
     return subject.with_absolute_paths().with_files(copy)
 
 
+def copies(original: Subject, portable: Subject) -> list[tuple[Path, Path]]:
+    """Return each file of `original` that `copy_code` copied, with the relative path of its copy."""
+    pairs = zip(original.files(), portable.files(), strict=False)
+    return [(old, new) for old, new in pairs if new.parts[:1] == (CODE,)]
+
+
 def _companions(file: Path) -> list[Path]:
     """Return the files beside a Python or TOML file that it imports or names."""
     if file.suffix != ".toml":
@@ -78,7 +84,7 @@ def trusted(manifest: bytes, directory: Path, stored: Subject, *, allow_code: bo
         original = msgspec.json.decode(_record(manifest, directory).read_bytes(), type=Subject)
     except (OSError, RuntimeError, msgspec.DecodeError):
         original = None
-    if original is not None and all(file.exists() for file in original.files()):
+    if original is not None and all(old.exists() for old, _ in copies(original, stored)):
         return original
     for cache in list((directory / CODE).rglob("__pycache__")) if original else ():
         shutil.rmtree(cache, ignore_errors=True)  # The digest does not cover it.
@@ -87,4 +93,4 @@ def trusted(manifest: bytes, directory: Path, stored: Subject, *, allow_code: bo
             f"{directory} was not written by your own exploration, or was changed, and it names code to run "
             f"({stored.command()}); pass --allow-code if you trust it"
         )
-    return stored.with_files(lambda file: directory.absolute() / file if file.parts[0] == CODE else None)
+    return stored.with_files(lambda file: directory.absolute() / file if file.parts[:1] == (CODE,) else None)

@@ -1,4 +1,4 @@
-"""The default workload of an exploration: one client writes, overwrites and deletes registers.
+"""The default workload of an exploration: clients write, overwrite and delete registers.
 
 The history holds small numbers. The store receives each number padded with digits, so that writes cross page
 boundaries and reach rotation thresholds. A probe finds out whether the store supports long values and deletion.
@@ -6,8 +6,10 @@ boundaries and reach rotation thresholds. A probe finds out whether the store su
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Any, Final
 
 from seatrial.checkers.base import Anomaly, Checker, Evidence, Validity, Verdict
@@ -20,12 +22,15 @@ from seatrial.harness.workloads.node_choice import NodeChoice
 from seatrial.harness.workloads.payload import Payload
 from seatrial.harness.workloads.user_client import Client as UserClient
 from seatrial.harness.workloads.user_client import Session
+from seatrial.harness.workloads.user_workload import prepared
 from seatrial.history import Json, Op, OpType
 
 DIGITS: Final = (4000, 40, 300, 900, 2500, 4000)  # Python converts at most 4,300 digits between int and str.
 HOT_KEYS: Final = 6
 NEW_KEY_EVERY: Final = 5
 DELETE_EVERY: Final = 7
+CONCURRENT: Final = "concurrent"  # The name of the variant with several writers.
+WRITERS: Final = 4  # Fewer than HOT_KEYS, so that the writes that are in flight together have different keys.
 LOST, RESURRECTED, CORRUPT = "lost-write", "resurrected", "corrupt-value"
 
 
@@ -39,13 +44,18 @@ class Abilities:
 
 
 class Registers:
-    """The register workload of an exploration. It implements `workloads.base.Workload` for a single client."""
+    """The register workload of an exploration. It implements `workloads.base.Workload`.
+
+    If `concurrent` is true, it has several clients, whose requests are to be sent at the same time.
+    """
 
     name = "kv"
-    clients = 1
     rate = 0.0
 
-    def __init__(self, kind: type[UserClient] | None, abilities: Abilities, seed: int) -> None:
+    def __init__(
+        self, kind: type[UserClient] | None, abilities: Abilities, seed: int, *, concurrent: bool = False
+    ) -> None:
+        self.clients = WRITERS if concurrent else 1
         self._kind = kind
         self._abilities = abilities
         self._rng = Rng(seed).child("sizes")
@@ -53,7 +63,10 @@ class Registers:
         self._count = 0
 
     async def setup(self, endpoints: Sequence[Endpoint], *, timeout: float) -> None:
-        """Do nothing, because registers exist without being created."""
+        """Let the user's client create its schema, if it has one."""
+        if self._kind is not None and self._kind.create_schema is not UserClient.create_schema:
+            session = Session(self._kind, endpoints, self._rng.child("schema"))
+            await prepared(session, partial(asyncio.sleep, 0), self.name, timeout=timeout, schema=True)
 
     def generator(self, rng: Rng) -> Generator:
         return self
@@ -147,7 +160,7 @@ class _PaddingClient:
 
 
 class Durability:
-    """A durability checker for a history in which no operations overlap.
+    """A durability checker for a history in which no operations on one key overlap.
 
     Each read must return the value of the last acknowledged write to its key, or the value of an unacknowledged write.
     A rejected write counts as unacknowledged, because a store may report a disk error after it has written the data.

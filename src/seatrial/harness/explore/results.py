@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+import os
 import shlex
 import shutil
 import statistics
@@ -15,11 +16,13 @@ from typing import Any, Final
 import msgspec
 
 from seatrial.harness.explore import damage, provenance
+from seatrial.harness.explore.bug_report import format_report
 from seatrial.harness.explore.explorer import Exploration
 from seatrial.harness.explore.findings import Finding, describe
-from seatrial.harness.explore.logs import complaint_in
+from seatrial.harness.explore.logs import LINE_MAX, complaint_in
 from seatrial.harness.explore.plan import Entry, Plan
 from seatrial.harness.explore.records import MODES, NOT_SITES, Injection, Outcome, Site, strongest_mode
+from seatrial.harness.explore.reproducer import write_script
 from seatrial.harness.explore.subject import Subject
 from seatrial.harness.local.persistence import Tree
 from seatrial.harness.report.html import render_exploration
@@ -62,7 +65,7 @@ def write_results(result: Exploration, root: Path) -> dict[str, Any]:
     verdict = {
         "validity": validity,
         "reason": reason,
-        "system": result.subject.system,
+        "system": result.subject.system if result.subject.program is None else result.subject.program.command,
         "version": result.version,
         "options": result.subject.effective_options(),
         "workload": result.subject.workload_name(),
@@ -154,7 +157,10 @@ def _write_finding(result: Exploration, finding: Finding, directory: Path) -> di
         "file_systems": mode.file_systems if confirmation is None else confirmation.file_systems,
         "confirmed": None if confirmation is None else confirmation.how,
         "details": list(symptom.details),
-        "log_line": complaint_in("\n".join(log for _, log in outcome.logs), result.routine),
+        "log_line": _cause(outcome, trail[-1], result.routine),
+        "last_log_line": complaint_in(outcome.logs[-1][1], result.routine),
+        "version": result.version,
+        "script": None,
         "last_operations": _last_operations(outcome),
         "not_on_disk": list({one.file: one.describe() for one in damage.dropped(outcome.state)}.values())[
             -OPERATIONS_SHOWN:
@@ -167,8 +173,23 @@ def _write_finding(result: Exploration, finding: Finding, directory: Path) -> di
         "directory": str(directory),
         "replay": shlex.join(["seatrial", "explore", "--replay", str(directory)]),
     }
+    if confirmation is not None:
+        if result.subject.nodes == 1:
+            subjects = (result.subject, recipe.subject)
+            described["script"] = write_script(directory, *subjects, confirmation, result.recorded[0], described)
+        write_whole(directory / "REPORT.md", format_report(result.subject, trail, outcome, described))
     write_whole(directory / "finding.txt", "\n".join(format_finding(described, limit=None)) + "\n")
     return described
+
+
+def _cause(outcome: Outcome, fault: Injection, routine: Collection[str]) -> str:
+    """Return the log line that names the cause: the reaction to an injected error, or else the last complaint."""
+    if fault.is_error and len(outcome.logs) > 1:
+        lines = outcome.logs[-2 - (outcome.logs[-1][0].startswith("a second"))][1].splitlines()
+        texts = [os.strerror(one.error).lower() for one in (outcome.state.before if outcome.state else ()) if one.error]
+        if reports := [line for line in lines if any(text in line.lower() for text in texts)]:
+            return complaint_in(reports[0]) or reports[0][:LINE_MAX]
+    return complaint_in("\n".join(log for _, log in outcome.logs), routine)
 
 
 def _damaged(outcome: Outcome, fault: Injection, culprit: str | None) -> list[str]:
@@ -222,6 +243,7 @@ def format_finding(finding: Mapping[str, Any], *, limit: int | None) -> list[str
         "confirmed": [finding["confirmed"]] if finding["confirmed"] else [],
         "also after": others if limit is None or not others else [_count(len(others), "other fault")],
         "start by hand": [finding["command"]] if limit is None else [],
+        "bug report": [f"{finding['directory']}/REPORT.md"] if finding["confirmed"] else [],
         "replay": [finding["replay"]],
     }
     lines = [f"   {'' if n else name:<14}{line}" for name, lines in sections.items() for n, line in enumerate(lines)]

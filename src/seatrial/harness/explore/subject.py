@@ -10,9 +10,11 @@ from typing import Any
 
 import msgspec
 
+from seatrial.harness import program as programs
 from seatrial.harness.cluster.driver import Driver
-from seatrial.harness.explore.embedded import EmbeddedClient, EmbeddedDriver
-from seatrial.harness.explore.registers import Abilities, Registers
+from seatrial.harness.explore.embedded import ClassStore, ProgramStore
+from seatrial.harness.explore.programs import Commands, ShellCommands
+from seatrial.harness.explore.registers import CONCURRENT, Abilities, Registers
 from seatrial.harness.systems import registry as systems
 from seatrial.harness.trial.resolver import default_workloads
 from seatrial.harness.workloads import registry as workloads
@@ -22,6 +24,7 @@ from seatrial.harness.workloads.user_workload import require_methods
 from seatrial.inputs import plugins
 
 OPERATIONS = 60
+EXEC = "exec:"
 
 
 class Subject(msgspec.Struct, frozen=True, kw_only=True):
@@ -38,28 +41,32 @@ class Subject(msgspec.Struct, frozen=True, kw_only=True):
     operations: int = OPERATIONS
     seed: int = 0
     nodes: int = 1
+    program: Commands | None = None  # If set, the subject is an ordinary program, and has no workload.
     abilities: Abilities = Abilities()
     failover: bool = True  # Whether a cluster serves while its leader is down.
     random_names: tuple[str, ...] = ()  # The patterns of temporary files (see `random_names`).
 
     def driver(self) -> Driver:
         """Return a shared driver for looking up its properties. Raises ValueError."""
-        return _shared_driver(self.system, self.version, self.options)[0]
+        return _shared_driver(self)[0]
 
     def new_driver(self) -> Driver:
         """Return a driver for one cluster. A driver may keep state about its nodes."""
-        return _with_defaults(self.system, self.version, self.options)[0]
+        return _with_defaults(self)[0]
 
     def effective_options(self) -> dict[str, Any]:
         """Return the options that the driver receives, including its own defaults for exploration."""
-        return _shared_driver(self.system, self.version, self.options)[1]
+        return _shared_driver(self)[1]
 
     def workload_name(self) -> str:
         """Return the chosen workload, or else `kv` if the system has it, or else the first default of a trial."""
-        if self.workload is not None:
-            return self.workload
+        if self.workload is not None or self.program is not None:
+            return self.workload or "command"
         defaults = default_workloads(self.system, self.driver(), has_client=self.client is not None)
         return "kv" if self.client or "kv" in (*defaults, *self.driver().clients) else defaults[0]
+
+    def uses_registers(self) -> bool:
+        return self.workload_name() in ("kv", CONCURRENT)
 
     def register_client(self) -> type[Client] | None:
         """Return the user's client for registers, or None if the built-in HTTP clients apply."""
@@ -71,10 +78,10 @@ class Subject(msgspec.Struct, frozen=True, kw_only=True):
     def new_workload(self) -> Workload:
         """Return the workload in its initial state. Raises ValueError."""
         name = self.workload_name()
-        if self.nodes > 1 and self.driver().clients.get("kv") is EmbeddedClient:
+        if self.nodes > 1 and isinstance(self.driver(), ProgramStore):
             raise ValueError(f"--nodes {self.nodes}: an embedded store runs as one node; omit --nodes")
-        if name == "kv":
-            return Registers(self.register_client(), self.abilities, self.seed)
+        if self.uses_registers():
+            return Registers(self.register_client(), self.abilities, self.seed, concurrent=name == CONCURRENT)
         first, *others = workloads.by_names(name, use="explore", client=self.client, clients=self.driver().clients)
         if others:
             raise ValueError(f"--workload {name}: an exploration runs one workload")
@@ -84,6 +91,12 @@ class Subject(msgspec.Struct, frozen=True, kw_only=True):
         """Return a copy in which each of the user's files is replaced by `move(file)`, unless that is None."""
 
         def moved(name: str) -> str:
+            if name.startswith(EXEC):
+                words = programs.split_command(name)
+                news = [
+                    move(Path(word)) if _may_be_file(word, is_program=not n) else None for n, word in enumerate(words)
+                ]
+                return EXEC + shlex.join(str(new or word) for new, word in zip(news, words, strict=True))
             file = plugins.file_of(name)
             new = None if file is None else move(file)
             return (
@@ -91,10 +104,11 @@ class Subject(msgspec.Struct, frozen=True, kw_only=True):
             )
 
         named = {field: getattr(self, field) for field in ("system", "workload", "client")}
-        return msgspec.structs.replace(self, **{field: moved(name) for field, name in named.items() if name})
+        changes = {field: moved(name) for field, name in named.items() if name}
+        return msgspec.structs.replace(self, program=self.program and self.program.with_files(move), **changes)
 
     def files(self) -> list[Path]:
-        """Return the user's files that this subject names."""
+        """Return the paths that `with_files` would replace. Those from a command may not be files."""
         found: list[Path] = []
         self.with_files(found.append)
         return found
@@ -105,6 +119,10 @@ class Subject(msgspec.Struct, frozen=True, kw_only=True):
 
     def command(self) -> str:
         """Return the shell command that explores this subject."""
+        if self.program is not None:
+            setup = ["--setup", self.program.setup] if self.program.setup else []
+            options = shlex.join([*setup, "--check", self.program.check])
+            return f"seatrial explore {options} -- {self.program.command}"
         words = ["seatrial", "explore", "--system", self.system]
         for flag, value in (("system-version", self.version), ("workload", self.workload), ("client", self.client)):
             words += [] if value is None else [f"--{flag}", value]
@@ -115,15 +133,25 @@ class Subject(msgspec.Struct, frozen=True, kw_only=True):
         return shlex.join([*words, "--seed", str(self.seed)])
 
 
-def _with_defaults(
-    system: str, version: str | None, options: tuple[tuple[str, str], ...]
-) -> tuple[Driver, dict[str, Any]]:
+def _may_be_file(word: str, *, is_program: bool) -> bool:
+    """Return whether a word of a command looks like a path. A program without a slash is looked up in PATH."""
+    return "{" not in word and not word.startswith("-") and ("/" in word or ("." in word and not is_program))
+
+
+def _with_defaults(subject: Subject) -> tuple[Driver, dict[str, Any]]:
+    system, version, options = subject.system, subject.version, subject.options
+    if subject.program is not None:
+        return ShellCommands(subject.with_absolute_paths().program or subject.program, version), {}
+    if system.startswith(EXEC):
+        if options:
+            raise ValueError("--option does not apply to --system exec:COMMAND; put the options into the command")
+        return ProgramStore(programs.split_command(subject.with_absolute_paths().system), version), {}
     if plugins.is_reference(system):
         found = plugins.find(system)
         if isinstance(found, type) and not issubclass(found, Driver):
             if version is not None:
                 raise ValueError(f"the embedded store {found.__name__} has no version to choose; omit --system-version")
-            return EmbeddedDriver(found, dict(options)), dict(options)
+            return ClassStore(found, dict(options), threads=subject.workload == CONCURRENT), dict(options)
     merged = {**systems.by_name(system, version, dict(options)).explore_options, **dict(options)}
     return systems.by_name(system, version, merged), merged
 

@@ -1,4 +1,4 @@
-"""Generates docs/reference/known-bugs.md. A row is replaced when its bug is measured again."""
+"""Generates the first table of docs/reference/known-bugs.md. A row is replaced when its bug is measured again."""
 
 from __future__ import annotations
 
@@ -47,15 +47,17 @@ class Figures(msgspec.Struct, frozen=True, kw_only=True):
 def write(path: Path, entries: Iterable[Entry], measured: Mapping[str, Figures]) -> None:
     """Rewrite the table of known bugs in the Markdown file at `path`.
 
-    A bug whose name is in `measured` gets a row with the new results. The others keep their existing rows.
+    A bug whose name is in `measured` gets a row with the new results. The others keep their existing rows, and
+    the sections after the table are kept too.
     """
-    before = {row[1]: row[0] for row in ROW.finditer(path.read_text())} if path.exists() else {}
+    table, *sections = path.read_text().partition("\n## ") if path.exists() else [""]
+    before = {row[1]: row[0] for row in ROW.finditer(table)}
     rows = [
         _row(entry, measured[entry.name]) if entry.name in measured else before[entry.name]
         for entry in entries
         if entry.name in measured or entry.name in before
     ]
-    path.write_text(HEAD + "\n".join(rows) + "\n")
+    path.write_text(HEAD + "\n".join(rows) + "\n" + "".join(sections))
 
 
 def _row(entry: Entry, figures: Figures) -> str:

@@ -1,0 +1,62 @@
+"""The shell commands that describe an ordinary program to explore, and the driver that runs them."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from seatrial.harness.cluster.driver import Driver
+from seatrial.harness.node import Node
+
+STATUS_VARIABLE: Final = "SEATRIAL_COMMAND_STATUS"
+# The start of a command that runs a file: a path to a program, or the script of an interpreter.
+_WORD: Final = r"""'[^']*'|[^\s'"$`;&|<>()]+"""
+_SCRIPT: Final = re.compile(
+    rf"\s*(?:(?:\S*/)?(?:python[\d.]*|(?:ba|da)?sh|node|ruby|perl|java -jar)\s+({_WORD})|({_WORD}))"
+)
+
+
+class Commands(msgspec.Struct, frozen=True, kw_only=True):
+    """Three shell commands, each of which runs in the directory under test."""
+
+    command: str
+    check: str
+    setup: str = ""
+
+    def with_files(self, move: Callable[[Path], Path | None]) -> Commands:
+        """Return a copy in which the file that each command runs is replaced by `move(file)`, unless that is None."""
+
+        def moved(text: str) -> str:
+            found = _SCRIPT.match(text)
+            if found is None or not (found[1] or "/" in found[2]):
+                return text
+            start, end = found.span(1 if found[1] else 2)
+            new = move(Path(text[start:end].strip("'")))
+            return text if new is None else text[:start] + shlex.quote(str(new)) + text[end:]
+
+        return Commands(command=moved(self.command), check=moved(self.check), setup=moved(self.setup))
+
+
+class ShellCommands(Driver):
+    """A driver whose node is the shell command `current`."""
+
+    start_timeout = 60.0
+
+    def __init__(self, commands: Commands, version: str | None) -> None:
+        super().__init__(version, {})
+        self.commands, self.current, self.command_status = commands, commands.command, 0
+        self.name = Path(shlex.split(commands.command)[0]).name
+
+    def start(self, node: Node) -> Sequence[object]:
+        return ["/bin/sh", "-c", f"cd {shlex.quote(str(node.directory))} || exit\n{self.current}"]
+
+    def environment(self, node: Node) -> Mapping[str, str]:
+        return {STATUS_VARIABLE: str(self.command_status)} if self.current == self.commands.check else {}
+
+    async def ready(self, node: Node) -> None:
+        """Do nothing, because a command accepts no clients."""
