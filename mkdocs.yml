@@ -47,7 +47,6 @@ nav:
       - guides/maelstrom.md
       - guides/assertions.md
       - guides/failpoints.md
-      - guides/drivers.md
       - guides/write-a-driver.md
       - guides/simulate-asyncio.md
       - guides/troubleshooting.md

@@ -77,6 +77,8 @@ def test_sessions_are_used_only_where_the_file_says_that_the_system_knows_them(t
     ("text", "message"),
     [
         ("name = ", "not TOML"),
+        (SMALLEST + '[packages]\npip = "a"', r"\[packages\] pip: Expected array"),
+        (SMALLEST + '[companions.a]\nsystem = "etcd"\nstart = { at = 1 }', r"\[companions.a\] start: Expected str"),
         ('nmae = "x"', "no key 'nmae'; did you mean 'name'.* There are: name, command"),
         ('name = "x"', "command is missing"),
         (

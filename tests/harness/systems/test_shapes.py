@@ -63,6 +63,13 @@ def test_a_port_in_the_list_of_peers_gets_a_proxy_for_each_link(tmp_path):
     assert command_of(driver, places[2]).argv[1] == "127.1.1.102,127.1.1.2,127.1.1.102"
 
 
+def test_a_file_can_declare_a_service_and_a_client_program(tmp_path):
+    text = 'service = { port = "peer", variables = { URL = "a://{primary}" } }\nclient.command = ["{here}/c", "{node}"]'
+    driver, _ = lay_out(tmp_path, HEAD + text)
+    assert (driver.service.variables, list(driver.proxied_ports)) == ({"URL": "a://{primary}"}, ["peer", "http"])
+    assert driver.clients["kv"].command == (f"{tmp_path}/c", "{node}")
+
+
 def ask_each(driver, places, answers):
     """Return the statuses that the driver reads from these answers, by node."""
 

@@ -157,6 +157,8 @@ async def _check_requests(cluster: ProcessCluster, workload: Workload, report: R
             report.add("problem", f"{said}; check [endpoints], or give a client with --client")
             break
         report.add(access, f"{workload.name}: {succeeded[access]}")
+    if bypasses and cluster.driver.links == "per_link":
+        report.add("note", 'an advertised address leads through a proxy only with links = "per_destination"')
     for bypass in bypasses:
         if bypass not in report.entries["problem"]:
             report.add("problem", bypass)

@@ -37,7 +37,7 @@ url = "http://{http_address}/health"    # returns 200; or command = [...], which
 
 [status]                                # required for faults that target leaders
 url = "http://{http_address}/status"    # or command = [...]; the answer is JSON, or lines such as `key: value`
-leader = "raft.leader"                  # keys and list indexes, joined by dots; a command may print just the name
+leader = "raft.leader"                  # keys and list indexes, joined by dots; "." is the whole answer
 leader_format = "{node}"                # how the system names a node; takes the placeholders of [peers] format
 role = "raft.state"                     # instead of `leader`, if a node reports only its own role
 leader_role = "leader"                  # the value of `role` on the leader
@@ -52,6 +52,10 @@ sessions = true                         # only if a write repeated with the same
 
 [client]                                # a client program; optional: timeout, consistency, any_node, workloads
 command = ["./client", "{http_address}"]
+
+[service]                               # how applications connect; optional: protocol = "postgres" or "mysql"
+port = "http"
+variables = { STORE_URL = "http://{primary}" }    # {primary} follows the leader, and {nodes} lists all nodes
 
 [maintenance]                           # for the fault `maintenance` and explore: a URL to POST to, or a command
 snapshot = "http://{http_address}/snapshot"
@@ -91,7 +95,7 @@ from typing import Any
 
 from msgspec import structs
 
-from seatrial.harness.cluster.driver import Driver, NoAnswer, NotReady, Status, accepts
+from seatrial.harness.cluster.driver import Driver, NoAnswer, NotReady, Service, Status, accepts
 from seatrial.harness.cluster.driver_calls import fetch, request
 from seatrial.harness.node import Address, Node
 from seatrial.harness.systems.toml_placeholders import Placeholders, fill, problems_in
@@ -152,6 +156,7 @@ class TomlDriver(Driver):
                 setattr(self, key, value)
         self.ports = {name: int(str(port).partition("+")[0]) for name, port in system.ports.items()}
         self.node_ports = [name for name, port in system.ports.items() if "+" in str(port)]
+        self.service = Service(**structs.asdict(system.service)) if system.service else None
         self.required_environment = system.env
         self.start_timeout = seconds(str(system.start_timeout)) or None
         self.failover_time = seconds(str(system.failover_time)) or None

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import shutil
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -62,7 +63,7 @@ class Placeholders:
         Files beside the TOML file become absolute, because nodes run in another directory. This applies to the program,
         to a path such as `./settings.conf`, and to the script in `python node.py`.
         """
-        program = str(Path(fill(template[0], words)).expanduser())
+        program = str(Path(os.path.expanduser(fill(template[0], words))))  # noqa: PTH111 (it never raises)
         if ("/" in program or shutil.which(program) is None) and (self._here / program).is_file():
             program = str(self._here / program)
         arguments: list[str] = []

@@ -5,13 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from types import UnionType
-from typing import Annotated, Any, Literal, get_args
+from typing import Annotated, Any, Literal, get_args, get_origin
 
 import msgspec
 from msgspec import Meta
 
 from seatrial.harness.cluster.driver import Companion, Failpoints
 from seatrial.harness.cluster.spec import NODES_MAX
+from seatrial.harness.systems.installer import Packages
 from seatrial.inputs.durations import seconds
 from seatrial.inputs.files import toml_of
 from seatrial.inputs.structs import parse_struct
@@ -73,6 +74,12 @@ class StatusQuery(Table, frozen=True):
     digest: Text = ""
 
 
+class ServiceTable(Table, frozen=True):
+    port: Name
+    variables: dict[str, Text]
+    protocol: Annotated[Literal["", "postgres", "mysql"], Meta(description="postgres or mysql")] = ""
+
+
 class Operations(Table, frozen=True):
     transfer_leadership: Action = ""
     remove_member: Action = ""
@@ -116,6 +123,7 @@ class SystemFile(Table, frozen=True):
     status: StatusQuery | None = None
     endpoints: dict[str, Annotated[str | bool, Meta(description="text in quotes")]] = {}
     client: ClientProgram | None = None
+    service: ServiceTable | None = None
     maintenance: dict[str, Action] = {}
     operations: Operations = Operations()
     companions: dict[str, Companion] = {}
@@ -165,7 +173,7 @@ def _valid_part(table: Mapping[str, Any], kind: Any, path: str, problems: list[s
             continue
         inner = get_args(kinds[key])[0] if isinstance(kinds[key], UnionType) else kinds[key]  # without None
         expected = next((one.description for one in reversed(get_args(inner)) if isinstance(one, Meta)), None)
-        is_table = expected is None and inner is not Any and isinstance(value, dict)
+        is_table = isinstance(value, dict) and (_is_struct(inner) or get_origin(inner) is dict)
         part = _valid_part(value, inner, f"{path}.{key}".lstrip("."), problems) if is_table else value
         try:
             parse_struct(part, inner)
@@ -174,7 +182,7 @@ def _valid_part(table: Mapping[str, Any], kind: Any, path: str, problems: list[s
             if not is_table:
                 said = f"must be {expected or 'a table'}, not {value!r:.100}"
                 problems.append(
-                    f"{where}{key} {said}" if expected or "object" in str(error) else f"{where}{key}: {error}"
+                    f"{where}{key} {said}" if expected or "Expected object" in str(error) else f"{where}{key}: {error}"
                 )
     problems += [f"{where}{field.name} is missing" for field in fields if field.required and field.name not in table]
     return valid
@@ -194,6 +202,11 @@ def _mismatched_keys(table: Mapping[str, Any], system: SystemFile, *, needs_peer
     for name in system.client_ports:
         if name == "peer" or name not in system.ports:
             yield f"client_ports: {unknown_name_message('client port', name, sorted(set(system.ports) - {'peer'}))}"
+    if system.service and system.service.port not in system.ports:
+        yield f"[service]: {unknown_name_message('port', system.service.port, system.ports)}"
+    problems: list[str] = []
+    _valid_part(system.packages, Packages, "packages", problems)
+    yield from problems
     for key in ("health", "status"):
         if isinstance(query := table.get(key), dict) and ("url" in query) == ("command" in query):
             yield f"[{key}] needs either url or command"

@@ -31,7 +31,7 @@ class StatusReader:
         try:
             answer = json.loads(text)
         except ValueError:  # Without a path, the whole text is the leader's name.
-            has_paths = query.leader or query.role or query.last_applied or query.digest
+            has_paths = query.leader.strip(".") or query.role or query.last_applied or query.digest
             answer = (dict(_FIELD.findall(text)) or text) if has_paths else text.strip()
         if query.shards is None:
             return [self._status(answer, node, names, None)]
@@ -69,7 +69,7 @@ class StatusReader:
         if self._has_matched or name in NO_LEADER or not (self._query.leader or self._query.command):
             return names.get(name)
         agree = sorted(other for other, its in self._unknown.items() if its == name)
-        # A word without a digit, such as "unknown", can mean that an election is under way.
+        # A word without a digit, such as "unknown", can mean that an election is in progress.
         if re.search("[1-9]", name) and len(agree) >= majority_of(len(names)):
             self.mismatch = (
                 f"node {agree[0]} reports the leader {name!r:.100}, which matches none of {', '.join(names)}; "

@@ -12,6 +12,8 @@ from seatrial.inputs.suggestions import unknown_name_message
 
 # The page names of earlier releases, each with the pages that now have its contents.
 FORMER_PAGES: Final = {
+    "drivers": "guides/write-a-driver",
+    "guides/drivers": "guides/write-a-driver",
     "examples": "reference/pytest-examples",
     "how-to": "guides/inject-faults guides/machine-faults guides/search-and-ci guides/named-systems "
     "guides/check-history concepts/environments server/running",
