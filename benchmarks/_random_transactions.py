@@ -6,7 +6,9 @@ until the answers come out as they were.
 
 from __future__ import annotations
 
+import json
 import random
+import re
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
@@ -133,6 +135,23 @@ def history_of(made: Sequence[Txn]) -> History:
         client = clients.setdefault(place, one.client if one.outcome is OpType.OK else 100 + place)
         ops.append(Op(index=len(ops), time_ns=len(ops), client=client, type=kind, f="txn", value=value))
     return History(ops)
+
+
+def jepsen_line(op: Op, form: str) -> str:
+    """Return an event as Jepsen writes it. `form` is "json" or "edn"."""
+    time = 1_000_000 + 50_000 * op.time_ns
+    record = {
+        "type": op.type.value,
+        "f": op.f,
+        "value": op.value,
+        "time": time,
+        "process": op.client,
+        "index": op.index,
+    }
+    if form == "json":
+        return json.dumps(record, separators=(",", ":")) + "\n"
+    fields = (f":{name} {json.dumps(value, separators=(' ', ' '))}" for name, value in record.items())
+    return "{" + re.sub(r'"(\w+)"', r":\1", ", ".join(fields)).replace("null", "nil") + "}\n"
 
 
 def is_explained(made: Sequence[Txn], level: str) -> bool:

@@ -22,11 +22,10 @@ from typing import Final
 
 import _planted_anomalies as planted
 from _isolation_reference import LEVELS, PARTLY_CHECKED, holds, stale_history
-from _random_transactions import history_of, long_history, random_history
+from _random_transactions import history_of, jepsen_line, long_history, random_history
 from seatrial.checkers.base import Evidence, Validity
 from seatrial.checkers.registry import by_model
 from seatrial.checkers.txn.checker import Transactional
-from seatrial.history import to_json
 
 MODELS: Final = {"list-append": "append", "rw-register": "w"}
 SHORT, LONG = 25_000, 100_000
@@ -103,26 +102,25 @@ def planted_anomalies(sizes: list[int], each: int, first_seed: int) -> bool:
     return is_right
 
 
-def whole_file(count: int, against: Path | None, stale: float) -> None:
-    """Print the CPU time and peak memory of `seatrial check`, including startup and reading."""
+def whole_file(count: int, against: Path | None, stale: float, forms: list[str], rounds: int) -> None:
+    """Print the CPU time and peak memory of `seatrial check` on Jepsen's files, including startup and reading."""
     with tempfile.TemporaryDirectory() as directory:
-        path = Path(directory, "history.jsonl")
         if (writer := os.fork()) == 0:  # a child inherits the peak memory of this process, which must stay small
-            path.write_text("".join(to_json(op) + "\n" for op in long_history(count, "append", stale=stale)))
+            history = long_history(count, "append", stale=stale)
+            for form in forms:
+                with Path(directory, form).open("w") as file:
+                    file.writelines(jepsen_line(op, form) for op in history)
             os._exit(0)
         os.waitpid(writer, 0)
-        sources: dict[str, dict[str, str]] = {"this version": {}}
-        if against is not None:
-            sources[str(against)] = {"PYTHONPATH": str(against)}
-        rounds = [[_measure(path, environment, bool(stale)) for environment in sources.values()] for _ in range(3)]
-    print(f"  {stale:.1%} of reads stale:")
-    best = [min(results) for results in zip(*rounds, strict=True)]
-    for name, (seconds, megabytes) in zip(sources, best, strict=True):
-        print(
-            f"  {name}: {count:,} transactions in {seconds:.2f} s ({count / seconds:,.0f} a second), {megabytes:.0f} MB"
-        )
-    if against is not None:
-        print(f"  {best[1][0] / best[0][0]:.2f} times the speed, {best[0][1] / best[1][1]:.2f} times the memory")
+        sources = [{}, *([{"PYTHONPATH": str(against)}] if against else [])]
+        for form in forms:
+            results = [[_measure(Path(directory, form), one, bool(stale)) for one in sources] for _ in range(rounds)]
+            (seconds, megabytes), *other = (min(one) for one in zip(*results, strict=True))
+            text = f"  {form:4} {count:,} transactions, {stale:.1%} of reads stale: {seconds:.2f} s, {megabytes:.0f} MB"
+            for other_seconds, other_megabytes in other:
+                text += f" against {other_seconds:.2f} s, {other_megabytes:.0f} MB: {other_seconds / seconds:.1f} "
+                text += f"times the speed, {megabytes / other_megabytes:.2f} times the memory"
+            print(text, flush=True)
 
 
 def _measure(path: Path, environment: dict[str, str], is_invalid: bool) -> tuple[float, float]:
@@ -138,14 +136,17 @@ def main() -> int:
     parser.add_argument("--histories", type=int, default=5_000, help="how many to compare with brute force")
     parser.add_argument("--seed", type=int, default=0, help="the seed of the first history")
     parser.add_argument("--transactions", type=int, default=LONG, help="the length of the file")
+    parser.add_argument("--forms", nargs="+", choices=("json", "edn"), default=["json", "edn"])
+    parser.add_argument("--stale", nargs="+", type=float, default=[0.0, 0.001], help="the shares of stale reads")
+    parser.add_argument("--rounds", type=int, default=3, help="how often each file is checked")
     parser.add_argument("--against", type=Path, help="the src directory of another version, which checks the same file")
     parser.add_argument("--only", choices=("speed", "agreement", "planted", "file"))
     parser.add_argument("--planted", type=int, default=100, help="how many anomalies to plant at each size and level")
     parser.add_argument("--sizes", type=int, nargs="+", default=[200, 1_000, 5_000], help="the lengths to plant in")
     options = parser.parse_args()
     if options.only in (None, "file"):
-        for stale in (0.0, 0.001):  # a valid file is proved in one pass; an invalid one takes the general checker
-            whole_file(options.transactions, options.against, stale)
+        for stale in options.stale:
+            whole_file(options.transactions, options.against, stale, options.forms, options.rounds)
     is_linear = options.only not in (None, "speed") or speed()
     is_right = options.only not in (None, "agreement") or agreement(options.histories, options.seed)
     if options.only in (None, "planted"):

@@ -1,27 +1,38 @@
-"""The two fast paths for files of transactions give the results of the general reader and checker."""
+"""The fast pass over files of transactions gives the results of the general reader and checker."""
 
 from __future__ import annotations
 
+import gzip
+import io
 import json
 import random
+import threading
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from _isolation_reference import stale_history
-from _random_transactions import history_of, long_history, random_history
+from _random_transactions import history_of, jepsen_line, long_history, random_history
 from seatrial.checkers.base import Validity
-from seatrial.checkers.check_file import judge, judge_quickly
-from seatrial.checkers.formats.loader import load
+from seatrial.checkers.check_file import judge
+from seatrial.checkers.formats import loader
+from seatrial.checkers.formats.loader import load, load_suspects
 from seatrial.checkers.formats.records import read_records
-from seatrial.checkers.registry import by_model
-from seatrial.checkers.txn import list_append_stream
-from seatrial.history import History, to_json
+from seatrial.checkers.txn.levels import LEVELS
+from seatrial.harness.trial import check_progress
+from seatrial.history import History
+
+COUNTS = {"anomalies": 0, "consequences": 0}  # these depend on which of several equally short cycles is found
 
 
-def write(path: Path, history: History) -> Path:
-    path.write_text("".join(to_json(op) + "\n" for op in history))
+@pytest.fixture(autouse=True)
+def small_files_too(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(loader, "SUSPECTS_BYTES_MIN", 0)
+
+
+def write(path: Path, history: History, form: str) -> Path:
+    path.write_text("".join(jepsen_line(op, form) for op in history))
     return path
 
 
@@ -32,45 +43,70 @@ def transactions(path: Path, *values: list[Any], separator: str = ",") -> Path:
     return path
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("generate", [random_history, stale_history])
-def test_one_pass_proves_exactly_the_strictly_serializable_histories(generate: Any, tmp_path: Path) -> None:
-    proofs = 0
-    for seed in range(400):
+def compare_small(seeds: range, path: Path) -> int:
+    """Compare the verdicts on the suspects and on all transactions, and return how often some were left out."""
+    shortened = 0
+    for seed in seeds:
         rng = random.Random(seed)
-        path = write(tmp_path / "history", history_of(generate(rng, "append", transactions=rng.randint(2, 7))))
-        stored = load(path, {"txn"})
-        verdict, quick = judge(stored, "list-append"), judge_quickly(path, by_model("list-append"), None)
-        assert quick in (None, (len(stored.ops), verdict)), seed
-        proofs += quick is not None
-        assert quick is not None or verdict.validity is not Validity.VALID or has_ties(stored.history), seed
-    assert 40 < proofs < 360
+        made = rng.choice((random_history, stale_history))(rng, "append", transactions=rng.randint(2, 12))
+        write(path, history_of(made), rng.choice(("json", "edn")))
+        if (suspects := load_suspects(path)) is not None:
+            options = {"consistency": rng.choice((*LEVELS, "prefix", "causal-cerone")), "durability": seed % 2 == 0}
+            quick, full = (judge(one, "list-append", **options) for one in (suspects, load(path, {"txn"})))
+            assert (quick.validity, quick.examined) == (full.validity, full.examined), seed
+            assert quick.stats | COUNTS == full.stats | COUNTS, seed
+            shortened += len(suspects.ops) < 2 * len(made)
+    return shortened
 
 
-def has_ties(history: History) -> bool:
-    return len({op.time_ns for op in history}) < len(history)
+def test_the_suspects_give_the_verdict_of_the_whole_history(tmp_path: Path) -> None:
+    assert compare_small(range(150), tmp_path / "history") > 50
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize(("stale", "is_proved"), [(0.0, True), (0.01, False)])
-def test_a_long_history_is_tried_early(
-    stale: float, is_proved: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(list_append_stream, "TRIAL_TRANSACTIONS", 100)
-    path = write(tmp_path / "history", long_history(1_500, "append", stale=stale))
-    assert (list_append_stream.prove(path) is not None) is is_proved
+@pytest.mark.parametrize(("stale", "validity"), [(0.0, Validity.VALID), (0.01, Validity.INVALID)])
+@pytest.mark.parametrize("form", ["json", "edn"])
+def test_most_of_a_long_history_is_left_out(stale: float, validity: Validity, form: str, tmp_path: Path) -> None:
+    path = write(tmp_path / "history", long_history(600, "append", stale=stale), form)
+    lines = path.read_text().splitlines()
+    if form == "edn":
+        lines[9:9] = ['{:type :info, :f :kill, :process :nemesis, :value {"n1" #{:a}}}', ""]
+        lines[20] = f'#jepsen.history.Op{lines[20][:-1]}, :error [:slow "a :r b"]}}'
+    path.write_bytes(gzip.compress(("\n".join(lines) if form == "edn" else "[" + ",\n".join(lines) + "]").encode()))
+    suspects = load_suspects(path)
+    assert suspects is not None and len(suspects.ops) < 300
+    quick, full = judge(suspects, "list-append"), judge(load(path), "list-append")
+    assert quick.validity is validity
+    assert (quick.stats, quick.examined) == (full.stats, full.examined)
+    assert {(one.name, one.ops) for one in quick.anomalies} == {(one.name, one.ops) for one in full.anomalies}
+
+
+def test_a_long_check_draws_a_bar_on_a_terminal_and_erases_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    drawn = threading.Event()
+
+    class Terminal(io.StringIO):
+        def isatty(self) -> bool:
+            return True
+
+        def flush(self) -> None:
+            drawn.set()
+
+    monkeypatch.setattr("sys.stderr", terminal := Terminal())
+    monkeypatch.setattr(check_progress, "DELAY_S", 0)
+    with check_progress.progress_bar():
+        assert drawn.wait(30)
+    assert "] checking, " in terminal.getvalue() and terminal.getvalue().endswith("\r\x1b[K")
 
 
 @pytest.mark.parametrize("read", [[12], [1, 2, 2], [1.5], ["1"], [[1]], [1, 3], "1", 1, {}, [True]])
-def test_a_read_that_only_resembles_the_list_is_not_proved(read: Any, tmp_path: Path) -> None:
+def test_a_read_that_only_resembles_the_list_is_left_to_the_general_reader(read: Any, tmp_path: Path) -> None:
     writes = [["append", "x", 1], ["append", "x", 2]]
-    assert list_append_stream.prove(transactions(tmp_path / "good", writes, [["r", "x", [1, 2]]]))
-    assert list_append_stream.prove(transactions(tmp_path / "bad", writes, [["r", "x", read]])) is None
+    assert load_suspects(transactions(tmp_path / "good", writes, [["r", "x", [1, 2]]]))
+    assert load_suspects(transactions(tmp_path / "bad", writes, [["r", "x", read]])) is None
 
 
 @pytest.mark.parametrize("separator", [",", ", "])
 @pytest.mark.parametrize("last", [[1, 2], ["1"], [[1]], 1.5])
-def test_reads_that_are_compared_as_text_keep_their_values(separator: str, last: Any, tmp_path: Path) -> None:
+def test_reads_that_share_one_list_keep_their_values(separator: str, last: Any, tmp_path: Path) -> None:
     reads = [[], [1], [1, 23], [1, 2], [12], [1, 23, 4], [1], None, 7, [], [1, 23], last]
     values = [[["r", "x", read], ["r", 1, read]] for read in reads]
     ops = read_records(transactions(tmp_path / "history", *values, separator=separator)).ops

@@ -143,6 +143,13 @@ def test_the_partly_checked_levels_find_the_anomalies_that_define_them(model: st
     assert names([*fork, txn(3, 0, 9, ["r", "a", seen], ["r", "b", None])]) == ["", "", "non-prefix-read"]
 
 
+def test_a_defect_with_several_names_is_counted_once() -> None:
+    made = [txn(n, 0, 9, ["w", "x", n], ["w", "y", n]) for n in (1, 2)] + [txn(3, 0, 9, ["r", "x", 1], ["r", "y", 2])]
+    verdict = check(made, "rw-register", "serializable")
+    assert len(verdict.stats["anomalies"]) == 2
+    assert verdict_text.anomaly_count(verdict.stats, len(verdict.anomalies)) == 1
+
+
 def test_an_unanswered_writer_may_have_aborted() -> None:
     made = [txn(0, 0, 9, ["append", "k", 5], ["append", "k", 6]), txn(1, 0, 9, ["append", "k", 9], ["r", "k", [5, 9]])]
     assert check(made, "list-append", "read-uncommitted").validity is Validity.INVALID

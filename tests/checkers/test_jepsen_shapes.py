@@ -186,9 +186,9 @@ def test_a_partly_checked_level_says_when_a_pass_is_no_proof(
     options, writes = f"list-append --consistency {level}", ["0 txn [[:append :a 1]]", "1 txn [[:append :b 2]]"]
     assert status(tmp_path, edn(*writes, "2 txn [[:r :a [1]]]"), options) == 0
     assert "not a proof" not in capsys.readouterr().out
-    assert (
-        status(tmp_path, edn(*writes, "2 txn [[:r :a [1]] [:r :b []]]", "3 txn [[:r :a []] [:r :b [2]]]"), options) == 0
-    )
+    fork = edn(*writes, "2 txn [[:r :a [1]] [:r :b []]]", "3 txn [[:r :a []] [:r :b [2]]]")
+    lost_update = edn(*(f"{n} txn [[:r :a []] [:append :a {n}]]" for n in (1, 2)))
+    assert status(tmp_path, lost_update if level == "prefix" else fork, options) == 0
     assert f"Level checked: {level} (only in part, so a pass is not a proof)" in capsys.readouterr().out
     assert status(tmp_path, edn(CYCLE[0], CYCLE[1] % "[1]"), options) == 1
 

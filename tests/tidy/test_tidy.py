@@ -72,7 +72,12 @@ STANDS_IN = {
     "click": {"cli", "inputs.click_commands"},
     "prometheus_client": {"server.metrics", "harness.proxy.metrics"},
     "uvloop": {"server.process", "harness.proxy.process"},
-    "numpy": {"checkers.kafka.partition_log_numpy", "checkers.linear.unique_values_numpy"},
+    "numpy": {
+        "checkers.kafka.partition_log_numpy",
+        "checkers.formats.list_steps",
+        "checkers.txn.suspects",
+        "checkers.linear.unique_values_numpy",
+    },
     "grpc": {"server.transport.grpc"},
     "cryptography": {"harness.systems.certificates"},
     "google": {"server.transport.raft_pb2"},

@@ -17,7 +17,7 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 from types import FrameType
-from typing import Final
+from typing import IO, Final
 
 _TICK_S: Final = 0.02
 _FAR_BYTES: Final = 2 << 30  # with this much memory left and no time limit, the timer fires less often
@@ -27,6 +27,22 @@ _GRACE_S: Final = 0.5  # The time that the caller gets to report its results bef
 
 class OutOfBudget(BaseException):
     """A limit was reached. It is a BaseException so that it is not mistaken for a checker's failure."""
+
+
+class Progress:
+    """How far a check has come. `file` is the history file that was opened last."""
+
+    file: IO[bytes] | None = None
+
+    def share_read(self) -> float | None:
+        """Return the share of the file that has been read, or None if it is closed or a pipe. Any thread may ask."""
+        with contextlib.suppress(OSError, ValueError, ZeroDivisionError):
+            if self.file is not None:
+                return os.lseek(self.file.fileno(), 0, os.SEEK_CUR) / os.fstat(self.file.fileno()).st_size
+        return None
+
+
+progress: Final = Progress()
 
 
 @contextlib.contextmanager

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from pathlib import Path
+from functools import partial
 from typing import Final
 
 from seatrial.checkers.base import Anomaly, Checker, Evidence, Validity, Verdict, run_checkers
@@ -26,7 +26,7 @@ from seatrial.checkers.notation import notation
 from seatrial.checkers.registry import MODELS, Model, starting_at, with_coverage
 from seatrial.checkers.registry import model as named
 from seatrial.checkers.sessions import Sessions
-from seatrial.checkers.txn import levels, list_append_stream
+from seatrial.checkers.txn import levels
 from seatrial.checkers.txn.checker import Transactional
 from seatrial.checkers.txn.list_append import ListAppend
 from seatrial.checkers.txn.ops import READ, TRANSACTION
@@ -85,12 +85,19 @@ def judge(
         checker = _configured(named(model), stored, consistency, initial)
         if isinstance(checker, Linearizability):
             checker = checker.within(seconds_max, memory_bytes_max)
-        return _judge(stored, model, checker, Durability(initial), requires_durability=durability)
+        if (whole := stored.whole) is None:
+            return _judge(stored, model, checker, Durability(initial), requires_durability=durability)
+        losses = Durability(only_keys=whole.lossy_keys, acknowledged=whole.acknowledged)
+        verdict = _judge(stored, model, checker, losses, requires_durability=durability)
+        stats = {**verdict.stats, "transactions": whole.transactions - whole.aborted}
+        return replace(verdict, stats=stats, examined=whole.transactions)
 
 
 def _configured(known: Model, stored: StoredHistory, consistency: str | None, initial: Json) -> Checker:
     checker = known.checker() if initial is None else starting_at(known.checker(), initial)
     if isinstance(checker, Transactional):
+        if stored.whole is not None:
+            checker = replace(checker, objects=partial(ListAppend, is_excerpt=True))
         default = checker.consistency if stored.has_invocations else "strong-session-serializable"
         return replace(checker, consistency=consistency or default, has_real_time=stored.has_real_time)
     return checker
@@ -147,29 +154,6 @@ def _judge(
     also = f"; {verdict.reason}" if verdict.reason and len(unusable) < len(keys) else ""
     validity = max(verdict.validity, Validity.UNKNOWN)
     return replace(verdict, validity=validity, reason=f"{reasons[0]}{more}{also}")
-
-
-def judge_quickly(path: Path, checker: Checker, consistency: str | None) -> tuple[int, Verdict] | None:
-    """Try to prove a list-append history VALID in a single pass over its file.
-
-    Return the number of events and the verdict, or None if the full check is needed.
-    """
-    if not isinstance(checker, Transactional) or checker.objects is not ListAppend or not path.is_file():
-        return None
-    with paused_gc():
-        proof = list_append_stream.prove(path)
-    if proof is None:
-        return None
-    stats = {
-        "consistency": levels.canonical(consistency or checker.consistency),
-        "transactions": proof.transactions,
-        "anomalies": {},
-        "not": [],
-        "holds": [levels.STRONGEST],
-        "unproven": [],
-    }
-    examined = proof.transactions + proof.aborted
-    return proof.events, Verdict(checker=checker.name, validity=Validity.VALID, stats=stats, examined=examined)
 
 
 def _observes(op: Op) -> bool:

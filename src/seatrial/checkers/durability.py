@@ -9,7 +9,7 @@ Invariant: a write is lost only if every final read of its key misses it, so one
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final, NamedTuple
 
@@ -41,13 +41,21 @@ class _Key:
 
 @dataclass(frozen=True, slots=True)
 class Durability:
-    """The checker of lost writes. `initial` is the value of a register before its first write."""
+    """The checker of lost writes. `initial` is the value of a register before its first write.
+
+    For an excerpt of a history, `only_keys` are the keys whose final reads it has, and `acknowledged` counts the writes
+    to check in the whole history.
+    """
 
     initial: Json = None
+    only_keys: Collection[Identity] | None = None
+    acknowledged: int = 0
     name = "durability"
 
     def check(self, evidence: Evidence) -> Verdict:
         keys = _accesses(evidence)
+        if self.only_keys is not None:
+            keys = {key: here for key, here in keys.items() if key in self.only_keys}
         quiet = max((one.begun.index for here in keys.values() for one in here.writes), default=-1)
         lost: list[tuple[Identity, _Access, _Access]] = []
         checked = 0
@@ -57,6 +65,7 @@ class Durability:
                 checked += len(due)
                 missing = _missing_elements(due, final) if here.accumulates else self._overwritten(due, here, final)
                 lost += [(key, write, final[-1]) for write in missing]
+        checked = self.acknowledged or checked
         stats: dict[str, Json] = {"acknowledged": checked, "anomalies": {LOST_WRITE: len(lost)} if lost else {}}
         if not checked:
             reason = "nothing to check: no acknowledged write is followed by a final read of its key"
@@ -97,10 +106,12 @@ def with_lost_writes(verdict: Verdict, durability: Verdict) -> Verdict:
         else one
         for one in verdict.anomalies
     )
+    implied_cycles = {"G-single-realtime": lost, "incompatible-order": len(keys)}
+    consequences = sum(min(most, counts.get(name, 0)) for name, most in (implied | implied_cycles).items())
     stats = {
         **verdict.stats,
         "anomalies": {LOST_WRITE: lost, **counts},
-        "consequences": sum(min(most, counts.get(name, 0)) for name, most in implied.items()),
+        "consequences": max(consequences, verdict.stats.get("consequences", 0)),
     }
     return replace(verdict, validity=Validity.INVALID, anomalies=(*durability.anomalies, *others), stats=stats)
 

@@ -16,7 +16,7 @@ def anomaly_count(stats: Mapping[str, Json], listed: int) -> int:
         # A verdict on transactions also counts the anomalies that its level allows.
         counts = sum(count for name, count in counts.items() if level is None or _is_violation(level, name))
         if stats.get("consequences"):
-            return int(counts - stats["consequences"])
+            return int(max(counts - stats["consequences"], stats["anomalies"].get("lost-write", 1)))
     return max(listed, counts if isinstance(counts, int) else 0)
 
 

@@ -11,11 +11,14 @@ import codecs
 import gzip
 import lzma
 import zipfile
-from collections.abc import Callable, Iterator
-from io import BufferedReader
+from bisect import bisect_left
+from collections.abc import Callable, Iterator, Sequence
+from io import BufferedReader, BytesIO
 from json import detect_encoding
 from pathlib import Path
 from typing import IO, Final, cast
+
+from seatrial.checkers.budget import progress
 
 BLOCK_BYTES: Final = 1 << 18
 LINE_BYTES_MAX: Final = 256 << 20
@@ -59,9 +62,37 @@ class StoredText:
                 raise UnreadableHistory(f"it unpacks to more than the limit of {allowed >> 20:,} MiB; unpack it first")
             yield block
 
+    def lines(self) -> Iterator[tuple[range, bytes]]:
+        """Yield the text as blocks of whole lines, each with its line numbers."""
+        numbers = range(1, 1)
+        rest: list[bytes] = []
+        for block in self.blocks():
+            if end := block.rfind(b"\n") + 1:
+                numbers = range(numbers.stop, numbers.stop + block.count(b"\n"))
+                yield numbers, b"".join((*rest, memoryview(block)[:end]))
+                rest.clear()
+            rest.append(block[end:])
+        if last := b"".join(rest):
+            yield range(numbers.stop, numbers.stop + 1), last + b"\n"
+
+    def excerpt(self, wanted: Sequence[int]) -> Iterator[bytes]:
+        """Yield the text with only the `wanted` lines, which are in ascending order. All other lines are empty."""
+        done = written = 0
+        for numbers, block in self.lines():
+            end = bisect_left(wanted, numbers.stop)
+            lines = BytesIO(block).readlines() if end > done else []
+            parts: list[bytes] = []
+            for number in wanted[done:end]:
+                parts += b"\n" * (number - 1 - written), lines[number - numbers.start]
+                written = number
+            yield b"".join(parts)
+            if (done := end) == len(wanted):
+                return
+
     def _decoded(self) -> Iterator[bytes]:
         with self._path.open("rb") as file:
             plain = _decompressed(file)
+            progress.file = file
             self._is_packed = plain is not file
             first = self._read(plain)
             encoding = detect_encoding(first)

@@ -18,6 +18,7 @@ from typing import Any, Final, NamedTuple, TypeAlias, cast, overload
 
 import msgspec
 
+from seatrial.checkers.budget import progress
 from seatrial.checkers.formats.ordering import is_coarse, separate_equal_times
 from seatrial.checkers.formats.records import StoredOp
 from seatrial.checkers.linear.columns import NEVER
@@ -113,6 +114,7 @@ class PlainOps(Sequence[StoredOp]):
         decoder = msgspec.json.Decoder(PlainOp)
         position, latest, text = 0, -1, b""
         with self._path.open("rb") as file:
+            progress.file = file
             while True:
                 # The read size doubles if a line, or a run of equal timestamps, exceeds a block.
                 more = file.read(max(BLOCK_BYTES, len(text)))

@@ -91,12 +91,13 @@ A compressed file may unpack to 256 MiB or 500 times its size, whichever is more
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
 from importlib.util import find_spec
 from operator import is_
 from pathlib import Path
-from typing import Final, cast
+from typing import Final, NamedTuple, cast
 
 from msgspec.structs import replace
 
@@ -107,7 +108,7 @@ from seatrial.checkers.formats.fast_jsonl import NotPlain, PlainOps
 from seatrial.checkers.formats.normalize import NOTHING, translate
 from seatrial.checkers.formats.ordering import has_times, put_in_order, separate_equal_times
 from seatrial.checkers.formats.pairing import Pairs, pair, pair_by_line
-from seatrial.checkers.formats.records import StoredOp, key_text, read_records
+from seatrial.checkers.formats.records import StoredOp, StoredRecords, key_text, read_records
 from seatrial.checkers.formats.transaction_values import is_same_transaction
 from seatrial.checkers.kafka.log_columns import LogHistory, logs_of
 from seatrial.checkers.kafka.log_records import LOG_OPERATIONS
@@ -122,9 +123,20 @@ from seatrial.checkers.txn.ops import TRANSACTION
 from seatrial.history import History, Json, Op, OpType
 
 LOG_BYTES_MIN: Final = 1 << 20  # minimum size of a log history for which importing NumPy pays off
+SUSPECTS_BYTES_MIN: Final = 1 << 18  # likewise for a `list-append` history, which may be compressed
 # The file names to look for in a directory, the most precise format first.
 HISTORY_NAMES: Final = ("history.jsonl", "history.edn", "history.json", "history.csv", "history.txt", "jepsen.log")
 _PORCUPINE_NAMES: Final = {"get": "read", "put": "write"}
+
+
+class Whole(NamedTuple):
+    """The figures of a `list-append` history of which only some transactions were loaded."""
+
+    events: int
+    transactions: int
+    aborted: int
+    lossy_keys: frozenset[int | str]  # no other key can have lost a write
+    acknowledged: int  # the appends that are followed by a final read of their key
 
 
 @dataclass(frozen=True, slots=True)
@@ -145,6 +157,7 @@ class StoredHistory:
     has_real_time: bool = True  # False if the file has neither invocations nor times
     faults: Sequence[StoredOp] = ()  # the events of Jepsen's nemesis, as the file has them
     edn_strings: Collection[str] | None = None  # None unless the file is EDN, in which any other text was a keyword
+    whole: Whole | None = None  # None if every event was loaded
 
 
 def history_in(path: Path) -> Path:
@@ -171,11 +184,36 @@ def load(path: Path, operations: Collection[str] = (), *, needs_invocations: boo
         if path.is_file():  # a pipe can be read only once
             with contextlib.suppress(NotPlain):
                 return _load_plain(path, operations)
-        return _load_any(path, operations, needs_invocations=needs_invocations)
+        return _load_any(read_records(path), operations, needs_invocations=needs_invocations)
 
 
-def _load_any(path: Path, operations: Collection[str], *, needs_invocations: bool) -> StoredHistory:
-    records = read_records(path)
+def load_suspects(path: Path) -> StoredHistory | None:
+    """Read only those transactions of a long `list-append` history that can take part in an anomaly.
+
+    Return None if the file needs `load`. Raises OSError or UnreadableHistory.
+    """
+    if not path.is_file() or path.stat().st_size < SUSPECTS_BYTES_MIN or not find_spec("numpy"):
+        return None
+    with paused_gc(), contextlib.suppress(NotPlain):
+        from seatrial.checkers.formats.list_steps import ListSteps  # these import NumPy
+        from seatrial.checkers.txn.suspects import select
+
+        steps = ListSteps(path)
+        chosen = select(steps)
+        events = (at for number in chosen.transactions for at in (steps.begins[number], steps.ends[number]) if at >= 0)
+        positions = {int(steps.lines[at]): int(at) for at in sorted(events)}
+        records = read_records(path, [*positions])
+        for op in () if steps.has_indexes else records.ops:
+            op.index = positions[op.line]
+        stored = _load_any(records, (TRANSACTION,), needs_invocations=False, trusts_times=True)
+        whole = Whole(len(steps.lines), len(steps.begins), steps.aborted, chosen.lossy_keys, chosen.acknowledged)
+        return dataclasses.replace(stored, whole=whole)
+    return None
+
+
+def _load_any(
+    records: StoredRecords, operations: Collection[str], *, needs_invocations: bool, trusts_times: bool = False
+) -> StoredHistory:
     has_invocations = needs_invocations or not records.ops or any(op.type is OpType.INVOKE for op in records.ops)
     if not needs_invocations and all(op.client is None for op in records.ops):
         _assign_clients(records.ops, has_invocations=has_invocations)
@@ -193,7 +231,7 @@ def _load_any(path: Path, operations: Collection[str], *, needs_invocations: boo
     if not is_kafka:
         records.warnings += translate(records.ops, transactions=TRANSACTION in operations)
     has_real_time = has_invocations or has_times(records.ops)
-    ops = put_in_order(records.ops, records.warnings, trusts_times=records.has_intervals)
+    ops = put_in_order(records.ops, records.warnings, trusts_times=trusts_times or records.has_intervals)
     if has_real_time or TRANSACTION in operations:
         ops = ops if has_invocations else _with_invocations(ops)
         pairs = pair_by_line(ops) if records.has_intervals else pair(ops)

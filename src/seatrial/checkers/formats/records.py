@@ -12,13 +12,12 @@ import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Final, Literal, TypeAlias
+from typing import Final, TypeAlias
 
 import msgspec
 
 from seatrial.checkers.formats import csv_table, edn, intervals, jepsen_log
 from seatrial.checkers.formats.decoding import DEPTH_MAX, TOO_DEEP, TOO_LONG, StoredText, UnreadableHistory
-from seatrial.checkers.formats.fast_transactions import Part, PartDecoder, Scalar
 from seatrial.checkers.formats.transaction_values import TransactionValues, is_transaction
 from seatrial.history import Json, OpType
 from seatrial.inputs.wording import plural
@@ -59,54 +58,12 @@ class StoredOp(msgspec.Struct, gc=False):
         return f"line {self.line}"
 
 
-class _TransactionOp(StoredOp, gc=False):
-    """A transaction event whose values stay unparsed JSON text, for the fast `PartDecoder`.
-
-    The field types rule out deep nesting, so the event needs no depth check.
-    """
-
-    f: Literal["txn", ""] = ""
-    client: Scalar = None
-    time_ns: Scalar = None
-    index: Scalar = None
-    key: Scalar = None
-    value: list[Part] | None = None
-    error: Scalar | list[Scalar] = None
-    node: Scalar = None
-    process: Scalar = None
-    time: Scalar = None
-    timestamp: Scalar = None
-    final: bool | None = msgspec.field(default=None, name="final?")
-    seeks: bool | None = msgspec.field(default=None, name="seek-to-beginning?")
-
-
-class _BlockDecoder:
-    """A decoder for successive blocks of a JSON Lines file.
-
-    It starts with a fast decoder for transactions (`PartDecoder`). It switches to the general decoder for good at the
-    first block that contains any other kind of record.
-    """
-
-    def __init__(self) -> None:
-        self._any = msgspec.json.Decoder(StoredOp)
-        self._transactions = msgspec.json.Decoder(_TransactionOp)
-        self._parts = PartDecoder()
-        self.is_normalized = True  # Whether `PartDecoder` decoded, and so normalized, the last block.
-
-    def decode(self, lines: bytes) -> list[StoredOp]:
-        """Return the events, or an empty list if the text is not one valid record per line."""
-        if self.is_normalized:
-            with contextlib.suppress(msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
-                ops: list[Json] = self._transactions.decode_lines(lines)
-                decode = self._parts.decode
-                for op in ops:
-                    op.value = op.value and decode(op.value)
-                return ops
-            self.is_normalized = False
-        try:
-            return self._any.decode_lines(lines)
-        except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
-            return []
+def _decode_lines(lines: bytes) -> list[StoredOp]:
+    """Return the events, or an empty list if the text is not one valid JSON record per line."""
+    try:
+        return msgspec.json.Decoder(StoredOp).decode_lines(lines)
+    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+        return []
 
 
 @dataclass(slots=True)
@@ -123,7 +80,7 @@ class StoredRecords:
     _keys: dict[str, str] = field(default_factory=dict)
     _transactions: TransactionValues = field(default_factory=TransactionValues)
 
-    def add(self, ops: Iterable[StoredOp], lines: Iterable[int | str], *, is_normalized: bool = False) -> None:
+    def add(self, ops: Iterable[StoredOp], lines: Iterable[int | str]) -> None:
         """Append events, interning names and keys and converting other tools' field names."""
         names, keys, normalize = self._names, self._keys, self._transactions.normalize
         for op, line in zip(ops, lines, strict=True):
@@ -131,7 +88,7 @@ class StoredRecords:
             if op.f not in names:
                 names[op.f] = op.f.strip().removeprefix(":").lower()
             op.f = names[op.f]
-            if not is_normalized and op.f == "txn" and type(op.value) is list:
+            if op.f == "txn" and type(op.value) is list:
                 normalize(op.value)
             if op.key is not None:
                 key = key_text(op.key)
@@ -175,12 +132,11 @@ def key_text(key: Json) -> str:
     return json.dumps(whole, sort_keys=True, ensure_ascii=False)
 
 
-def read_records(path: Path) -> StoredRecords:
-    """Read a whole file. Raises OSError or UnreadableHistory."""
+def read_records(path: Path, only_lines: Sequence[int] | None = None) -> StoredRecords:
+    """Read a whole file, or only some of its lines. Raises OSError or UnreadableHistory."""
     records = StoredRecords()
     text = StoredText(path)
-    decoder = _BlockDecoder()
-    blocks = text.blocks()
+    blocks = text.blocks() if only_lines is None else text.excerpt(only_lines)
     line = 1
     rest: list[bytes] = []  # the incomplete line that the next block continues
     for block in blocks:
@@ -192,14 +148,14 @@ def read_records(path: Path) -> StoredRecords:
         if whole.isspace():
             line, rest = line + whole.count(b"\n"), [after]
             continue
-        ops = decoder.decode(whole)
+        ops = _decode_lines(whole)
         count = whole.count(b"\n")
         lines = range(line, line + count) if len(ops) == count else _lines_with_text(whole, line)
         if len(ops) != len(lines) or not all(op.f or is_transaction(op.value) for op in ops):
             # An array, multi-line objects or damage. Use the slower parser, which reports exact lines.
             rest = [whole, after, *blocks]
             break
-        if not decoder.is_normalized and _may_be_deep(whole):
+        if _may_be_deep(whole):
             for op, number in zip(ops, lines, strict=True):
                 _require_shallow(msgspec.structs.astuple(op), number)
         if not records.fields and ops:
@@ -207,7 +163,7 @@ def read_records(path: Path) -> StoredRecords:
             if intervals.has_interval(records.fields):
                 rest = [whole, after, *blocks]
                 break
-        records.add(ops, lines, is_normalized=decoder.is_normalized)
+        records.add(ops, lines)
         line, rest = line + count, [after]
     _scan(b"".join(rest), line, records)
     records.drop_repeats()

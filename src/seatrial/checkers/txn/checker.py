@@ -11,7 +11,7 @@ an unknown outcome counts as committed once one of its writes is read, at the le
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import Final, Protocol
@@ -105,6 +105,8 @@ class _Found:
         self._consistency = consistency
         self._history = history
         self._counts: Counter[str] = Counter()
+        self._blamed: dict[int, str] = {}  # the first violation of each transaction, by its invocation
+        self._consequences = 0
         self._transactions = 0
         self._unproven: Mapping[str, Mapping[str, int]] = {}
 
@@ -116,7 +118,7 @@ class _Found:
         key: Json = None,
         argument: Mapping[str, Json] | None = None,
     ) -> None:
-        self._counts[name] += 1
+        self._count(name, message, involved)
         if not self._is_listed(name, self._counts[name]):
             return
         ops = sorted({index for one in involved for index in (one.begin, one.completion) if index is not None})
@@ -158,12 +160,15 @@ class _Found:
         wanted += levels.implied(self._consistency).intersection(levels.PARTLY_CHECKED)
         for refutation in orders.refutations(wanted, [*self._counts], among):
             if self.shown:
-                self._count(refutation.name)
+                self._count(refutation.name, "", (possible[number] for number in refutation.members))
             else:
                 self._add_refutation(refutation, orders)
 
-    def _count(self, name: str, *_: object) -> None:
+    def _count(self, name: str, _message: str, involved: Iterable[Transaction], _key: Json = None) -> None:
+        """Count an anomaly. If it shares a transaction with a violation of another name, it is the same defect."""
         self._counts[name] += 1
+        if forbids(self._consistency, name):
+            self._consequences += bool({self._blamed.setdefault(one.begin, name) for one in involved} - {name})
 
     def _add_cycles(
         self, graph: Dependencies, tangled: Sequence[int], possible: Sequence[Transaction], objects: Objects
@@ -180,7 +185,8 @@ class _Found:
         finally:
             for name, cycle in long:
                 if self.shown:
-                    self._count(name)  # A shorter cycle is already listed.
+                    # A shorter cycle is already listed.
+                    self._count(name, "", (possible[edge.source] for edge in cycle))
                 else:
                     self._add_cycle(name, cycle, possible, objects)
 
@@ -190,7 +196,7 @@ class _Found:
         end = max(possible[edge.source].completion or possible[edge.source].begin for edge in cycle)
         has_simpler = plain != name and any(one.name == plain and one.ops[-1] <= end for one in self.shown)
         if has_simpler or not self._is_listed(name, self._counts[name] + 1):
-            self._count(name)
+            self._count(name, "", (possible[edge.source] for edge in cycle))
             return
         first = min(range(len(cycle)), key=lambda place: possible[cycle[place].source].begin)
         cycle = cycle[first:] + cycle[:first]
@@ -242,6 +248,7 @@ class _Found:
         broken = levels.weakest_broken(tuple(self._counts))
         holding = () if self.undecided else levels.strongest_holding(tuple(self._counts))
         unproven = [one for one in (self._consistency, *holding) if self._is_unproven(one)]
+        extra = {"searched": dict(self._unproven) if unproven else None, "consequences": self._consequences}
         return {
             "consistency": self._consistency,
             "transactions": self._transactions,
@@ -249,7 +256,7 @@ class _Found:
             "not": [*broken],
             "holds": [*holding],
             "unproven": [*dict.fromkeys(unproven)],
-        } | ({"searched": dict(self._unproven)} if unproven and self._unproven else {})
+        } | {name: value for name, value in extra.items() if value}
 
 
 def _edge(source: str, target: str, kind: int, why: str) -> dict[str, Json]:

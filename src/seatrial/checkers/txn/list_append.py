@@ -60,7 +60,9 @@ class ListAppend(TransactionObjects[_List]):
 
     operations = frozenset({APPEND, READ})
 
-    def __init__(self, history: Transactions, find: Find) -> None:
+    def __init__(self, history: Transactions, find: Find, *, is_excerpt: bool = False) -> None:
+        """Analyze a history. In an excerpt, an element without a writer was appended by an omitted transaction."""
+        self._is_excerpt = is_excerpt
         super().__init__(history, find, _List)
         self._unanswered = {number for number, one in enumerate(self._all) if one.end is None}
 
@@ -162,10 +164,10 @@ class ListAppend(TransactionObjects[_List]):
                 prefixes.add(id(read))
             else:
                 self._incompatible(here, number, read)
-        if NOBODY in here.order:
+        if NOBODY in here.order and not self._is_excerpt:
             self._sources(here, here.reader, longest)
         else:
-            for writer in here.order:
+            for writer in {*here.order} - {NOBODY}:
                 self._happened[writer] = True
         if here.is_ordered:
             self._check_program_order(here)

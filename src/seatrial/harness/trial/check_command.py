@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json as json_library
+import os
 import sys
 from collections.abc import Sequence
 from dataclasses import asdict, replace
@@ -13,15 +14,17 @@ from typing import TYPE_CHECKING, Final
 from seatrial.checkers import verdict_text
 from seatrial.checkers.base import Checker, Validity, Verdict, merge
 from seatrial.checkers.budget import OutOfBudget, budget, default_memory_bytes
-from seatrial.checkers.check_file import judge, judge_quickly
+from seatrial.checkers.check_file import judge
 from seatrial.checkers.formats.decoding import UnreadableHistory
-from seatrial.checkers.formats.loader import StoredHistory, history_in, load
+from seatrial.checkers.formats.loader import StoredHistory, history_in, load, load_suspects
 from seatrial.checkers.registry import UnknownModel, by_model, starting_at
 from seatrial.checkers.registry import model as model_named
 from seatrial.checkers.txn.checker import Transactional
 from seatrial.checkers.txn.levels import canonical
+from seatrial.checkers.txn.list_append import ListAppend
 from seatrial.exit_status import EXIT_STATUS, UNKNOWN, print_error
 from seatrial.harness.rundir import RunDirectory
+from seatrial.harness.trial.check_progress import progress_bar
 from seatrial.harness.trial.model import BadTrial
 from seatrial.history import Json
 from seatrial.inputs.plugins import BadExtension
@@ -64,20 +67,17 @@ def check_command(
             _require_level(consistency, known)
         start = None if initial is None else _initial_value(initial, known)
         path = history_in(path)
-        with budget(seconds=time_limit_s, memory_bytes=memory_limit_bytes or default_memory_bytes()):
-            needs_records = run is not None or report is not None or durability
-            if not needs_records and (quick := judge_quickly(path, known, consistency)):
-                events, verdict = quick
-            else:
-                stored = load(path, named.operations, needs_invocations=named.needs_invocations)
-                warnings, events = stored.warnings, len(stored.ops)
-                parts, level = _as_in_run(run, stored, known, allow_code) if run else ([stored], None)
-                check = partial(
-                    judge, model=model, consistency=consistency or level, initial=start, durability=durability
-                )
-                verdict = _combined(
-                    [check(part, seconds_max=time_limit_s, memory_bytes_max=memory_limit_bytes) for part in parts]
-                )
+        with progress_bar(), budget(seconds=time_limit_s, memory_bytes=memory_limit_bytes or default_memory_bytes()):
+            if run is None and report is None and isinstance(known, Transactional) and known.objects is ListAppend:
+                os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")  # idle threads would slow the import of NumPy
+                stored = load_suspects(path)
+            stored = stored or load(path, named.operations, needs_invocations=named.needs_invocations)
+            warnings, events = stored.warnings, stored.whole.events if stored.whole else len(stored.ops)
+            parts, level = _as_in_run(run, stored, known, allow_code) if run else ([stored], None)
+            check = partial(judge, model=model, consistency=consistency or level, initial=start, durability=durability)
+            verdict = _combined(
+                [check(part, seconds_max=time_limit_s, memory_bytes_max=memory_limit_bytes) for part in parts]
+            )
     except (UnknownModel, BadExtension) as error:
         raise BadTrial(str(error)) from error
     except (OutOfBudget, MemoryError) as limit:
@@ -132,7 +132,7 @@ def _check_run(
         inner = (one.checker for one in _scoped_checkers(run, allow_code))
         _require_level(consistency, next((one for one in inner if isinstance(one, Transactional)), None))
     try:
-        with budget(seconds=seconds, memory_bytes=memory or default_memory_bytes()):
+        with progress_bar(), budget(seconds=seconds, memory_bytes=memory or default_memory_bytes()):
             verdict = check_run(run, allow_code=allow_code, consistency=consistency)
     except (OSError, ValueError, OutOfBudget) as error:
         reason = f"cannot check {run.root}: {error}"

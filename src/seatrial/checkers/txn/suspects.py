@@ -1,0 +1,185 @@
+"""Finds the few transactions of a long `list-append` history that can take part in an anomaly, with NumPy.
+
+The general checker then examines only those. Each transaction gets the latest invocation among those that must precede
+it, and the earliest completion among those that must follow it. Every cycle that needs real time lies in the periods
+where the first is later than the second. On any other cycle, both values are the same for all transactions.
+
+Invariant: the general checker finds the same anomalies in the selected transactions as in the whole history. If that
+cannot be guaranteed, as for a read of an aborted write, NotPlain is raised and it gets the whole history.
+"""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+import numpy as np
+
+from seatrial.checkers.formats.fast_jsonl import NotPlain
+from seatrial.checkers.formats.list_steps import Column, ListSteps
+
+_ROUNDS_MAX: Final = 300  # the longest chain of dependencies that is followed back in time
+_NONE: Final = -1
+
+
+class Selection(NamedTuple):
+    """The transactions to examine, and what the check for lost writes needs to know about the others."""
+
+    transactions: list[int]
+    lossy_keys: frozenset[int | str]  # no other key can have lost a write
+    acknowledged: int  # the appends that are followed by a final read of their key
+
+
+def select(history: ListSteps) -> Selection:
+    """Return the transactions that the general checker must examine. Raises NotPlain."""
+    lists = _Lists(history)
+    suspect = _on_cycles(*lists.dependencies(), lists.begins, lists.ends)
+    suspect[lists.inconsistent()] = True
+    # The writers of what they read, and the longest read of each key that they use, show the order of their appends.
+    steps = np.flatnonzero(suspect[lists.transaction])
+    reads = steps[lists.is_read[steps] & (lists.place[steps] > lists.first[lists.key[steps]])]
+    suspect[lists.writers[lists.place[reads] - 1]] = True
+    longest = np.flatnonzero(lists.is_read & lists.is_at_end)
+    reader = np.full(len(history.keys), _NONE, np.int32)
+    reader[lists.key[longest[::-1]]] = lists.transaction[longest[::-1]]
+    witnesses = reader[lists.key[steps]]
+    suspect[witnesses[witnesses != _NONE]] = True
+    if not len(longest):
+        raise NotPlain
+    suspect[[0, lists.transaction[longest[0]]]] = True  # so that there is something to examine
+    involved, lossy, acknowledged = lists.losses(history)
+    suspect[involved] = True
+    keys = frozenset(key for key, is_lossy in zip(history.keys, lossy.tolist(), strict=True) if is_lossy)
+    return Selection(np.flatnonzero(suspect).tolist(), keys, acknowledged)
+
+
+class _Lists:
+    """The steps of a history, sorted by key.
+
+    The longest reads of all keys are laid end to end, and key k begins at `first[k]`. `writers` has the transaction
+    that appended each element. The `place` of an append is that of its element, and the `place` of a read is that of
+    the first element that it misses. Where there is no such element, the place is the end of the key.
+    """
+
+    def __init__(self, history: ListSteps) -> None:
+        by_key = np.argsort(history.steps[1], kind="stable")
+        self.transaction, self.key, self.is_read, numbers = (history.steps.pop(0)[by_key] for _ in range(4))
+        self.begins, self._sessions, self._never = history.begins, history.sessions, len(history.lines)
+        self.ends = np.full(len(self.begins), self._never, np.int32)
+        self.ends[history.acknowledged] = history.ends[history.acknowledged]
+        lengths = history.lengths
+        self.first = np.concatenate(([0], np.cumsum(lengths))).astype(np.int32)
+        self._end = self.first[self.key + 1]
+        self.place = np.where(self.is_read, self.first[self.key] + numbers, self._end).astype(np.int32)
+        appends = np.flatnonzero(~self.is_read)
+        keys = np.repeat(np.arange(len(lengths)), lengths)
+        owners = appends[_matches(self.key[appends], numbers[appends], keys, history.elements)]
+        self.place[owners] = np.arange(len(owners))
+        self.writers = self.transaction[owners]
+        self.is_at_end = self.place == self._end
+
+    def dependencies(self) -> tuple[Column, Column]:
+        """Return the sources and the targets of the write-write, write-read, read-write and session dependencies."""
+        transaction, place, writers, is_read = self.transaction, self.place, self.writers, self.is_read
+        follows = (place > self.first[self.key]) & (is_read | ~self.is_at_end)
+        missing = is_read & ~self.is_at_end
+        # A committed append that no read contains follows the last element of its key, and the reads of that.
+        committed = self.ends < self._never
+        committed[writers] = True
+        unread = ~is_read & self.is_at_end & committed[transaction]
+        after_last = unread & (place > self.first[self.key])
+        last_reads = np.flatnonzero(is_read & self.is_at_end)
+        begin, end = (np.searchsorted(self.key[unread], self.key[last_reads], side) for side in ("left", "right"))
+        counts = end - begin
+        if counts.sum() > 4 * len(place) + 1000:
+            raise NotPlain
+        overwriters = np.arange(counts.sum()) + np.repeat(begin - np.cumsum(counts) + counts, counts)
+        edges = (
+            (writers[place[follows | after_last] - 1], transaction[follows | after_last]),
+            (transaction[missing], writers[place[missing]]),
+            (np.repeat(transaction[last_reads], counts), transaction[unread][overwriters]),
+            (self._sessions[self._sessions != _NONE], np.flatnonzero(self._sessions != _NONE).astype(np.int32)),
+        )
+        sources, targets = (np.concatenate(side) for side in zip(*edges, strict=True))
+        return sources[sources != targets], targets[sources != targets]
+
+    def inconsistent(self) -> Column:
+        """Return the transactions in which two successive steps on one key are not successive in its list."""
+        first = np.flatnonzero((self.transaction[1:] == self.transaction[:-1]) & (self.key[1:] == self.key[:-1]))
+        after = self.place[first] + ~self.is_read[first]
+        after = np.where(self.is_read[first + 1], after, np.minimum(after, self._end[first]))
+        found: Column = self.transaction[first[after != self.place[first + 1]]]
+        return found
+
+    def losses(self, history: ListSteps) -> tuple[Column, Column, int]:
+        """Find the appends that the last final read of their key misses.
+
+        Return their transactions and those of the final reads, a flag for each such key, and the number of appends that
+        precede a final read.
+        """
+        key, is_read = self.key, self.is_read
+        marked = is_read & np.isin(self.transaction, history.finals)
+        candidates = marked | (is_read & ~np.isin(key, key[marked]))
+        begins, ends = self.begins[self.transaction], self.ends[self.transaction]
+        last_begin = np.full(len(history.keys), _NONE, np.int32)
+        np.maximum.at(last_begin, key[candidates], begins[candidates])
+        last = candidates & (begins == last_begin[key])
+        seen = np.zeros(len(history.keys), np.int32)
+        seen[key[last]] = self.place[last]
+        due = ~is_read & (ends < last_begin[key])
+        missed = due & (self.place >= seen[key])
+        lossy = np.zeros(len(history.keys), bool)
+        lossy[key[missed]] = True
+        final = candidates & (marked | (ends > last_begin[key])) & lossy[key]
+        return self.transaction[missed | final], lossy, int(due.sum())
+
+
+def _matches(keys: Column, values: Column, read_keys: Column, read_values: Column) -> Column:
+    """Return the index of the (key, value) that equals each one that was read. Raises NotPlain unless it is unique."""
+    distinct = np.sort(values)
+    codes, wanted = (
+        some.astype(np.int64) * (len(values) + 1) + np.searchsorted(distinct, numbers)
+        for some, numbers in ((keys, values), (read_keys, read_values))
+    )
+    order = np.argsort(codes)
+    codes = codes[order]
+    places = np.searchsorted(codes, wanted)
+    if (codes[1:] == codes[:-1]).any() or (places == len(codes)).any():
+        raise NotPlain
+    found: Column = order[places]
+    if (keys[found] != read_keys).any() or (values[found] != read_values).any() or (np.bincount(found) > 1).any():
+        raise NotPlain
+    return found
+
+
+def _on_cycles(sources: Column, targets: Column, begins: Column, ends: Column) -> Column:
+    """Return a flag for each transaction, which is set at least for those on a cycle."""
+    earliest, latest = _spread(begins.copy(), sources, targets), -_spread(-ends, targets, sources)
+    late = earliest > latest
+    size = int(max(earliest.max(), latest.max())) + 2
+    changes = np.zeros(size, np.int32)
+    np.add.at(changes, latest[late], 1)
+    np.add.at(changes, earliest[late] + 1, -1)
+    covered = np.cumsum(changes, dtype=np.int32) > 0
+    found: Column = covered[earliest] & covered[latest]
+    kept = (earliest[sources] == earliest[targets]) & (latest[sources] == latest[targets])
+    for _ in range(_ROUNDS_MAX):
+        sources, targets = sources[kept], targets[kept]
+        kept = np.isin(sources, targets, kind="table") & np.isin(targets, sources, kind="table")
+        if kept.all():
+            break
+    found[sources] = True
+    return found
+
+
+def _spread(values: Column, sources: Column, targets: Column) -> Column:
+    """Raise each value to the highest one from which a path leads to it. Raises NotPlain if paths are too long."""
+    edges = np.flatnonzero(values[sources] > values[targets])
+    for _ in range(_ROUNDS_MAX):
+        if not len(edges):
+            return values
+        np.maximum.at(values, targets[edges], values[sources[edges]])
+        changed = np.zeros(len(values), bool)
+        changed[targets[edges]] = True
+        edges = np.flatnonzero(changed[sources])
+        edges = edges[values[sources[edges]] > values[targets[edges]]]
+    raise NotPlain
