@@ -70,7 +70,7 @@ def test_the_crash_states_of_a_large_recording_are_built_on_demand_and_are_the_s
         return deferred, trails, {cell for entry in plan.entries for cell in entry.cells}
 
     (_, *eager), (deferred, *lazy) = experiments(0), experiments(5000)
-    assert (deferred, lazy) == (6, eager)
+    assert (deferred, lazy) == (16, eager)  # One for each site and each mode that may apply there.
 
 
 def test_a_damaged_long_value_is_not_taken_for_the_original():
