@@ -407,7 +407,7 @@ async def _probe(probes: Probes | None, collected: Collected) -> None:
 
 
 def _is_blocked(collected: Collected) -> bool:
-    """Return whether the user's code has blocked the harness for so long that waiting for responses is pointless."""
+    """Return whether the user's code keeps blocking the harness, which makes waiting for responses pointless."""
     blocked_ns = sum(still.end_ns - still.time_ns for still in collected.standstills if still.place)
     return blocked_ns > BLOCKED_S_MAX * 1e9 and 2 * blocked_ns > collected.recorder.now_ns()
 
