@@ -7,6 +7,7 @@ import importlib
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack, asynccontextmanager, closing
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -108,6 +109,39 @@ def test_a_sql_client_reports_a_failure_only_if_the_transaction_cannot_have_comm
             assert before_commit.value.reconnect and not isinstance(at_commit.value, Failed)
 
     run(system, scenario, isolation="repeatable-read")
+
+
+@real
+def test_a_standby_that_does_not_have_the_accounts_yet_fails_the_read() -> None:
+    async def scenario(cluster: ProcessCluster) -> None:
+        client, standby = client_of(cluster), cluster.places[1]
+        await module_of("postgres").query(standby, "SELECT pg_wal_replay_pause()")
+        async with asyncio.timeout(WAIT_S):
+            while await module_of("postgres").query(standby, "SELECT pg_get_wal_replay_pause_state()") != ("paused",):
+                await asyncio.sleep(0.05)
+        client.node = standby
+        with closing(client):
+            client.open()
+            client.create("", {"a": 10})
+            with pytest.raises(Failed, match="standby has not yet applied"):
+                client.read("")
+
+    run("postgres", scenario, nodes=2, isolation="repeatable-read", reads="standby")
+
+
+@pytest.mark.parametrize("component", ["Primary", "non-Primary"])
+def test_a_galera_deadlock_at_commit_is_definite_only_in_the_primary_component(component: str) -> None:
+    galera = module_of("galera")
+    deadlock = galera.pymysql.OperationalError(1213, "Deadlock found")
+
+    def commit() -> None:
+        raise deadlock
+
+    client = galera.Transactions()
+    client.db = SimpleNamespace(begin=lambda: None, commit=commit)
+    client.cursor = SimpleNamespace(execute=lambda statement: None, fetchone=lambda: ("status", component))
+    with pytest.raises(Failed if component == "Primary" else type(deadlock)), client.transaction():
+        pass
 
 
 @real
