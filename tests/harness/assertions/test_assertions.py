@@ -12,6 +12,7 @@ import pytest
 from seatrial.checkers.assertions import Assertions, merged
 from seatrial.checkers.base import Evidence, Validity
 from seatrial.harness import assertion_files
+from seatrial.harness.local.linux.disk_faults import unavailable
 from seatrial.harness.rundir import RunDirectory
 from seatrial.history import FaultEvent, History
 from seatrial.scenario import CheckFailed, local
@@ -153,6 +154,21 @@ def test_a_search_of_a_sound_store_lists_what_no_seed_reached(tmp_path):
     assert verdict["validity"] == "VALID"
     assert verdict["assertions"]["not_reached"] == ["the log is huge"]
     assert verdict["assertions"]["held"] == ["a node restarts", FAILED]
+
+
+@pytest.mark.slow
+@pytest.mark.full
+@pytest.mark.skipif(unavailable() is not None, reason=str(unavailable()))
+@pytest.mark.parametrize(
+    "bug", ["miscounts", *(pytest.param(bug, marks=pytest.mark.nightly) for bug in ("always", "none"))]
+)
+def test_explore_reports_a_failed_assertion(bug, tmp_path):
+    options = ("--faults", "kill", "--operations", "3", "--jobs", "1")
+    verdict = seatrial(tmp_path, "explore", "--system", python_store(tmp_path, bug), *options)
+    assert verdict["validity"] == ("VALID" if bug == "none" else "INVALID")
+    assert {one["symptom"] for one in verdict["findings"]} == (set() if bug == "none" else {"assertion-failed"})
+    assert verdict["summary"].startswith("Without any fault") == (bug == "always")
+    assert verdict["assertions"]["not_reached"] == ["the log is huge"]
 
 
 @pytest.mark.slow

@@ -79,7 +79,7 @@ class Bench(ABC):
     def launch(self, node: int) -> Launch:
         """Return how a node is started, with the full path of its program."""
         command = self.cluster.command(node)
-        name, *arguments = without_redirection(command.argv)
+        name, *arguments = without_redirection(command.argv or ("",))  # An image has its own command.
         program = shutil.which(name, path=command.environment.get("PATH")) or name
         directory = str(self.cluster.data_directory(node))
         argv = [word.replace(directory, "$DATA") for word in (program, *arguments)]

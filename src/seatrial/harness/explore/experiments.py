@@ -12,6 +12,7 @@ from dataclasses import replace
 
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.spec import ClusterSpec
+from seatrial.harness.explore.assertions import take_verdict, with_assertions
 from seatrial.harness.explore.bench import Bench, WorkloadFailed
 from seatrial.harness.explore.cluster_bench import ClusterBench
 from seatrial.harness.explore.conversation import Undecided
@@ -43,6 +44,7 @@ async def run_experiment(bench: Bench, experiment: Experiment, timeout: float) -
         outcome = await bench.run(experiment, timeout)
     except (ClusterError, WorkloadFailed, Undecided, plugins.BadExtension, OSError) as error:
         outcome = Outcome(error=str(error) or type(error).__name__)
+    outcome = with_assertions(outcome, take_verdict(bench.cluster, experiment.trail))
     return replace(outcome, seconds=time.monotonic() - began)
 
 

@@ -14,6 +14,8 @@ from typing import TypeVar
 
 import msgspec
 
+from seatrial.checkers.base import Verdict
+from seatrial.harness.explore.assertions import take_verdict
 from seatrial.harness.explore.bench import Bench
 from seatrial.harness.explore.cluster_bench import LAGGING
 from seatrial.harness.explore.confirmation import LIVE, Confirmation, Confirmer, Contradicted
@@ -77,6 +79,7 @@ class Exploration:
     findings: list[Finding] = field(default_factory=list)
     confirmations: dict[tuple[Entry, str], Confirmation] = field(default_factory=dict)
     notes: list[str] = field(default_factory=list)
+    assertions: Verdict | None = None  # On those in the system's own code, during the recording.
     routine: frozenset[str] = frozenset()  # The patterns of error lines that a healthy node also logs.
     seconds: float = 0.0
     earlier_findings: Sequence[tuple[Injection, ...]] = ()  # Those of a resumed run that have not run again yet.
@@ -117,6 +120,7 @@ async def explore(
         launches = {node: home.launch(node) for node in home.cluster.nodes}
         result = Exploration(subject=home.subject, recorded=recorded, plan=plan, version=version, launches=launches)
         result.notes += _notes(home.subject, recorded)
+        result.assertions = take_verdict(home.cluster)
         result.earlier_findings = () if resumed is None else resumed.findings
         stack.callback(lambda: save(result.checkpoint()))
         others = limits.jobs - 1 or (limits.on is not None)

@@ -36,6 +36,7 @@ CONSEQUENCES = {
     RESURRECTED: "deleted data comes back",
     CORRUPT: "the node returns a value that was never written",
     NOT_HEALED: "the node does not catch up with the cluster",
+    "assertion-failed": "an assertion in the node fails",
     DIVERGED: "the replicas hold different data",
     PARTIAL: "the node temporarily serves incomplete data",
     CHECK_FAILS: "the check fails",

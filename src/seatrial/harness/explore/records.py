@@ -299,5 +299,6 @@ class Outcome:
     abstained: bool = False  # That node did not form a majority with the lagging nodes until the others returned.
     recovery: Incarnation | None = None
     logs: Sequence[tuple[str, str]] = ()  # A title and the log of each incarnation.
+    assertions: Mapping[str, Sequence[str]] | None = None  # The statistics of those in the system's own code.
     seconds: float = 0.0
     recovery_s: float = 0.0  # The part of `seconds` from the restart to the end of the check.

@@ -15,6 +15,8 @@ from typing import Any, Final
 
 import msgspec
 
+from seatrial.checkers import assertions
+from seatrial.checkers.base import Validity
 from seatrial.harness.explore import damage, provenance
 from seatrial.harness.explore.bug_report import format_report
 from seatrial.harness.explore.explorer import Exploration
@@ -59,10 +61,13 @@ def write_results(result: Exploration, root: Path) -> dict[str, Any]:
     problems.update(f"no time to confirm: {one.describe()}" for one in unconfirmed)
     coverage = coverage_of(result.plan, confirmed, remarks)
     problems.update(gaps_in(coverage))
-    validity = "INVALID" if findings else "UNKNOWN" if problems else "VALID"
+    recording = result.assertions
+    faultless = [{"name": one.name, "message": one.message} for one in (recording.anomalies if recording else ())]
+    problems.update([recording.reason] if recording and recording.validity is Validity.UNKNOWN else [])
+    validity = "INVALID" if findings or faultless else "UNKNOWN" if problems else "VALID"
     reason = "; ".join(list(problems)[:3])
     anomalies = [{"name": one["symptom"], "message": one["description"]} for one in findings]
-    verdict = {
+    verdict: dict[str, Any] = {
         "validity": validity,
         "reason": reason,
         "system": result.subject.system if result.subject.program is None else result.subject.program.command,
@@ -87,7 +92,15 @@ def write_results(result: Exploration, root: Path) -> dict[str, Any]:
         ]
         or [{"checker": "explore", "validity": validity, "anomalies": [], "reason": reason}],
     }
-    verdict["summary"] = summarize(verdict)
+    verdict["summary"] = "".join(f"Without any fault, {one['message']}. " for one in faultless) + summarize(verdict)
+    if faultless:
+        verdict["checkers"] = [
+            *verdict["checkers"],
+            {"checker": "assertions", "validity": validity, "anomalies": faultless},
+        ]
+    outcomes = (entry.outcome.assertions for entry in result.plan.entries if entry.outcome)
+    if merged := assertions.merged(filter(None, (recording and recording.stats, *outcomes))):
+        verdict |= {"assertions": merged, "summary": f"{verdict['summary']} Assertions: {assertions.describe(merged)}."}
     write_whole(root / "verdict.json", json.dumps(verdict, indent=1))
     write_whole(root / "report.html", render_exploration(verdict))
     return verdict

@@ -1,4 +1,4 @@
-"""Registers in one file, with assertions. With the argument `miscounts`, an assertion fails at the second start."""
+"""Registers in one file, with assertions. One fails at the second start (`miscounts`), or at each (`always`)."""
 
 import json
 import os
@@ -16,7 +16,7 @@ log.truncate(sum(map(len, lines)))
 os.fsync(os.open(directory, os.O_RDONLY))
 records = list(map(json.loads, lines))
 data, starts = dict(records), sum(key == "start" for key, _ in records)
-counted = len(records) - (bug == "miscounts" and starts == 1)
+counted = len(records) - (bug == "miscounts" and starts == 1) - (bug == "always")
 always(counted == len(records), "recovery counts every record", {"missing": len(records) - counted})
 sometimes(starts > 0, "a node restarts", {})
 sometimes(len(records) > 10**6, "the log is huge", {})
