@@ -45,6 +45,7 @@ nav:
       - guides/extending.md
       - guides/client-programs.md
       - guides/maelstrom.md
+      - guides/images.md
       - guides/assertions.md
       - guides/failpoints.md
       - guides/write-a-driver.md

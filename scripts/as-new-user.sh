@@ -3,7 +3,7 @@
 set -euo pipefail
 place=$(mktemp -d)
 trap 'rm -rf "$place"' EXIT
-optional='^(etcd.*|redis-.*|nats-.*|java.*|mvn.*|go|gofmt|node|nodejs|npm|npx|chromium.*|kcat|kafkacat|psql|pg_.*)$'
+optional='^(etcd.*|redis-.*|nats-.*|java.*|mvn.*|go|gofmt|node|nodejs|npm|npx|chromium.*|cargo|skopeo|docker.*|kcat|kafkacat|psql|pg_.*)$'
 
 mkdir "$place/bin" "$place/cache"
 ln -s "$(python3 -c 'import sys; print(sys.executable)')" "$place/bin/python3"

@@ -6,7 +6,7 @@ from seatrial.api import Client, Driver
 from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
 from seatrial.checkers.linear.user_model import linearizable
 from seatrial.env import Rng
-from seatrial.harness.cluster.driver import Companion, Driver, Failpoints, NotReady, Service, Status
+from seatrial.harness.cluster.driver import Companion, Container, Driver, Failpoints, NotReady, Service, Status
 from seatrial.harness.faults.base import Effect, Fault
 from seatrial.harness.faults.targets import Target
 from seatrial.harness.node import Address, Node
@@ -19,6 +19,7 @@ __all__ = [
     "Anomaly",
     "Client",
     "Companion",
+    "Container",
     "Driver",
     "Effect",
     "Evidence",

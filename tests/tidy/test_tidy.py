@@ -49,9 +49,11 @@ MAY_IMPORT = {
     "harness.workloads": "harness.node harness.program checkers",
     "harness.faults": "harness.cluster harness.workloads.kafka",
     "harness.maelstrom": "harness.cluster harness.node harness.program harness.workloads.program_client",
-    "harness.systems": "harness.cluster harness.maelstrom harness.node harness.workloads.program_client",
+    "harness.containers": "harness.cluster harness.node harness.systems.installer harness.systems.package_managers",
+    "harness.systems": "harness.cluster harness.containers harness.maelstrom "
+    "harness.node harness.workloads.program_client",
     "harness.local": "harness.assertion_files harness.cluster harness.node harness.proxy harness.rundir "
-    "harness.systems",
+    "harness.containers harness.systems",
     "harness.simulated": "harness.cluster harness.node harness.proxy harness.systems harness.workloads server sim",
     "harness.report": "harness.record_file harness.rundir checkers",
     "harness.view": "harness.report harness.rundir",

@@ -84,6 +84,32 @@ class Service:
     protocol: Literal["", "postgres", "mysql"] = ""
 
 
+class Container(msgspec.Struct, frozen=True, kw_only=True):
+    """The image in which a node runs. The command from `Driver.start` replaces the image's own, unless it is empty.
+
+    Attributes:
+        image: The image's name, or any source that skopeo reads, such as "docker-archive:/tmp/image.tar".
+        entrypoint: Replaces the image's entrypoint and its default command.
+        user: "USER" or "USER:GROUP". The default is the image's user, or the owner of its volume if that is root.
+        data: Directories that hold data, in addition to the image's volumes. Disk faults affect them.
+        read_only, shared: Files or directories of the host, by their path in the container.
+        hostname: The default is node1, node2 and so on.
+        aliases: Further names under which the other nodes reach this one.
+        working_dir, stop_signal: Replace those of the image.
+    """
+
+    image: str
+    entrypoint: tuple[str, ...] | None = None
+    user: str = ""
+    data: tuple[str, ...] = ()
+    read_only: dict[str, str] = {}
+    shared: dict[str, str] = {}
+    hostname: str = ""
+    aliases: tuple[str, ...] = ()
+    working_dir: str = ""
+    stop_signal: str = ""
+
+
 class Failpoints(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The failpoints of a system, for the fault `failpoint`.
 
@@ -174,6 +200,7 @@ class Driver:
     # may fail. An empty list excuses it in every run.
     excused_assertions: Mapping[str, Sequence[str]] = {}
     failpoints: Failpoints | None = None
+    container: Container | None = None  # Runs each node from an image, in its own network namespace.
 
     # `maintenance` names the operations that `maintain` supports, for the fault `maintenance` and `seatrial explore`.
     # `explore_options` are the default options under `seatrial explore`.
@@ -192,6 +219,7 @@ class Driver:
     # The harness fills these in: the drivers of `companions`, and the variables that make `packages` available.
     companion_drivers: Mapping[str, Driver] = {}
     package_environment: Mapping[str, str] = {}
+    image_digests: Mapping[str, str] = {}
     # It also fills in whether the user's build replaces `program`, and the path and version of the program that runs.
     is_user_build: bool = False
     program_path: str | None = None
@@ -293,6 +321,10 @@ class Driver:
     def environment(self, node: Node) -> Mapping[str, str]:
         """Return environment variables to set in addition to the harness's own."""
         return {}
+
+    def container_of(self, node: Node) -> Container | None:
+        """Return the container of one node. The default is `container`."""
+        return self.container
 
     def http(self, node: Node) -> str | None:
         """Return the node's HTTP endpoint as "http://host:port". The default is the port `http`, if there is one."""

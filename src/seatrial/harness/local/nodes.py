@@ -19,13 +19,15 @@ from pathlib import Path
 from typing import Literal, NamedTuple, TypeVar
 
 import httpx
+from msgspec import structs
 
 from seatrial.harness import assertion_files
-from seatrial.harness.cluster.driver import FAILPOINT_VARIABLES, Driver, NoAnswer, NotReady
+from seatrial.harness.cluster.driver import FAILPOINT_VARIABLES, Container, Driver, NoAnswer, NotReady
 from seatrial.harness.cluster.driver_calls import ask
 from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded, NodeExited, StartTimedOut, Unavailable
 from seatrial.harness.cluster.file_corruption import ConfigurationFiles
 from seatrial.harness.cluster.node_group import TERMINATE_TIMEOUT_S, ExitReport, NodeGroup, NodeState
+from seatrial.harness.containers.container import create_command, stop_signal
 from seatrial.harness.local.node_tree import NodeTree, spawn_tree
 from seatrial.harness.local.process import NodeProcess, Processes
 from seatrial.harness.node import Node
@@ -76,6 +78,7 @@ class _Node:
         self.overdue: str | None = None  # The error message, if this incarnation did not become ready in time.
         self.incarnation = 0
         self.assertion_file = Path()
+        self.stop_signal = signal.SIGTERM
 
 
 class Nodes(NodeGroup):
@@ -83,6 +86,7 @@ class Nodes(NodeGroup):
 
     def __init__(self, driver: Driver, run: RunDirectory, places: Mapping[int, Node], *, start_timeout: float) -> None:
         self.driver = driver
+        self.service_names: dict[str, str] = {}  # The addresses of containers that are not nodes.
         self.next_environment: dict[int, Mapping[str, str]] = {}
         self.run = run
         self.nodes = tuple(sorted(places))
@@ -258,6 +262,8 @@ class Nodes(NodeGroup):
         this.assertion_file = self.new_assertion_file(logs)
         added = {**self.next_environment.pop(node, {}), assertion_files.VARIABLE: str(this.assertion_file)}
         command = command._replace(environment={**command.environment, **added})
+        if container := self.driver.container_of(this.place):
+            command = self._in_container(this, container, command)
         argv, inherited = self._wrapped(node, command.argv)
         process = spawn_tree(
             self.processes,
@@ -275,10 +281,30 @@ class Nodes(NodeGroup):
         await self._until_ready(this, process, timeout or self.driver.start_timeout or self._start_timeout)
         this.starting = False
 
+    def host_names(self) -> dict[str, str]:
+        """Return the address of each name by which containers know each other."""
+        names = dict(self.service_names)
+        for place in self.places:
+            container, host = self.driver.container_of(place), next(iter(place.ports.values())).host
+            given = (container.hostname, *container.aliases) if container else ()
+            names |= dict.fromkeys(filter(None, (*given, f"node{place.id}")), host)
+        return names
+
+    def _in_container(self, this: _Node, container: Container, command: Command) -> Command:
+        """Return the command that runs the node's own command in its container. Raises Unavailable."""
+        container = structs.replace(container, hostname=container.hostname or f"node{this.place.id}")
+        try:
+            this.stop_signal = stop_signal(container)
+            hosts, shared = self.host_names(), [this.assertion_file.parent]
+            argv = create_command(container, *command, this.place.directory, hosts=hosts, shared=shared)
+        except (OSError, ValueError) as error:
+            raise Unavailable(f"node {this.place.id} cannot be started: {error}") from error
+        return Command(tuple(argv), {})
+
     def new_assertion_file(self, logs: Path) -> Path:
         """Create the file for the assertions of a process that is about to start. Raises CannotRecord."""
         file = assertion_files.new_file(logs, self.driver.excused_assertions)
-        if self.driver.unprivileged and os.geteuid() == 0:
+        if self.driver.unprivileged and not self.driver.container and os.geteuid() == 0:
             os.chown(file, NOBODY, NOBODY)
         if file not in self.assertion_files:  # The name of a file that stayed empty is used again.
             self.assertion_files.append(file)
@@ -332,7 +358,7 @@ class Nodes(NodeGroup):
         """
         if self.node_state(node).state == "paused":
             await self.resume(node)
-        return await self._end(node, signal.SIGTERM, timeout)
+        return await self._end(node, self._node(node).stop_signal, timeout)
 
     async def _end(self, node: int, number: signal.Signals, timeout: float) -> ExitReport:
         process = self._process(node)
@@ -406,16 +432,16 @@ def command_of(driver: Driver, node: Node, *, configure: bool = True) -> Command
             node.directory.mkdir(parents=True, exist_ok=True)
             driver.configure(node)
         words = driver.start(node)
-        if isinstance(words, str) or not words:
+        if isinstance(words, str) or not (words or driver.container):
             raise TypeError("the driver's `start` must return a list: the program, followed by its arguments")
-        if driver.unprivileged:
+        if driver.unprivileged and not driver.container:
             words = as_nobody(words, node.directory)
         environment = {name: str(value) for name, value in driver.environment(node).items()}
         if (points := driver.failpoints) and points.port and (variable := FAILPOINT_VARIABLES[points.library][1]):
             environment.setdefault(variable, str(node.address(points.port)))
     except Exception as error:
         raise Unavailable(f"node {node.id} cannot be started: {plugins.where(error)}") from error
-    return Command(tuple(map(str, words)), {**driver.package_environment, **environment})
+    return Command(tuple(map(str, words)), {**({} if driver.container else driver.package_environment), **environment})
 
 
 async def _exits_within(process: NodeTree, seconds: float) -> bool:

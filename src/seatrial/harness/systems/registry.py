@@ -14,6 +14,8 @@ from typing import Any
 
 from seatrial.harness.cluster.driver import LOG_EVENTS, Driver, LinkStyle
 from seatrial.harness.cluster.errors import Unavailable
+from seatrial.harness.containers import images
+from seatrial.harness.containers.layers import BadImage
 from seatrial.harness.maelstrom.driver import MaelstromDriver
 from seatrial.harness.systems import companions, installer, programs
 from seatrial.harness.systems.etcd import EtcdDriver
@@ -116,6 +118,8 @@ def by_name(system: str, version: str | None, options: Mapping[str, Any]) -> Dri
 def unavailable(driver: Driver) -> str | None:
     """Return why this host cannot run the system or one of its companions, or None."""
     drivers = (driver, *driver.companion_drivers.values())
+    if any(each.container for each in drivers) and (reason := images.unavailable()):
+        return reason
     reasons = (each.unavailable() or installer.unavailable(_packages(each)) for each in drivers)
     return programs.missing_build(driver) or next(filter(None, reasons), None)
 
@@ -129,7 +133,13 @@ def prepare(driver: Driver) -> None:
             each.package_environment = installer.environment(_packages(each), installer.announce)
         except installer.CannotInstall as error:
             raise Unavailable(f"{each.name} cannot be installed: {error}") from error
-        each.prepare_host()
+        try:
+            each.prepare_host()
+            if each.container:
+                digest = images.fetch(each.container.image).digest
+                driver.image_digests = {**driver.image_digests, each.container.image: digest}
+        except BadImage as error:
+            raise Unavailable(str(error)) from error
     programs.identify(driver)
 
 
@@ -141,6 +151,8 @@ def _create(system: object, version: str | None, options: Mapping[str, Any], *, 
     driver = _instance(system, version, options, is_companion)
     if not all(isinstance(name, str) for name in (driver.name, driver.group)):
         driver = _without_own_names(driver)
+    if driver.container:  # Programs in images listen on all addresses.
+        driver.required_environment = "netns"
     try:
         _check_declarations(driver)
     except ValueError as error:

@@ -3,6 +3,7 @@
 # Only name, command and the port `peer` are required. ./FILE is a file beside this one.
 name = "mystore"
 command = ["mystore", "--id", "{node}", "--data", "{data_dir}", "--listen", "{peer_address}", "{peers}"]
+image = "mystore:1.2"                   # runs `command` in this image; optional: entrypoint, user, data
 first_command = ["mystore", "--create", "{data_dir}"]   # replaces `command` while the data directory is empty
 join_arguments = ["--join", "{first_address}"]          # appended for every node but the first
 join_command = ["mystore-cli", "join", "{first_address}"]   # run for each of those nodes, once all are ready
@@ -95,8 +96,10 @@ from typing import Any
 
 from msgspec import structs
 
-from seatrial.harness.cluster.driver import Driver, NoAnswer, NotReady, Service, Status, accepts
+from seatrial.harness.cluster.driver import Container, Driver, NoAnswer, NotReady, Service, Status, accepts
 from seatrial.harness.cluster.driver_calls import fetch, request
+from seatrial.harness.containers.container import join_command
+from seatrial.harness.containers.images import source_of
 from seatrial.harness.node import Address, Node
 from seatrial.harness.systems.toml_placeholders import Placeholders, fill, problems_in
 from seatrial.harness.systems.toml_schema import Operations, StatusQuery, load
@@ -135,8 +138,11 @@ class TomlDriver(Driver):
             if name not in self.tunables:
                 raise ValueError(f"{file}: {unknown_name_message('tunable', name, self.tunables)}")
         system, constants = self._system, self._words.constants
-        self.program = self._words.command(system.command[:1], constants)[0]
-        self.version_command = system.version_command and self._words.command(system.version_command, constants)
+        if system.image:
+            self.container = self._container()
+        else:
+            self.program = self._words.command(system.command[:1], constants)[0]
+            self.version_command = system.version_command and self._words.command(system.version_command, constants)
         if per_link:  # Only the ports whose proxies a node is told of can be between nodes.
             text = (repr(system) + "".join(self._files.values())).replace("{*", "{")
             used = [p for p in self.ports if f"{{{p}_peers}}" in text or f"{{first_{p}_" in text]
@@ -148,6 +154,17 @@ class TomlDriver(Driver):
             argv = [word.replace("{here}", str(self._here)) for word in client.command]
             kind = program_client(argv, directory=self._here, any_node=client.any_node, **timeout, **level)
             self.clients = dict.fromkeys(client.workloads, kind)
+
+    def _container(self) -> Container:
+        system, here = self._system, str(self._here)
+        is_used = any(word in repr((system, self._files)) for word in ("{here}", "'./"))
+        return Container(
+            image=source_of(fill(system.image, self._words.constants), self._here),
+            entrypoint=system.entrypoint or None,
+            user=system.user,
+            data=system.data,
+            read_only={here: here} if is_used else {},
+        )
 
     def _set_attributes(self, file: Path) -> None:
         system = self._system
@@ -183,7 +200,9 @@ class TomlDriver(Driver):
         status, health = system.status or StatusQuery(), system.health
         plain = Placeholders(self._here, self._words.constants, type(system.peers)(), per_link=False)
         yield from problems_in([system.peers.format, status.leader_format], plain.of_peer(node, 1), later)
-        yield from problems_in([*system.command[:1], *system.version_command], plain.constants)
+        yield from problems_in(
+            [*([system.image] if system.image else system.command[:1]), *system.version_command], plain.constants
+        )
         words = dict(plain.of_node(node))
         texts: list[object] = [*system.command, *system.first_command, *system.join_arguments, *system.join_command]
         texts += [*system.form_command, status.url, *status.command, *((health.url, *health.command) if health else ())]
@@ -204,7 +223,7 @@ class TomlDriver(Driver):
         return self._system.packages
 
     def unavailable(self) -> str | None:
-        if self._system.packages or shutil.which(self.program) is not None:
+        if self.container or self._system.packages or shutil.which(self.program) is not None:
             return None
         if Path(self.program).is_file():
             return f"{self.program} is not executable: chmod +x {self.program}"
@@ -218,7 +237,8 @@ class TomlDriver(Driver):
             path.parent.mkdir(parents=True, exist_ok=True)
             path.write_text(fill(content, words))
         command = (is_first and system.first_command) or system.command
-        return self._words.command([*command, *(system.join_arguments if node.id > 1 else ())], words)
+        template = [*command, *(system.join_arguments if node.id > 1 else ())]
+        return self._words.command(template, words) if template else ()
 
     def environment(self, node: Node) -> Mapping[str, str]:
         words = self._words.of_node(node)
@@ -284,7 +304,9 @@ class TomlDriver(Driver):
             words["other_advertised_address"] = str(node.peers[other.id])
         if isinstance(action, str):
             return (await fetch("POST", fill(action, words))).text
-        return await output_of(self._words.command(action, words), self.package_environment)
+        command = self._words.command(action, words)
+        argv = join_command(node.directory, command) if self.container else command
+        return await output_of(argv, self.package_environment)
 
     async def status_text(self, node: Node) -> str:
         """Return a node's unparsed answer to the status query."""

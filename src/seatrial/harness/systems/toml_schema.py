@@ -91,7 +91,11 @@ class SystemFile(Table, frozen=True):
     """A system's TOML file. `toml_driver` documents the keys."""
 
     name: Name
-    command: Command
+    command: Command = ()
+    image: Name = ""
+    entrypoint: Command = ()
+    user: Name = ""
+    data: Names = ()
     ports: dict[str, Port] = {}
     first_command: Command = ()
     join_arguments: Annotated[tuple[str, ...], Meta(description="a list of strings")] = ()
@@ -158,7 +162,7 @@ def load(file: Path, *, needs_peer: bool) -> tuple[SystemFile, list[str]]:
         except ValueError as error:
             problems.append(f"{key}: {error}")
             del holder[key]
-    system = parse_struct({"name": "unnamed", "command": [""], **valid}, SystemFile)
+    system = parse_struct({"name": "unnamed", **valid}, SystemFile)
     return system, [*problems, *_mismatched_keys(table, system, needs_peer=needs_peer)]
 
 
@@ -194,6 +198,10 @@ def _is_struct(kind: object) -> bool:
 
 def _mismatched_keys(table: Mapping[str, Any], system: SystemFile, *, needs_peer: bool) -> Iterator[str]:
     """Yield the errors that the types cannot express."""
+    if "image" not in table:
+        yield from ["command is missing"] if "command" not in table else ()
+        yield from (f"{key} requires image" for key in ("entrypoint", "user", "data") if key in table)
+    yield from (f"data must list absolute paths, not {path!r}" for path in system.data if not path.startswith("/"))
     if needs_peer and "peer" not in system.ports:
         yield "[ports] needs `peer`, the port over which the nodes communicate"
     for name, port in system.ports.items():

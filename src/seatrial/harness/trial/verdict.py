@@ -117,6 +117,7 @@ def with_system(
     versions = {"seatrial": __version__, "python": platform.python_version(), "host": host}
     if version := driver.program_version or driver.version:
         versions = {driver.name: version} | versions
+    versions |= driver.image_digests
     verdict |= {"program": driver.program_path} if driver.program_path else {}
     if pattern := driver.log_events.get("snapshot-installed"):
         verdict["reached"]["snapshots_installed"] = count_log_lines(run, evidence.nodes, pattern)

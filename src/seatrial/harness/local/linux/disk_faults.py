@@ -27,6 +27,7 @@ from typing import Any, Final
 
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.machine_faults import CallKind, FileCall, HeldCall, PowerCut
+from seatrial.harness.containers.paths import mounts_of
 from seatrial.harness.local.interruptions import Interruption
 from seatrial.harness.local.linux import ptrace, seccomp_attach, seccomp_exec, seccomp_supervisor
 from seatrial.harness.local.linux.host import unsupported_host
@@ -171,10 +172,12 @@ def asynchronous_io(processes: Sequence[int]) -> str | None:
 def mapped_files(processes: Sequence[int], directory: Path) -> list[str]:
     """Return the files below the directory that these processes can change through a shared mapping."""
     prefix, found = f"{directory.resolve()}/", set()
+    mounts = mounts_of(prefix)
     for pid in processes:
         with suppress(FileNotFoundError, ProcessLookupError, PermissionError):
             for line in Path(f"/proc/{pid}/maps").read_text(errors="replace").splitlines():
                 _, permissions, *_, name = line.split(maxsplit=5)
+                name = mounts.on_host(name) if mounts else name
                 if permissions[1::2] == "ws" and name.startswith(prefix):
                     found.add(name.removeprefix(prefix))
     return sorted(found)

@@ -18,6 +18,7 @@ import time
 from collections.abc import Callable, Container
 from typing import Final, TypeAlias
 
+from seatrial.harness.containers.paths import mounts_of
 from seatrial.harness.local.linux import seccomp_exec
 from seatrial.harness.local.persistence import INSPECTIONS, is_modelled
 
@@ -155,6 +156,10 @@ class Call:
         except FileNotFoundError:
             return False
 
+    def _on_host(self, path: str) -> str:
+        """Translate a path from /proc, which for a node in a container is a path in that container."""
+        return mounts.on_host(path) if (mounts := mounts_of(self._directory)) else path
+
     def _is_inside(self, path: str) -> bool:
         return (path + "/").startswith(self._directory)
 
@@ -182,7 +187,7 @@ class Call:
 
     def _on_descriptor(self, kind: str, descriptor: int) -> Request | None:
         handle = self._handle(descriptor)
-        path = os.readlink(handle)
+        path = self._on_host(os.readlink(handle))
         if not path.startswith("/") or not (self._known or self._is_inside(path)):
             return None
         request = self._on_file(kind, path.removesuffix(" (deleted)"), handle)
@@ -212,13 +217,19 @@ class Call:
     def _on_known_name(self, kind: str, directory: int, name: str) -> Request | None:
         """Return a request for an existing file. Most names are ruled out without resolving their path."""
         name = self._absolute(directory, name)
+        if mounts_of(self._directory):
+            name = self._resolve(name, follow=True)
         if self._known and inode_of(os.stat(name)) not in self._known:
             return None
         return self._on_file(kind, os.path.realpath(name))
 
     def _path(self, directory: int, address: int, *, follow: bool = False) -> str:
         """Resolve a path argument as the calling thread would."""
-        name = self._absolute(directory, self._string(address))
+        return self._resolve(self._absolute(directory, self._string(address)), follow=follow)
+
+    def _resolve(self, name: str, *, follow: bool) -> str:
+        if mounts := mounts_of(self._directory):
+            return mounts.resolve(self.thread, name, follow=follow)
         parent, last = os.path.split(name.rstrip("/") or "/")
         if follow or last in (".", ".."):
             return os.path.realpath(name)
@@ -310,7 +321,7 @@ class Call:
                     major, minor = (int(part, 16) for part in device.split(":"))
                     if (os.makedev(major, minor), int(number)) in self._known:
                         return Request("sync_all", self._directory[:-1])
-                elif (request := self._on_file("sync", name[0])) and request.status:
+                elif (request := self._on_file("sync", self._on_host(name[0]))) and request.status:
                     found[inode_of(request.status)] = request
         return Request("sync_all", self._directory[:-1]) if len(found) > 1 else next(iter(found.values()), None)
 
