@@ -46,6 +46,7 @@ nav:
       - guides/client-programs.md
       - guides/maelstrom.md
       - guides/images.md
+      - guides/compose.md
       - guides/assertions.md
       - guides/failpoints.md
       - guides/write-a-driver.md

@@ -26,7 +26,7 @@ USAGE_ERROR = 64
 # The headings of `run --help`. The options that are not listed come last.
 RUN_SECTIONS = {
     "The test": "system nodes workload faults duration seed env",
-    "The system": "system_version system_binary option client consistency",
+    "The system": "compose system_version system_binary option client consistency",
     "Output": "out verbose json junit view",
     "Search": "repeat budget jobs on shrink keep_going",
     "Load": "clients rate value_size load_shape read_from",
@@ -40,6 +40,7 @@ AllowCode = Annotated[
         help="Allow loading the user-defined Python code, such as drivers and checkers, that the run used.",
     ),
 ]
+Compose = Annotated[Path | None, Option(help="A Compose file to run instead of --system. Its replicas are the nodes.")]
 SystemBinary = Annotated[
     Path | None, Option(help="Your own build of a named system: its program, or the directory of its jars.")
 ]
@@ -114,6 +115,7 @@ def run(
     ] = None,
     system_version: Annotated[str | None, Option(help="The version of the system.")] = None,
     system_binary: SystemBinary = None,
+    compose: Compose = None,
     etcd_version: Annotated[str | None, Option(help="Short for --system-version with --system etcd.")] = None,
     nodes: Annotated[int | None, Option(help="The number of nodes. Default: 3.")] = None,
     workload: Annotated[
@@ -222,12 +224,13 @@ def run(
         seatrial run --env sim --faults all --repeat 20
     """
     changes = parse_options(locals())
-    from seatrial.harness.trial.resolver import resolve
+    from seatrial.harness.trial.resolver import compose_system, resolve
     from seatrial.harness.trial.run_command import read_plan
 
     if etcd_version is not None and system not in (None, "etcd"):
         raise BadTrial(f"--etcd-version requires --system etcd, not {system}; use --system-version")
     changes |= {} if etcd_version is None else {"system": "etcd", "version": system_version or etcd_version}
+    changes |= {} if compose is None else {"system": compose_system(compose, system or etcd_version)}
     changes |= {} if plan is None else {"plan": read_plan(plan)}
     changes |= {} if option is None else {"options": dict(map(_key_and_value, option))}
     trial = resolve(changes, None if trial_file is None else Trial.read_fields(trial_file), system_binary)
@@ -372,6 +375,7 @@ def up(
     system: Annotated[str, Option(help="The system to start: a name from `seatrial list systems`.")] = "own",
     system_version: Annotated[str | None, Option(help="The version of the system.")] = None,
     system_binary: SystemBinary = None,
+    compose: Compose = None,
     env: Annotated[
         str, Option(help="Where the nodes run: local or netns (see `seatrial list environments`).")
     ] = "local",
@@ -414,8 +418,10 @@ def up(
         seatrial up --topic orders -- go test ./...
         seatrial up --system patroni --faults kill:leader,drop-response -- npm test
     """
+    from seatrial.harness.trial.resolver import compose_system
     from seatrial.scenario.control.up import UpOptions, up_command
 
+    system = system if compose is None else compose_system(compose, None if system == "own" else system)
     asked = UpOptions(
         system=system,
         version=system_version,

@@ -46,14 +46,16 @@ MAY_IMPORT = {
     "harness.assertion_files": "harness.rundir",
     "harness.proxy": "",
     "harness.cluster": "harness.node harness.proxy",
-    "harness.workloads": "harness.node harness.program checkers",
+    "harness.workloads": "harness.compose.template harness.node harness.program checkers",
     "harness.faults": "harness.cluster harness.workloads.kafka",
     "harness.maelstrom": "harness.cluster harness.node harness.program harness.workloads.program_client",
+    "harness.compose": "harness.assertion_files harness.cluster harness.containers harness.local harness.node "
+    "harness.systems harness.workloads.base checkers",
     "harness.containers": "harness.cluster harness.node harness.systems.installer harness.systems.package_managers",
-    "harness.systems": "harness.cluster harness.containers harness.maelstrom "
+    "harness.systems": "harness.cluster harness.compose.driver harness.containers harness.maelstrom "
     "harness.node harness.workloads.program_client",
     "harness.local": "harness.assertion_files harness.cluster harness.node harness.proxy harness.rundir "
-    "harness.containers harness.systems",
+    "harness.compose harness.containers harness.systems",
     "harness.simulated": "harness.cluster harness.node harness.proxy harness.systems harness.workloads server sim",
     "harness.report": "harness.record_file harness.rundir checkers",
     "harness.view": "harness.report harness.rundir",

@@ -91,6 +91,8 @@ class Availability:
         parts = _services(evidence.history, end_ns)
         services = {name: service for (name, access), service in parts.items() if access is None}
         if not any(service.acknowledged for service in services.values()):
+            if self.gap_max_s is None and any(op.f == "run-command" for op in evidence.history):
+                return Verdict.skipped(self.name, "the commands of the test template outlasted the faults")
             return verdict(validity=Validity.UNKNOWN, reason="nothing to check: no operation was acknowledged")
         windows = connected_windows(evidence.faults, end_ns)
         gaps = {part: _longest(_all_gaps(service, windows)) for part, service in parts.items()}

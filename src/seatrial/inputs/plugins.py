@@ -22,6 +22,7 @@ from typing import Final
 from seatrial.inputs.suggestions import unknown_name_message
 
 # A name that begins with "exec:" or "maelstrom:" is a command.
+COMPOSE_SUFFIXES = (".yaml", ".yml")
 _REFERENCE: Final = re.compile(
     r"(?!exec:|maelstrom:)(?P<source>.+?\.py|\w+(?:\.\w+)*):(?P<name>[A-Za-z_]\w*)(?::(?P<rest>.*))?"
 )

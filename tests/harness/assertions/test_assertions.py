@@ -147,7 +147,7 @@ def test_run_and_check_report_a_failure_that_no_client_can_see(tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.full
+@pytest.mark.nightly
 def test_a_search_of_a_sound_store_lists_what_no_seed_reached(tmp_path):
     (tmp_path / "plan.json").write_text(json.dumps(PLAN))
     verdict = seatrial(tmp_path, "run", "--system", python_store(tmp_path, "none"), *RUN, "--repeat", "1")

@@ -200,6 +200,7 @@ class Driver:
     # may fail. An empty list excuses it in every run.
     excused_assertions: Mapping[str, Sequence[str]] = {}
     failpoints: Failpoints | None = None
+    node_count: int | None = None  # The number of nodes, if the system's description fixes it.
     container: Container | None = None  # Runs each node from an image, in its own network namespace.
 
     # `maintenance` names the operations that `maintain` supports, for the fault `maintenance` and `seatrial explore`.

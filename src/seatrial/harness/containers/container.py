@@ -60,6 +60,7 @@ def create_command(
         shutil.rmtree(state)
     for path in (state / "changes", state / "work", state / "root", directory / VOLUMES):
         path.mkdir(parents=True, exist_ok=True)
+    (state / "running").unlink(missing_ok=True)
     mounts = _mounts(container, image, directory) | {
         image.resolve(str(one)): (one, False) for one in (directory, *shared)
     }
@@ -92,6 +93,12 @@ def join_command(directory: Path, command: Sequence[str]) -> list[str]:
     return [sys.executable, "-I", "-S", enter.__file__, str(directory.with_name(STATE) / SPEC), *command]
 
 
+def incarnation_of(directory: Path) -> str | None:
+    """Return a text that identifies the latest start of the container with this data directory, once it exists."""
+    file = directory.with_name(STATE) / "running"
+    return file.read_text() if file.exists() else None
+
+
 def stop_signal(container: Container) -> signal.Signals:
     """Return the signal that stops a container gracefully. Raises BadImage."""
     name = (container.stop_signal or fetch(container.image).configuration.stop_signal or "TERM").upper()
@@ -105,6 +112,9 @@ def _mounts(container: Container, image: Image, directory: Path) -> dict[str, tu
     """Return the source of each mount point, and whether it is read-only. A new volume gets the image's files."""
     mounts = {image.resolve(target): (Path(source), True) for target, source in container.read_only.items()}
     mounts |= {image.resolve(target): (Path(source), False) for target, source in container.shared.items()}
+    for source, _ in mounts.values():
+        if not source.exists():
+            source.mkdir(parents=True)
     for name in (*container.data, *(image.configuration.volumes or ())):
         if (target := image.resolve(name)) == "/":
             raise BadImage(f"{name} is the root directory, and cannot be a volume")

@@ -99,7 +99,7 @@ def write_results(result: Exploration, root: Path) -> dict[str, Any]:
             {"checker": "assertions", "validity": validity, "anomalies": faultless},
         ]
     outcomes = (entry.outcome.assertions for entry in result.plan.entries if entry.outcome)
-    if merged := assertions.merged(filter(None, (recording and recording.stats, *outcomes))):
+    if merged := assertions.merged(filter(None, (recording.stats if recording else None, *outcomes))):
         verdict |= {"assertions": merged, "summary": f"{verdict['summary']} Assertions: {assertions.describe(merged)}."}
     write_whole(root / "verdict.json", json.dumps(verdict, indent=1))
     write_whole(root / "report.html", render_exploration(verdict))

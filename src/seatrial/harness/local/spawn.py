@@ -21,6 +21,8 @@ from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded, Unav
 from seatrial.harness.cluster.links import Links, client_proxy, proxy_names, suffix_of
 from seatrial.harness.cluster.ports import AddressLease, claim_for_clients, lease_addresses, split_address
 from seatrial.harness.cluster.spec import ClusterSpec
+from seatrial.harness.compose.driver import ComposeDriver
+from seatrial.harness.compose.services import Services
 from seatrial.harness.local.cluster import ProcessCluster
 from seatrial.harness.local.companions import CompanionCluster
 from seatrial.harness.local.diagnosis import check_health_port, with_diagnosis
@@ -72,7 +74,9 @@ async def spawn_cluster(
     driver = driver or registry.by_name(spec.system, spec.version, spec.options)
     if sys.platform != "linux":
         raise Unavailable(f"clusters of real processes require Linux, and this is {sys.platform}")
-    spec = replace(spec, environment=driver.required_environment or spec.environment)
+    spec = replace(
+        spec, environment=driver.required_environment or spec.environment, nodes=driver.node_count or spec.nodes
+    )
     if not boot and (late := [name for name, one in driver.companions.items() if one.start != "before"]):
         raise Unavailable(
             f"the companion {late[0]} starts after the nodes, so the cluster cannot begin with stopped nodes"
@@ -98,14 +102,13 @@ async def spawn_cluster(
         await _connect(cluster, lease, stack)
         for name in (name for name, one in driver.companions.items() if one.start == "before"):
             await _start_companion(cluster, name, stack)
-        if boot:
+        if isinstance(driver, ComposeDriver):
+            services = Services(cluster, driver, lease)
+            stack.push_async_callback(lambda: run_shielded(services.close()))
+            await services.start(partial(_boot, cluster) if boot else None)
+        elif boot:
             before_boot(cluster)
-            check_health_port(cluster)
-            try:
-                await _boot(cluster)
-            except ClusterError as error:
-                error.args = (with_diagnosis(cluster, error),)
-                raise
+            await _boot_with_diagnosis(cluster)
         for name in (name for name, one in driver.companions.items() if one.start != "before"):
             await _start_companion(cluster, name, stack)
         yield cluster
@@ -125,6 +128,15 @@ async def _connect(cluster: ProcessCluster, lease: AddressLease, stack: AsyncExi
         cluster.attach(await _links(cluster, lease))
     if spec.links or spec.environment == "netns":
         cluster.make_place = partial(_newcomer, cluster, lease)
+
+
+async def _boot_with_diagnosis(cluster: ProcessCluster) -> None:
+    check_health_port(cluster)
+    try:
+        await _boot(cluster)
+    except ClusterError as error:
+        error.args = (with_diagnosis(cluster, error),)
+        raise
 
 
 async def _boot(cluster: ProcessCluster) -> None:

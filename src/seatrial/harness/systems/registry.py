@@ -14,6 +14,7 @@ from typing import Any
 
 from seatrial.harness.cluster.driver import LOG_EVENTS, Driver, LinkStyle
 from seatrial.harness.cluster.errors import Unavailable
+from seatrial.harness.compose.driver import ComposeDriver
 from seatrial.harness.containers import images
 from seatrial.harness.containers.layers import BadImage
 from seatrial.harness.maelstrom.driver import MaelstromDriver
@@ -207,6 +208,10 @@ def _instance(system: object, version: str | None, options: Mapping[str, Any], i
         return MaelstromDriver(system, version, options)
     if plugins.is_reference(system):
         return _driver_class(system)(version, options)
+    if system.endswith(plugins.COMPOSE_SUFFIXES):
+        if version is not None:
+            raise ValueError(f"a Compose project does not accept a version; set the images' tags in {system}")
+        return ComposeDriver(Path(system), options)
     if system.endswith(".toml"):
         if version is not None:
             raise ValueError(f"a system from a file does not accept a version; set it in {system}")
@@ -244,9 +249,10 @@ def _built_in(name: str, *, fetch: bool = True) -> type[Driver]:
 def systems() -> tuple[SystemEntry, ...]:
     """Return the rows of `seatrial list systems`."""
     entries = [_entry(name) for name in sorted((*DRIVERS, *BUILT_IN))]
+    compose = SystemEntry("FILE.yaml", _summary(ComposeDriver), None)
     own = SystemEntry("FILE.py:NAME", "Any other system, by a class that extends seatrial.api.Driver.", None)
     maelstrom = SystemEntry("maelstrom:COMMAND", _summary(MaelstromDriver), None)
-    return (*entries, maelstrom, SystemEntry("FILE.toml", _summary(TomlDriver), None), own)
+    return (*entries, maelstrom, SystemEntry("FILE.toml", _summary(TomlDriver), None), compose, own)
 
 
 def _entry(name: str) -> SystemEntry:

@@ -21,6 +21,7 @@ from seatrial.harness.systems.programs import OPTION as PROGRAM_OPTION
 from seatrial.harness.trial.model import BadTrial, Generated, Trial
 from seatrial.harness.trial.run import lacks
 from seatrial.harness.trial.sizing import plan_for, sized, tuned
+from seatrial.inputs import plugins
 
 # The default versions of releases that did not record them in a stored trial.
 FORMER_DEFAULTS = {"kafka": "4.3.0", "nats": "2.12.1", "zookeeper": "3.9.4"}
@@ -34,11 +35,15 @@ def resolve(options: Mapping[str, Any], file: Mapping[str, Any] | None = None, b
     """
     request = {"seed": fresh_seed(), **options} if file is None else {**file, **options}
     trial = _with_program(Trial(**request), options, file or {}, binary)
-    if trial.system.endswith(".toml"):
+    if trial.system.endswith((".toml", *plugins.COMPOSE_SUFFIXES)):
         # With an absolute path, the stored trial and its replay command work from any directory.
         trial = replace(trial, system=str(Path(trial.system).expanduser().absolute()))
     try:
         driver = systems.by_name(trial.system, trial.version, trial.options)
+        if driver.node_count is not None:
+            if request.get("nodes", driver.node_count) != driver.node_count:
+                raise BadTrial(f"{trial.system} has {driver.node_count} replicas; omit --nodes")
+            trial = replace(trial, nodes=driver.node_count)
         if needed := driver.required_environment:
             if request.get("environment", needed) != needed:
                 raise BadTrial(f"{driver.name} requires --env {needed}, as its description says")
@@ -77,6 +82,13 @@ def _with_program(trial: Trial, options: Mapping[str, Any], file: Mapping[str, A
         return replace(trial, version=None)
     is_stored = {"read_from", "checkers", "plan"} <= file.keys()
     return replace(trial, version=trial.version or FORMER_DEFAULTS.get(trial.system)) if is_stored else trial
+
+
+def compose_system(file: Path, other: str | None) -> str:
+    """Return the system that `--compose` names. `other` is a system that was named too. Raises BadTrial."""
+    if other is not None or file.suffix not in plugins.COMPOSE_SUFFIXES:
+        raise BadTrial(f"--compose {file}: give a file that ends in .yaml or .yml, and no other system")
+    return str(file)
 
 
 def with_binary(system: str, options: Mapping[str, str], binary: Path | None) -> dict[str, str]:

@@ -127,7 +127,8 @@ def _driver(trial: Trial, allow_code: bool) -> Driver | None:
 
     A user-defined driver can run arbitrary code, so it is loaded only if `allow_code` is true.
     """
-    if (trial.system.endswith(".toml") or plugins.is_reference(trial.system)) and not allow_code:
+    is_file = trial.system.endswith((".toml", *plugins.COMPOSE_SUFFIXES))
+    if (is_file or plugins.is_reference(trial.system)) and not allow_code:
         return None
     try:
         return systems.by_name(trial.system, trial.version, trial.options)
@@ -157,7 +158,7 @@ def _history_checkers(trial: Trial, driver: Driver | None) -> tuple[list[Checker
 
 
 def _workload_checkers(name: str, trial: Trial, driver: Driver | None) -> Sequence[Checker]:
-    clients = driver.clients if driver else {} if trial.system.endswith(".toml") else None
+    clients = driver.clients if driver else {} if trial.system.endswith((".toml", *plugins.COMPOSE_SUFFIXES)) else None
     level = trial.consistency or (trial.generated.levels.get(name) if trial.generated else None)
     if trial.consistency in REGISTER_LEVELS and trial.generated:  # The transactions keep their own level.
         level = trial.generated.levels.get(name, level)

@@ -9,6 +9,7 @@ from typing import Any, Final, Literal, TypeVar
 from seatrial.checkers.base import Checker
 from seatrial.checkers.txn.levels import canonical
 from seatrial.checkers.weak_registers import REGISTER_LEVELS
+from seatrial.harness.compose.template import TemplateWorkload
 from seatrial.harness.program import split_command
 from seatrial.harness.workloads import gossip
 from seatrial.harness.workloads.bad_answers import TolerantWorkload
@@ -119,6 +120,9 @@ _TABLE: Mapping[str, _Row] = {
     "txn": _Row(Txn, "list-append transactions, checked for Adya's anomalies (on etcd, or through a client)", _OWN),
     "bank": _Row(Bank, "transfer money between accounts of a database, and check that the total never changes", _OWN),
     "queue": _Row(Queue, "enqueue, dequeue and finally drain a queue through a client; no element may be lost", _ALL),
+    "template": _Row(
+        TemplateWorkload, "run the Antithesis test template in a Compose project's images", ("--clients",)
+    ),
     "stream": _Row(Stream, "append records through a client, and finally read them from every node", _ALL),
     "echo": _Row(gossip.Echo, "Maelstrom: each reply repeats its request", _OWN),
     "unique-ids": _Row(gossip.UniqueIds, "Maelstrom: no ID is generated twice", _OWN),

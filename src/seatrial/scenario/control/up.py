@@ -132,7 +132,7 @@ async def _live(options: UpOptions, stopped: asyncio.Event) -> int:
                 cluster.endpoints(),
                 topic,
                 partitions=partitions,
-                replication=min(3, options.nodes),
+                replication=min(3, len(cluster.nodes)),
                 timeout=TOPIC_TIMEOUT_S,
             )
         control = ControlApi(cluster, options.token, options.user_faults)
@@ -168,7 +168,12 @@ def _trial(options: UpOptions) -> Trial | None:
     if not options.faults:
         return None
     request = {"system": options.system, "version": options.version, "options": dict(options.options)}
-    fields = {**request, "nodes": options.nodes, "environment": options.environment, "faults": tuple(options.faults)}
+    # The defaults are left out, because the system's description may replace them.
+    given = {"nodes": options.nodes, "environment": options.environment}.items() - {
+        ("nodes", 3),
+        ("environment", "local"),
+    }
+    fields = {**request, **dict(given), "faults": tuple(options.faults)}
     trial = resolve(fields | ({} if options.seed is None else {"seed": options.seed}))
     plan_of(trial, lambda names: ())  # Report an invalid fault before the cluster starts.
     return trial if trial.faults else None
