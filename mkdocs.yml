@@ -41,6 +41,7 @@ nav:
       - guides/explore.md
       - guides/check-history.md
       - guides/search-and-ci.md
+      - guides/exact-replay.md
       - guides/pytest.md
       - guides/extending.md
       - guides/client-programs.md

@@ -28,7 +28,7 @@ RUN_SECTIONS = {
     "The test": "system nodes workload faults duration seed env",
     "The system": "compose system_version system_binary option client consistency",
     "Output": "out verbose json junit view",
-    "Search": "repeat budget jobs on shrink keep_going",
+    "Search": "repeat budget jobs on shrink until keep_going",
     "Load": "clients rate value_size load_shape read_from",
     "Faults and checks": "plan fault_duration planner checker unavailability_max",
 }
@@ -190,7 +190,7 @@ def run(
     ] = None,
     env: Annotated[
         str | None,
-        Option(help="Where the nodes run: local, sim or netns (see `seatrial list environments`). Default: local."),
+        Option(help="Where the nodes run: local, exact, sim or netns (`seatrial list environments`). Default: local."),
     ] = None,
     unavailability_max: Annotated[
         str | None, Option(help="Report INVALID if no operation succeeds for this long while a majority is connected.")
@@ -201,6 +201,10 @@ def run(
     shrink: Annotated[
         bool, Option("--shrink", help="After an INVALID run, search for the smallest set of faults that reproduces it.")
     ] = False,
+    until: Annotated[
+        str | None,
+        Option(help="Replay a run of --env exact up to this time, and keep its files and last system calls."),
+    ] = None,
     repeat: Annotated[
         int | None, Option(help="Run this many times with consecutive seeds, and keep the runs that are not VALID.")
     ] = None,
@@ -234,6 +238,12 @@ def run(
     changes |= {} if plan is None else {"plan": read_plan(plan)}
     changes |= {} if option is None else {"options": dict(map(_key_and_value, option))}
     trial = resolve(changes, None if trial_file is None else Trial.read_fields(trial_file), system_binary)
+    if until is not None:
+        from seatrial.harness.trial.exact_replay import until_command
+
+        if json or shrink or view or junit or (repeat, budget, on) != (None, None, None):
+            raise BadTrial("--until stops one replay and gives no verdict; only --out can be added")
+        return until_command(trial, parse_duration(until), out)
     command = _one_or_many(repeat, budget, jobs, on, view=view, keep_going=keep_going, verbose=verbose)
     return command(trial, out=out, json=json, junit_file=junit, then=_shrinker(json) if shrink else None)
 

@@ -57,9 +57,10 @@ MAY_IMPORT = {
     "harness.local": "harness.assertion_files harness.cluster harness.node harness.proxy harness.rundir "
     "harness.compose harness.containers harness.systems",
     "harness.simulated": "harness.cluster harness.node harness.proxy harness.systems harness.workloads server sim",
+    "harness.exact": "harness.cluster harness.local harness.node harness.systems sim.shim",
     "harness.report": "harness.record_file harness.rundir checkers",
     "harness.view": "harness.report harness.rundir",
-    "harness.trial": "harness.assertion_files harness.cluster "
+    "harness.trial": "harness.assertion_files harness.cluster harness.exact "
     "harness.faults harness.local harness.node harness.report harness.rundir "
     "harness.record_file harness.simulated harness.systems harness.workloads checkers sim",
     "harness.explore": "harness.cluster harness.local harness.node harness.report harness.rundir harness.systems "

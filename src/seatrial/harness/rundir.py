@@ -8,6 +8,7 @@ messages.jsonl   the times and sizes of the messages between nodes
 harness.jsonl    the intervals in which the harness itself was stalled (real processes only)
 log-sizes.jsonl  the size of each node's log files over time, which puts log lines on the history's clock
 crashes.json     the processes that crashed, with the end of their logs; only if any did
+exact.json       the digests and inputs of an execution with `--env exact`, which a replay is compared with
 verdict.json     the run's verdict and each checker's verdict
 report.html      the report, as one self-contained page
 log.txt          the log of the client libraries, if they logged anything

@@ -35,10 +35,10 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     add = group.addoption
     add(
         "--cluster-env",
-        choices=("sim", "local", "netns"),
+        choices=("sim", "local", "netns", "exact"),
         help=(
-            "run clusters simulated (sim), as real processes (local) or in network namespaces (netns) (default: "
-            "the first environment that each test supports)"
+            "run clusters simulated (sim), as real processes (local), in network namespaces (netns) or with exact "
+            "replay (exact) (default: the first environment that each test supports)"
         ),
     )
     add(

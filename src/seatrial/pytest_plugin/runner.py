@@ -13,6 +13,7 @@ import hashlib
 import re
 import warnings
 from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -132,7 +133,17 @@ class ClusterTestRunner:
                 self._root.mkdir(parents=True, exist_ok=True)
             except OSError as error:
                 return [_error(item, f"{error.filename}: {error.strerror}; choose another --cluster-directory")]
-            return run_protocol(item, nextitem, wanted=wanted, seed=seed, directory=directory, keep=keep)
+            run = partial(run_protocol, item, nextitem, wanted=wanted, seed=seed, directory=directory, keep=keep)
+            if wanted.environment != "exact":
+                return run()
+            from seatrial.pytest_plugin import exact_runner
+
+            if exact_runner.is_inside():
+                return exact_runner.hand_over(self._config, run(), directory)
+            try:
+                return exact_runner.run_outside(item, wanted, seed=seed, directory=directory, keep=keep)
+            except exact_runner.NoResult as error:
+                return [_error(item, f"--cluster-env=exact: {error}")]
         temporary: Path = self._config._tmp_path_factory.getbasetemp()  # type: ignore[attr-defined]
         stacks = temporary / "stacks.txt"
         timer = item.stash.get(TIMER, None)

@@ -25,7 +25,7 @@ import pytest
 
 from seatrial.exit_status import without_linux
 
-ENVIRONMENTS = ("sim", "local", "netns")
+ENVIRONMENTS = ("sim", "local", "netns", "exact")
 USUAL = ENVIRONMENTS[:2]  # The environments of a test without the `environments` mark.
 TEST_TIMEOUT_S = 60.0
 REAL_TIMEOUT_S = 120.0  # The real-time limit of a simulated test, whose own timeout is in virtual time.
@@ -139,7 +139,7 @@ def _of_mutants(name: str, environment: str | None, system: str | None) -> str:
 
     if name not in MUTANTS:
         raise pytest.UsageError(f"--cluster-mutant={name}: there is no such mutant; see `seatrial docs mutants`")
-    if environment in ("local", "netns") or system not in (None, "own"):
+    if environment in ENVIRONMENTS[1:] or system not in (None, "own"):
         raise pytest.UsageError(
             "--cluster-mutant applies only to simulated nodes; omit --cluster-env and --cluster-system"
         )
@@ -231,8 +231,8 @@ def _environments(item: pytest.Item) -> tuple[str, ...]:
 def _why_not(
     item: pytest.Item, asked: Mapping[str, Any], can: tuple[str, ...], environment: str, system: str
 ) -> str | None:
-    # A test that runs on local processes can also run in network namespaces.
-    if environment not in can and not (environment == "netns" and "local" in can):
+    # A test that runs on local processes can also run in network namespaces, and under the engine.
+    if environment not in can and not (environment in ("netns", "exact") and "local" in can):
         mark = item.get_closest_marker("environments")
         reason = mark.kwargs.get("reason") if mark is not None else None
         told = f"this test requires the environment {' or '.join(can)}, not {environment}"

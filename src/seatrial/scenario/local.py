@@ -19,6 +19,7 @@ from seatrial.checkers.base import Evidence
 from seatrial.env import Clock, RealClock, Rng
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.spec import ClusterSpec
+from seatrial.harness.exact.cluster import spawn_exact
 from seatrial.harness.local.cluster import ProcessCluster
 from seatrial.harness.local.spawn import spawn_cluster
 from seatrial.harness.workloads.http_outcomes import open_client
@@ -48,7 +49,7 @@ async def local(
     """Start a cluster of real processes. The built-in server is started with message faults enabled.
 
     Args:
-        environment: "netns" gives each node its own network namespace.
+        environment: "netns" gives each node its own network namespace. "exact" is for pytest under the engine.
         boot: Whether to start all nodes. Otherwise none is started.
         needs: Extra capabilities. With "power", the nodes' writes are tracked from the start, so that `power_failure`
             can discard every write that was not synced.
@@ -73,7 +74,7 @@ async def local(
             system=system,
             nodes=nodes,
             version=version,
-            environment=environment,
+            environment="local" if environment == "exact" else environment,
             options=given,
             seed=seed,
             directory=directory,
@@ -81,7 +82,8 @@ async def local(
             clients=True,
             well_known=well_known,
         )
-        inner = await stack.enter_async_context(spawn_cluster(spec, boot=boot))
+        spawn = spawn_exact if environment == "exact" else spawn_cluster
+        inner = await stack.enter_async_context(spawn(spec, boot=boot))
         cluster = ScenarioCluster(inner, LocalOps(inner), seed=seed, journal=journal)
         stack.push_async_callback(cluster.close)
         cluster.variables = await stack.enter_async_context(connection_strings(inner))

@@ -55,6 +55,7 @@ async def spawn_cluster(
     boot: bool = True,
     driver: Driver | None = None,
     before_boot: Callable[[ProcessCluster], None] = lambda cluster: None,
+    kind: type[ProcessCluster] = ProcessCluster,
 ) -> AsyncIterator[ProcessCluster]:
     """Start a local cluster, wait until its nodes are ready, and tear it down on exit.
 
@@ -63,6 +64,7 @@ async def spawn_cluster(
         boot: Whether to start the nodes. If false, all nodes are initially down.
         driver: Replaces the driver that the spec names.
         before_boot: Called when the nodes are about to start.
+        kind: The class of the cluster. Any other than the default gets a `driver` that is already prepared.
 
     Raises:
         ValueError: The spec is invalid.
@@ -83,7 +85,8 @@ async def spawn_cluster(
         )
     if spec.environment == "netns" and (reason := await asyncio.to_thread(without_namespaces)):
         raise Unavailable(reason)
-    await installer.interruptibly(partial(registry.prepare, driver))
+    if kind is ProcessCluster:
+        await installer.interruptibly(partial(registry.prepare, driver))
     async with AsyncExitStack() as stack:
         lease = lease_addresses()
         stack.callback(lease.close)
@@ -95,7 +98,7 @@ async def spawn_cluster(
         places = node_places(spec, driver, run, lease)
         if spec.clients:
             places = _with_client_addresses(spec, places, driver, run, lease, stack)
-        cluster = ProcessCluster(spec, driver, run, places)
+        cluster = kind(spec, driver, run, places)
         stack.push_async_callback(lambda: run_shielded(cluster.close()))
         if temporary is not None:
             cluster.processes.remove_at_end(temporary.root)
@@ -324,7 +327,7 @@ async def _links(cluster: ProcessCluster, lease: AddressLease) -> Links:
     """Create the proxies that carry the traffic between nodes and, if requested, between clients and nodes."""
     client = ProxyClient(await _proxy_url(cluster, lease))
     style = LinkStyle(cluster.driver.links)
-    ports = cluster.driver.linked_ports if cluster.network is None else ()
+    ports = cluster.driver.linked_ports if cluster.network is None and cluster.spec.links else ()
     proxies = [
         {
             "name": name + suffix_of(port),

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json as json_library
+import platform
+import shutil
 from collections.abc import Callable, Mapping
 
 from seatrial import checkers
@@ -32,7 +34,9 @@ def _faults() -> dict[str, str]:
 
 def environment_lacks(name: str) -> str | None:
     """Return why this environment does not work here, or None."""
-    return without_linux("a cluster") or (without_namespaces() if name == "netns" else None)
+    if name == "exact" and (platform.machine() != "x86_64" or not any(map(shutil.which, ("cc", "gcc", "clang")))):
+        return "it requires Linux on x86-64 and a C compiler"
+    return without_linux("a cluster") or (without_namespaces() if name in ("netns", "exact") else None)
 
 
 def _environments() -> dict[str, str]:

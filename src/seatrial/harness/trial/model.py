@@ -30,7 +30,9 @@ ENVIRONMENTS = {
     "local": "processes on loopback, one proxy per directed link",
     "sim": "one process, virtual time, exact replay: a minute takes seconds",
     "netns": "processes in separate network namespaces, with packet-level faults (requires root or user namespaces)",
+    "exact": "unmodified programs in virtual time, with exact replay (requires x86-64 and user namespaces)",
 }
+RECORDING = "exact.json"
 CLIENTS_MAX = 256
 RATE_MIN = 1.0
 VALUE_SIZE_MAX = 512 << 10  # Kafka, etcd, NATS and ZooKeeper all limit a request to about 1 MB by default
@@ -82,6 +84,7 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     planner: Literal[1, 2] | None = None  # 1 or None: one fault after another; 2: episodes (`faults.episodes`)
     tunables: dict[str, str] | None = None  # the options that the seed picked; `options` override them
     generated: Generated | None = None  # written by a run: its plan, which a replay uses
+    recording: str | None = None  # the execution that a run with `--env exact` must repeat
 
     def __post_init__(self) -> None:
         most = 9 if self.environment == "sim" else 25
@@ -144,7 +147,9 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             raise BadTrial(f"cannot read {path}: {error.strerror}") from error
         except ValueError as error:
             raise BadTrial(f"{path}: {error}") from error
-        return {field: value for field, value in msgspec.structs.asdict(trial).items() if field in table}
+        fields = {field: value for field, value in msgspec.structs.asdict(trial).items() if field in table}
+        is_recorded = path.name == "trial.toml" and path.with_name(RECORDING).exists()
+        return fields | ({"recording": str(path.with_name(RECORDING).absolute())} if is_recorded else {})
 
     @classmethod
     def of_table(cls, table: dict[str, Any], directory: Path) -> Self:
@@ -210,7 +215,7 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         self.renamed(kept).save(directory / "trial.toml")
 
     def save(self, path: Path) -> None:
-        fields = {k: v for k, v in msgspec.to_builtins(self).items() if v is not None}
+        fields = {k: v for k, v in msgspec.to_builtins(self).items() if v is not None and k != "recording"}
         path.write_bytes(msgspec.toml.encode(fields))
 
     def command(self, stored: Path) -> str:
@@ -219,7 +224,7 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         A handwritten or stored plan cannot be expressed as options, so for such a trial the command names the
         trial file `stored`.
         """
-        if self.plan or self.stored_plan:
+        if self.plan or self.stored_plan or self.environment == "exact":  # Its recording is beside the file.
             return shlex.join(["seatrial", "run", str(stored)])
         # A value is omitted if the resolver would give it anyway.
         implied = msgspec.structs.asdict(Trial()) | dict.fromkeys(("system", "workloads", "duration_s", "seed"))

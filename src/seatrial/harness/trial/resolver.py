@@ -45,9 +45,9 @@ def resolve(options: Mapping[str, Any], file: Mapping[str, Any] | None = None, b
                 raise BadTrial(f"{trial.system} has {driver.node_count} replicas; omit --nodes")
             trial = replace(trial, nodes=driver.node_count)
         if needed := driver.required_environment:
-            if request.get("environment", needed) != needed:
+            if request.get("environment", needed) not in (needed, "exact"):
                 raise BadTrial(f"{driver.name} requires --env {needed}, as its description says")
-            trial = replace(trial, environment=needed)
+            trial = replace(trial, environment=request.get("environment", needed))
         if trial.version is None and not driver.is_user_build and trial.system in systems.BUILT_IN:
             trial = replace(trial, version=driver.default_version)  # A replay must not follow a later default.
         trial = replace(trial, faults=_expanded_faults(trial))

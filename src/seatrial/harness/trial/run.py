@@ -7,19 +7,21 @@ is UNKNOWN, never VALID.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from contextlib import AsyncExitStack, closing
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, closing
 from dataclasses import replace
 from datetime import UTC, datetime
 from functools import partial
+from typing import Protocol
 
 from seatrial.checkers.base import Evidence, Validity, Verdict, merge
 from seatrial.checkers.registry import by_model
 from seatrial.env import RealClock
 from seatrial.harness.cluster.cluster import Cluster
-from seatrial.harness.cluster.driver import driver_lacks
+from seatrial.harness.cluster.driver import Driver, driver_lacks
 from seatrial.harness.cluster.errors import ClusterError, NodeExited
 from seatrial.harness.cluster.machine_faults import NEEDS, simulation_lacks
 from seatrial.harness.cluster.spec import ClusterSpec
+from seatrial.harness.exact.machines import exact_lacks
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.local.cluster import ProcessCluster
@@ -44,7 +46,7 @@ from seatrial.harness.trial.verdict import claims_of, document, nearly_full, wit
 from seatrial.harness.workloads.base import Endpoint, Workload
 from seatrial.harness.workloads.lean_http import LeanHttp
 from seatrial.harness.workloads.registry import check_at_level, set_load
-from seatrial.history import History, Json, Op, StatusSample
+from seatrial.history import Assertion, History, Json, Op, StatusSample
 from seatrial.inputs import cancellation, plugins
 
 
@@ -56,25 +58,26 @@ def run_trial(trial: Trial, run: RunDirectory, *, console: Console, keep_going: 
     workloads, plan = plan_of(trial)
     started = begin(trial, run, workloads)
     with client_log_of(run):
-        collected, cluster = cancellation.run(_on_processes(trial, run, workloads, plan, console, keep_going))
+        collected, cluster = cancellation.run(on_processes(trial, run, workloads, plan, console, keep_going))
     # Check outside the event loop, where an interrupt would have to wait for the last checker.
     console.phase("checking")
     return conclude(trial, run, workloads, collected, cluster, started)
 
 
-async def _on_processes(
+async def on_processes(
     trial: Trial,
     run: RunDirectory,
     workloads: Sequence[Workload],
     plan: FaultPlan,
     console: Console,
     keep_going: bool,
+    spawn: Callable[[ClusterSpec], AbstractAsyncContextManager[ProcessCluster]] = spawn_cluster,
 ) -> tuple[Collected, Cluster]:
     """Start the processes, run the trial, and stop them."""
     async with AsyncExitStack() as stack:
         console.phase("starting the cluster")
         try:
-            cluster = await stack.enter_async_context(spawn_cluster(_spec(trial, run, plan)))
+            cluster = await stack.enter_async_context(spawn(_spec(trial, run, plan)))
         except (ClusterError, ValueError, TimeoutError, OSError) as error:
             raise CouldNotRun(str(error)) from error
         # The watchdog does not cover the start, because a driver may need a long time to build its system.
@@ -157,6 +160,8 @@ def lacks(trial: Trial, need: str) -> str | None:
 
     `need` names the capability, such as "packets" or "logs".
     """
+    if trial.environment == "exact" and need in NEEDS:
+        return exact_lacks(need)
     if need == "clients" and trial.environment == "sim":
         return "clients reach simulated nodes directly: run it on processes (--env local)"
     if need not in NEEDS:
@@ -185,13 +190,25 @@ def _spec(trial: Trial, run: RunDirectory, plan: FaultPlan) -> ClusterSpec:
         system=trial.system,
         nodes=trial.nodes,
         version=trial.version,
-        environment=trial.environment,
+        environment="local" if trial.environment == "exact" else trial.environment,
         options=options_of(trial, plan),
         clients="clients" in needs or ("messages" in needs and trial.system != "own"),
-        needs=needed_at_start(needs) | tracked,
+        needs=() if trial.environment == "exact" else needed_at_start(needs) | tracked,
         seed=trial.seed,
         directory=run.root,
     )
+
+
+class Tested(Protocol):
+    """The parts of a cluster that the checks need."""
+
+    @property
+    def driver(self) -> Driver: ...
+
+    @property
+    def nodes(self) -> tuple[int, ...]: ...
+
+    def assertions(self) -> Sequence[Assertion]: ...
 
 
 def conclude(
@@ -199,7 +216,7 @@ def conclude(
     run: RunDirectory,
     workloads: Sequence[Workload],
     collected: Collected,
-    cluster: Cluster,
+    cluster: Tested,
     started: str,
     *,
     more: Sequence[Verdict] = (),

@@ -101,6 +101,10 @@ def run_in_environment(
         from seatrial.harness.trial.simulated import run_simulated
 
         return run_simulated(trial, run, quiet=quiet)
+    if trial.environment == "exact":
+        from seatrial.harness.trial.exact import run_exact
+
+        return run_exact(trial, run, console)
     return run_trial(trial, run, console=console, keep_going=keep_going)
 
 

@@ -30,8 +30,8 @@ from seatrial.harness.trial.run import plan_of
 from seatrial.harness.trial.run_command import run_in_environment
 
 # By environment: the runs before a candidate is discarded, and the final runs of the smallest trial.
-TRIES: Final = {"sim": 1, "local": 3, "netns": 3}
-MEASURED: Final = {"sim": 1, "local": 5, "netns": 5}
+TRIES: Final = {"sim": 1, "exact": 1, "local": 3, "netns": 3}
+MEASURED: Final = {"sim": 1, "exact": 1, "local": 5, "netns": 5}
 STEPS_BACK: Final = 2
 AFTER_US: Final = 2_000_000  # how long a shortened run continues after its last fault
 PAUSE_US_MAX: Final = 2_000_000  # before the first fault, and between two
@@ -181,7 +181,11 @@ def shrink_run(run: RunDirectory, verdict: Mapping[str, Any], *, out: TextIO) ->
 
     The smallest failing trial so far is saved as smallest.toml in the run directory after each step.
     """
-    stored = Trial.load(run.trial)
+    stored = replace(Trial.load(run.trial), recording=None)
+    if stored.environment == "exact":
+        from seatrial.harness.trial.exact_replay import report_inevitable
+
+        report_inevitable(run, lambda other: bool(found_in(other) & found_in(verdict)), out)
     plan = plan_of(stored)[1].to_data()
     attempt = _Runs(RunDirectory(run.root / "shrinking"), verdict)
     smallest = run.root / "smallest.toml"

@@ -1,0 +1,85 @@
+"""A cluster of processes for a harness that itself runs under the engine."""
+
+from __future__ import annotations
+
+import errno
+import os
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from typing import Any, Final
+
+from seatrial.env import Rng
+from seatrial.harness.cluster.errors import NodeExited
+from seatrial.harness.cluster.links import Links
+from seatrial.harness.cluster.spec import ClusterSpec
+from seatrial.harness.exact import preparation
+from seatrial.harness.exact.control import Request, control
+from seatrial.harness.exact.execution import PREPARED, WORK_DIRECTORY
+from seatrial.harness.exact.links import ExactLinks
+from seatrial.harness.exact.machines import ExactMachines
+from seatrial.harness.local.cluster import ProcessCluster
+from seatrial.harness.local.process import NodeProcess
+from seatrial.harness.local.spawn import spawn_cluster
+from seatrial.harness.node import Address, Node
+from seatrial.harness.systems import registry
+
+# The errors that a program gets from the engine, but would not get from the host.
+DEPARTURES: Final = {
+    errno.ENOSYS: "a system call that the engine lacks",
+    errno.EAFNOSUPPORT: "IPv6, which the engine lacks",
+    errno.EROFS: "write access outside its own directories and /tmp, which the engine denies",
+}
+# The seed picks one of these: (one in how many preemptions stalls a thread, the longest stall in milliseconds).
+STALLS: Final = ((0, 0), (100, 5), (30, 20), (10, 50))
+
+
+class ExactCluster(ProcessCluster):
+    """The engine carries the traffic between nodes. Proxies exist only between clients and nodes, if requested."""
+
+    def __init__(self, *arguments: Any) -> None:
+        super().__init__(*arguments)
+        self._links = self._carried = ExactLinks()
+        self.machines = self._exact = ExactMachines(self.data_directory, self.kill, self.configuration.paths)
+        self.make_place = self._newcomer
+
+    def attach(self, links: Links) -> None:
+        self._carried.clients = links
+
+    async def _set_down(self, node: int, *, down: bool) -> None:
+        if self._carried.clients is not None:
+            await self._carried.clients.set_down(node, down)
+
+    def _namespace(self, node: int) -> Sequence[int]:
+        """Called just before a process of the node is started. The engine's counterpart of a namespace is a number."""
+        self._exact.attach_disk(node)
+        control(Request.SET_NEXT_NODE, node)
+        return ()
+
+    async def _newcomer(self, node: int) -> Node:
+        first = self.places[0]
+        ports = {name: Address(f"{at.host.rpartition('.')[0]}.{node}", at.port) for name, at in first.ports.items()}
+        place = Node(id=node, directory=self.run.node(node) / "data", ports=ports)
+        peers = {other.id: other.address() for other in (*self.places, place)}
+        return replace(place, peers=peers, advertised=str(place.address()))
+
+    def _harness_cause(self, node: int, exited: NodeExited, process: NodeProcess) -> str | None:
+        for number, what in DEPARTURES.items():
+            if os.strerror(number).lower() in exited.log_tail.lower() or errno.errorcode[number] in exited.log_tail:
+                return f"{exited.summary}; it may need {what}, so try --env local"
+        return None
+
+
+@asynccontextmanager
+async def spawn_exact(spec: ClusterSpec, *, boot: bool = True) -> AsyncIterator[ProcessCluster]:
+    """Begin the recorded execution, and start a cluster as `spawn_cluster` does. Threads stall once it is up."""
+    driver = registry.by_name(spec.system, spec.version, spec.options)
+    preparation.restore(driver, (WORK_DIRECTORY / PREPARED).read_text(encoding="utf-8"))
+    (WORK_DIRECTORY / PREPARED).unlink()
+    driver.required_environment = None  # The engine reaches all traffic, as network namespaces do.
+    control(Request.BEGIN_RECORDING)
+    spec = replace(spec, links=False, needs=())
+    async with spawn_cluster(spec, boot=boot, driver=driver, kind=ExactCluster) as cluster:
+        one_in, longest_ms = Rng(spec.seed).child("stalls").choice(STALLS)
+        control(Request.SET_STALLS, 0, one_in, longest_ms * 10**6)
+        yield cluster

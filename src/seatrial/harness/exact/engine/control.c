@@ -1,0 +1,57 @@
+/* The system call with which the harness injects faults. control.py is its other side. */
+#include "network.h"
+
+enum {
+    ELAPSED,
+    SET_STALLS,
+    SET_NEXT_NODE,
+    SKEW_CLOCK,
+    CLOCK_READS,
+    SET_DISK_DIRECTORY,
+    SET_DISK,
+    DISK_COUNT,
+    SET_LINK,
+    LINK_COUNT,
+    RESET_CONNECTIONS,
+    TRACK_WRITES,
+    TAKE_UNSYNCED,
+    BEGIN_RECORDING,
+};
+
+static long control_link(u64 request, int from, const u64 *args) {
+    if (args[0] >= NODES) return -EINVAL;
+    int to = args[0];
+    if (request == SET_LINK) return set_link(from, to, args[1], args[2]);
+    if (request == LINK_COUNT)
+        return args[1] < LINK_COUNTERS ? (long)link_between(from, to)->counters[args[1]] : -EINVAL;
+    reset_connections(from, to);
+    return 0;
+}
+
+/* The arguments are the request, a node, and the request's own arguments. */
+long call_control(Thread *t) {
+    if (t->process->node) return -ENOSYS; /* For the system under test, the call does not exist. */
+    if (t->call.args[1] >= NODES) return -EINVAL;
+    u64 request = t->call.args[0], *args = t->call.args + 2;
+    int node = t->call.args[1];
+    switch (request) {
+    case ELAPSED: return NOW;
+    case SET_STALLS: set_stalls(args[0], args[1]); return 0;
+    case SET_NEXT_NODE: t->next_node = node; return 0;
+    case SKEW_CLOCK:
+        if ((int64_t)args[1] <= -(int64_t)MILLION) return -EINVAL;
+        skew_clock(node, args[0], args[1]);
+        return 0;
+    case CLOCK_READS: return clock_reads(node);
+    case SET_DISK_DIRECTORY: return set_disk_directory(t, node, args[0]);
+    case SET_DISK: return set_disk(node, args[0], args[1]);
+    case DISK_COUNT: return disk_count(node, args[0]);
+    case BEGIN_RECORDING: begin_recording(); return 0;
+    case TRACK_WRITES: return track_writes(node);
+    case TAKE_UNSYNCED: return take_unsynced(t, node, args[0], args[1]);
+    case SET_LINK:
+    case LINK_COUNT:
+    case RESET_CONNECTIONS: return control_link(request, node, args);
+    default: return -EINVAL;
+    }
+}

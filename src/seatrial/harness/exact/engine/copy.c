@@ -1,0 +1,58 @@
+/* Copies the run directory into the sandbox and out of it. */
+#include "engine.h"
+
+#include <dirent.h>
+
+/* Blocks of zeros become holes, because databases preallocate large files. */
+static bool copy_content(int from, int to) {
+    static char block[1 << 16];
+    static const char zeros[sizeof block];
+    off_t at = 0;
+    for (ssize_t size; (size = read(from, block, sizeof block)); at += size) {
+        if (size < 0) return false;
+        if (!memcmp(block, zeros, size)) continue;
+        for (ssize_t done = 0, part; done < size; done += part)
+            if ((part = pwrite(to, block + done, size - done, at + done)) < 0) return false;
+    }
+    return !ftruncate(to, at);
+}
+
+static bool copy_link(int from, int to, const char *name) {
+    char target[PATH_BYTES] = {0};
+    unlinkat(to, name, 0);
+    return readlinkat(from, name, target, sizeof target - 1) > 0 && !symlinkat(target, to, name);
+}
+
+static bool copy_entry(int from, int to, const char *name) {
+    struct stat status;
+    if (fstatat(from, name, &status, AT_SYMLINK_NOFOLLOW)) return false;
+    if (S_ISLNK(status.st_mode)) return copy_link(from, to, name);
+    bool is_directory = S_ISDIR(status.st_mode);
+    if (!is_directory && !S_ISREG(status.st_mode)) return true; /* Sockets and pipes have no content. */
+    if (is_directory && mkdirat(to, name, 0755) && errno != EEXIST) return false;
+    int source = openat(from, name, O_RDONLY | O_NOFOLLOW);
+    if (source < 0) return false;
+    int flags = is_directory ? O_DIRECTORY : O_WRONLY | O_CREAT | O_TRUNC;
+    int target = openat(to, name, flags | O_NOFOLLOW, status.st_mode & S_IXUSR ? 0755 : 0644);
+    bool copied = target >= 0 && (is_directory ? copy_tree(source, target) : copy_content(source, target));
+    int error = errno;
+    close(source);
+    close(target);
+    errno = error;
+    return copied;
+}
+
+/* Entries are created in the order of their names, which fixes the order in which programs list them. */
+bool copy_tree(int from, int to) {
+    struct dirent **entries;
+    int count = scandirat(from, ".", &entries, NULL, alphasort);
+    if (count < 0) return false;
+    bool copied = true;
+    for (int i = 0; i < count; i++) {
+        const char *name = entries[i]->d_name;
+        if (copied && strcmp(name, ".") && strcmp(name, "..")) copied = copy_entry(from, to, name);
+        free(entries[i]);
+    }
+    free(entries);
+    return copied;
+}

@@ -1,0 +1,289 @@
+/* The engine runs a tree of unmodified x86-64 Linux processes so that one seed always gives the same execution.
+ *
+ * 1. At most one traced thread runs at a time. All others are in a ptrace stop.
+ * 2. Real time can end a run, but it never changes one.
+ * 3. The engine signals only processes that it started. It has no clean-up of its own: it is the first process of a PID
+ *    namespace, and the kernel ends the others when it exits.
+ */
+#pragma once
+#define _GNU_SOURCE
+#include <errno.h>
+#include <fcntl.h>
+#include <poll.h>
+#include <sched.h>
+#include <signal.h>
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/ptrace.h>
+#include <sys/socket.h>
+#include <sys/stat.h>
+#include <sys/syscall.h>
+#include <sys/uio.h>
+#include <sys/user.h>
+#include <sys/wait.h>
+#include <time.h>
+#include <unistd.h>
+
+#include "shared.h"
+
+typedef uint64_t u64;
+
+#define WORK_DIRECTORY "/seatrial/run"
+#define VDSO_FILE "/seatrial/vdso"
+#define OUTPUT_FILE "/seatrial/output"
+#define NEVER UINT64_MAX
+#define NOW (shared->now)
+#define NODES 256 /* Node 0 is the harness. */
+#define CPUS 2
+#define MEMORY_BYTES (8ul << 30)
+#define PATH_BYTES 4096
+#define ENGINE_FAILED 125
+
+#define MIN(a, b) ((a) < (b) ? (a) : (b))
+#define MAX(a, b) ((a) > (b) ? (a) : (b))
+#define LENGTH(array) (sizeof(array) / sizeof *(array))
+#define SIGNAL_BIT(number) (1ul << ((number) - 1))
+#define MUST(ok) ((ok) ? (void)0 : fail("internal error at %s:%d: %s: %s", __FILE__, __LINE__, #ok, strerror(errno)))
+
+/* A handler returns the call's result, or one of these. */
+enum {
+    BLOCK = -5000,     /* Attempt the call again when the thread is woken or its deadline has passed. */
+    NO_RESULT = -5001, /* The thread has exited, or the kernel will deliver the result. */
+};
+
+/* What a signal does to a blocked call. */
+typedef enum { INTERRUPTS, RESTARTS, WAITS } OnSignal;
+
+typedef struct {
+    pid_t pid;
+    int pidfd, node;
+    bool paused;
+    bool leader_first; /* Linux offers a process's signal to the main thread first. */
+} Process;
+
+typedef struct {
+    long number;
+    u64 args[6];
+    bool retrying; /* It has blocked before. */
+    bool executed; /* The thread has left the stop before the call. */
+    OnSignal on_signal;
+    u64 deadline;
+    u64 mask_address;      /* The signal mask that applies during the call. */
+    u64 remainder_address; /* Where an interrupted sleep stores the time that was left. */
+    u64 transferred, retries;
+    u64 futex; /* The address that the thread waits at. It is 0 after a wake-up. */
+    uint32_t futex_bits;
+    bool futex_shared;
+} Call;
+
+typedef struct Thread {
+    struct Thread *next;
+    pid_t tid, vfork_child;
+    Process *process;
+    struct user_regs_struct regs;
+    Call call;
+    int next_node; /* If not 0, the node of the next process that this thread creates. */
+    bool in_call, blocked, dead;
+    bool signalled; /* A signal may have arrived since the thread last ran. */
+    bool retired;   /* A main thread that has called exit, and waits for the other threads. */
+    u64 stalled_until, clear_tid, yields;
+    struct pollfd *watched; /* The engine's duplicates of the descriptors that the thread waits for. */
+    size_t watched_count;
+} Thread;
+
+typedef long Handler(Thread *t);
+
+#define EACH_THREAD(t) for (Thread *t = threads; t; t = t->next)
+
+/* main.c */
+typedef struct {
+    u64 seed, until, branch_at, branch_seed, trace_from, trace_origin, spin_seconds;
+    const char *report, *trace, *import, *export;
+    char **shares, **command;
+    size_t share_count;
+} Options;
+extern Options options;
+extern volatile sig_atomic_t stop_requested;
+
+/* containers.c */
+typedef struct {
+    struct Entry *entries;
+    size_t capacity, count;
+} Map;
+void *allocate(size_t size);
+void *resize(void *memory, size_t count, size_t size);
+void *map_get(const Map *map, u64 device, u64 inode);
+void map_put(Map *map, u64 device, u64 inode, void *value);
+
+/* random.c */
+typedef enum { SCHEDULE, ENTROPY, NETWORK, DISK, STREAMS } Stream;
+void seed_streams(u64 seed);
+u64 draw(Stream stream, u64 bound);
+void fill_random(void *data, size_t size);
+Handler call_getrandom;
+
+/* report.c */
+void open_report(void);
+void report(const char *format, ...) __attribute__((format(printf, 1, 2)));
+void report_input(const char *path);
+void digest(const void *data, size_t size);
+void digest_written(const void *data, size_t size);
+void begin_recording(void);
+void record_call(const Thread *t, const Call *call, long result);
+_Noreturn void finish(const char *how, int status);
+_Noreturn void fail(const char *format, ...) __attribute__((format(printf, 1, 2)));
+_Noreturn void unsupported(const Thread *t, const char *what);
+
+/* sandbox.c and copy.c */
+extern Shared *shared;
+extern dev_t private_device, proc_device;
+extern ino_t output_inode;
+void enter_sandbox(void);
+bool export_files(void);
+bool copy_tree(int from, int to);
+
+/* scheduler.c */
+extern bool io_happened;
+void set_stalls(u64 one_in, u64 longest);
+_Noreturn void schedule(void);
+Handler call_sched_yield;
+
+/* threads.c */
+extern Thread *threads;
+Thread *add_thread(pid_t tid, Process *process, int node);
+Thread *find_thread(pid_t tid);
+void note_exit(pid_t tid, int status);
+void collect_dead(void);
+const char *program_name(const Thread *t);
+
+/* tracing.c and spin.c */
+enum { SYSCALL_STOP = SIGTRAP | 0x80, EXITED = -1, OVERDUE = -2, SPINNING = -3 };
+int next_stop(Thread *t, bool may_be_overdue);
+void resume(Thread *t);
+void complete_call(Thread *t, long result);
+long native(Thread *t);
+long native_as(Thread *t, long number, u64 a, u64 b, u64 c, u64 d);
+void rewind_call(Thread *t);
+u64 swap_signal_mask(Thread *t, u64 mask);
+void start_watchdog(void);
+void check_progress(Thread *t, u64 ticks);
+int probe(Thread *t, u64 *ticks);
+
+/* launch.c */
+void launch(void);
+void prepare_image(Thread *t);
+
+/* memory.c */
+#define SCRATCH_ADDRESS (SHARED_ADDRESS + offsetof(Shared, scratch))
+bool peek(const Thread *t, u64 address, void *data, size_t size);
+bool poke(const Thread *t, u64 address, const void *data, size_t size);
+long give(const Thread *t, u64 address, const void *data, size_t size);
+bool peek_string(const Thread *t, u64 address, char *text, size_t size);
+int borrow(const Thread *t, int fd);
+bool read_proc(pid_t tid, const char *name, char *text, size_t size);
+
+/* calls.c and control.c */
+#define SYS_control 1000
+const char *call_name(long number);
+long attempt_call(Thread *t);
+Handler call_control;
+
+/* clock.c */
+u64 time_of(int node, long id);
+u64 virtual_duration(int node, u64 duration);
+u64 virtual_deadline(int node, long id, u64 time);
+long peek_time(const Thread *t, u64 address, u64 unit, u64 *time);
+long give_time(const Thread *t, u64 address, u64 time, u64 unit);
+u64 time_left(u64 deadline);
+bool timed_out(Thread *t, u64 timeout);
+void show_clock(int node);
+void count_clock_reads(int node);
+u64 clock_reads(int node);
+void skew_clock(int node, int64_t offset, int64_t drift_ppm);
+Handler call_clock_gettime, call_clock_getres, call_gettimeofday, call_time, call_nanosleep, call_clock_nanosleep;
+
+/* bell.c */
+typedef struct {
+    int fd; /* The engine's end. */
+    ino_t inode;
+    bool ringing;
+} Bell;
+int connect_to_engine(int fd);
+long open_bell(Thread *t, int flags, Bell *bell);
+void ring(Bell *bell);
+void silence(Bell *bell, int fd);
+bool is_abandoned(const Bell *bell);
+
+/* timers.c */
+typedef struct Timer Timer;
+extern u64 next_timer;
+void fire_timers(void);
+void drop_timers(const Process *process, bool keep_alarm);
+Timer *find_timerfd(ino_t inode);
+long read_timerfd(Timer *timer, int fd, void *data, size_t size);
+Handler call_alarm, call_setitimer, call_getitimer, call_timer_create, call_timer_settime, call_timer_gettime,
+    call_timer_delete, call_timerfd_create, call_timerfd_settime, call_timerfd_gettime;
+
+/* futex.c and locks.c */
+long wake_futex(const Process *process, u64 address, long count, uint32_t bits, bool is_shared);
+void wake_shared_futexes(int node);
+Handler call_futex, call_flock, call_fcntl, call_semop;
+
+/* polling.c */
+long watch(Thread *t, int fd, short events);
+void unwatch(Thread *t);
+void wake_ready_threads(void);
+Handler call_epoll_wait, call_poll, call_select;
+
+/* signals.c and signalfd.c */
+typedef struct Signalfd Signalfd;
+u64 pending_signals(const Thread *t, bool deliverable);
+void notify(Process *process, pid_t tid);
+void send_signal(Process *process, pid_t tid, siginfo_t *info);
+long interrupt_call(Thread *t);
+void hide_cpu_times(siginfo_t *info);
+void update_signalfds(const Process *process);
+void drop_signalfds(const Process *process);
+Signalfd *find_signalfd(ino_t inode);
+long read_signalfd(Thread *t, Signalfd *signalfd, int fd, void *data, size_t size);
+Handler call_kill, call_tgkill, call_pidfd_send_signal, call_pause, call_sigtimedwait, call_signalfd;
+
+/* processes.c and machine.c */
+Handler call_clone, call_execve, call_exit, call_wait, call_set_tid_address, call_prctl;
+Handler call_times, call_getrusage, call_getcpu, call_sched_getaffinity, call_sysinfo, call_statfs, call_getpriority;
+
+/* transfer.c */
+long wait_on_socket(Thread *t, int fd, bool writing);
+Handler call_read_write, call_send_receive, call_message, call_messages, call_sendfile;
+
+/* files.c, metadata.c, procfs.c and disk.c */
+typedef struct {
+    u64 number, modified, size;
+    bool reported;
+    struct Unsynced *unsynced;
+} Inode;
+typedef enum { DISK_FULL, DISK_SYNC_DELAY, DISK_FAIL_WRITE, DISK_FAIL_SYNC, DISK_SETTINGS } DiskSetting;
+bool resolve_path(const Thread *t, int directory, u64 address, char *path);
+bool descriptor_path(const Thread *t, int fd, char *path);
+bool stat_descriptor(const Thread *t, int fd, struct stat *status);
+void note_input(const char *path, const struct stat *status);
+Inode *inode_of(dev_t device, ino_t number);
+void touch(const Thread *t, const struct stat *status);
+long open_proc(Thread *t, const char *path, int flags);
+bool is_on_disk(const Thread *t, int fd);
+long check_write(const Thread *t, int fd);
+long set_disk_directory(const Thread *t, int node, u64 address);
+long set_disk(int node, u64 setting, u64 value);
+long disk_count(int node, u64 setting);
+Handler call_open, call_readlink, call_ioctl, call_stat, call_getdents, call_utimensat, call_sync, call_truncate,
+    call_change_file;
+
+/* power.c */
+long track_writes(int node);
+void before_write(const Thread *t, int number, off_t offset, u64 length);
+void mark_synced(const struct stat *status);
+long take_unsynced(const Thread *t, int node, int file, int out);
+Handler call_sync_all;

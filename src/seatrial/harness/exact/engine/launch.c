@@ -1,0 +1,148 @@
+/* Starts the first program, and prepares each new program image. */
+#include "engine.h"
+
+#include <elf.h>
+#include <linux/audit.h>
+#include <linux/filter.h>
+#include <linux/seccomp.h>
+#include <sys/mman.h>
+#include <sys/personality.h>
+#include <sys/prctl.h>
+#include <sys/resource.h>
+
+#define CODE_SEGMENT_64 0x33
+#define SYSCALL_INSTRUCTION 0x050f
+#define OPEN_FILES 4096
+#define STACK_BYTES (8 << 20)
+#define LOAD(field) BPF_STMT(BPF_LD | BPF_W | BPF_ABS, offsetof(struct seccomp_data, field))
+#define IF_EQUAL(value, skip, otherwise) BPF_JUMP(BPF_JMP | BPF_JEQ, value, skip, otherwise)
+#define RETURN(action) BPF_STMT(BPF_RET, action)
+#define ALLOW(name) IF_EQUAL(SYS_##name, 0, 1), RETURN(SECCOMP_RET_ALLOW)
+
+/* The allowed calls never block, wake nobody and have reproducible results, so they run without a stop. */
+/* clang-format off */
+static struct sock_filter filter[] = {
+    LOAD(arch), IF_EQUAL(AUDIT_ARCH_X86_64, 1, 0), RETURN(SECCOMP_RET_ERRNO | ENOSYS),
+    LOAD(nr),
+    ALLOW(mmap), ALLOW(munmap), ALLOW(mprotect), ALLOW(mremap), ALLOW(madvise), ALLOW(brk),
+    ALLOW(rt_sigprocmask), ALLOW(rt_sigaction), ALLOW(rt_sigreturn), ALLOW(sigaltstack),
+    ALLOW(getpid), ALLOW(gettid), ALLOW(getppid), ALLOW(getuid), ALLOW(geteuid), ALLOW(getgid), ALLOW(getegid),
+    ALLOW(lseek), ALLOW(pread64), ALLOW(getcwd), ALLOW(access), ALLOW(set_robust_list), ALLOW(arch_prctl),
+    IF_EQUAL(SYS_fcntl, 0, 4),
+    LOAD(args[1]), IF_EQUAL(F_SETLKW, 2, 0), IF_EQUAL(F_OFD_SETLKW, 1, 0), RETURN(SECCOMP_RET_ALLOW),
+    RETURN(SECCOMP_RET_TRACE),
+};
+/* clang-format on */
+
+static bool set_limit(int resource, rlim_t value) {
+    return !setrlimit(resource, &(struct rlimit){value, value});
+}
+
+/* Remove what the first program would inherit from the caller. The stack limit decides where mappings are placed. */
+static bool reset_process(void) {
+    sigset_t none;
+    sigemptyset(&none);
+    for (int number = 1; number < NSIG; number++) signal(number, SIG_DFL);
+    return !sigprocmask(SIG_SETMASK, &none, NULL) && setsid() > 0 && dup2(open("/dev/null", O_RDONLY), 0) == 0 &&
+           dup2(open(OUTPUT_FILE, O_WRONLY | O_APPEND), 1) == 1 && dup2(1, 2) == 2 &&
+           !syscall(SYS_close_range, 3, ~0u, 0) && set_limit(RLIMIT_NOFILE, OPEN_FILES) &&
+           set_limit(RLIMIT_STACK, STACK_BYTES) && set_limit(RLIMIT_CORE, 0) && personality(ADDR_NO_RANDOMIZE) >= 0;
+}
+
+static _Noreturn void become_program(int gate) {
+    char go;
+    struct sock_fprog program = {LENGTH(filter), filter};
+    if (read(gate, &go, 1) == 1 && reset_process() && !prctl(PR_SET_TSC, PR_TSC_SIGSEGV) &&
+        !prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) &&
+        !syscall(SYS_seccomp, SECCOMP_SET_MODE_FILTER, SECCOMP_FILTER_FLAG_SPEC_ALLOW, &program))
+        syscall(SYS_execve, options.command[0], options.command, environ);
+    dprintf(2, "cannot prepare the first process (it needs 8 MiB of stack and 4096 open files): %s\n", strerror(errno));
+    _exit(ENGINE_FAILED);
+}
+
+void launch(void) {
+    int gate[2];
+    MUST(!pipe(gate));
+    pid_t pid = fork();
+    MUST(pid >= 0);
+    if (!pid) become_program(gate[0]);
+    long events = PTRACE_O_TRACESECCOMP | PTRACE_O_TRACECLONE | PTRACE_O_TRACEFORK | PTRACE_O_TRACEVFORK |
+                  PTRACE_O_TRACEEXEC | PTRACE_O_TRACESYSGOOD | PTRACE_O_EXITKILL;
+    if (ptrace(PTRACE_SEIZE, pid, 0, events))
+        fail("cannot trace a process: %s; set the sysctl kernel.yama.ptrace_scope to 2 or less", strerror(errno));
+    Thread *t = add_thread(pid, NULL, 0);
+    MUST(write(gate[1], "", 1) == 1 && !close(gate[0]) && !close(gate[1]));
+    MUST(next_stop(t, false) >> 8 == PTRACE_EVENT_SECCOMP);
+    long result = native(t);
+    if (result) fail("cannot execute %s: %s", options.command[0], strerror(-result));
+    complete_call(t, 0);
+}
+
+/* Make a call in a thread whose next instruction is `syscall`. */
+static long inject(Thread *t, long number, u64 a, u64 b, u64 c, u64 d, u64 e, u64 f) {
+    struct user_regs_struct regs = t->regs;
+    regs.rax = number;
+    regs.rdi = a;
+    regs.rsi = b;
+    regs.rdx = c;
+    regs.r10 = d;
+    regs.r8 = e;
+    regs.r9 = f;
+    ptrace(PTRACE_SETREGS, t->tid, 0, &regs);
+    for (int stops = 0; stops < 2 && !t->dead; stops += next_stop(t, false) == SYSCALL_STOP)
+        ptrace(PTRACE_SYSCALL, t->tid, 0, 0);
+    return ptrace(PTRACE_PEEKUSER, t->tid, offsetof(struct user_regs_struct, rax), 0);
+}
+
+static void map_vdso(Thread *t) {
+    u64 path = t->regs.rsp - 256, flags = MAP_SHARED | MAP_FIXED_NOREPLACE;
+    u64 mask = swap_signal_mask(t, ~0ul);
+    long code = ptrace(PTRACE_PEEKTEXT, t->tid, t->regs.rip, 0);
+    MUST(!ptrace(PTRACE_POKETEXT, t->tid, t->regs.rip, SYSCALL_INSTRUCTION));
+    MUST(poke(t, path, VDSO_FILE, sizeof VDSO_FILE));
+    long fd = inject(t, SYS_open, path, O_RDWR, 0, 0, 0, 0);
+    MUST(inject(t, SYS_mmap, VDSO_ADDRESS, VDSO_SIZE, PROT_READ | PROT_EXEC, flags, fd, 0) == VDSO_ADDRESS);
+    MUST(inject(t, SYS_mmap, SHARED_ADDRESS, SHARED_SIZE, PROT_READ | PROT_WRITE, flags, fd, VDSO_SIZE) ==
+         SHARED_ADDRESS);
+    inject(t, SYS_close, fd, 0, 0, 0, 0, 0);
+    ptrace(PTRACE_POKETEXT, t->tid, t->regs.rip, code);
+    swap_signal_mask(t, mask);
+}
+
+/* The new stack holds the number of arguments, the arguments, the environment and then the auxiliary vector. */
+static void rewrite_auxiliary_vector(Thread *t) {
+    u64 at = t->regs.rsp, word, entry[2], random[2];
+    MUST(peek(t, at, &word, sizeof word));
+    at += (word + 2) * sizeof word;
+    while (peek(t, at, &word, sizeof word) && word) at += sizeof word;
+    for (at += sizeof word; peek(t, at, entry, sizeof entry) && entry[0] != AT_NULL; at += sizeof entry) {
+        if (entry[0] == AT_SYSINFO_EHDR) MUST(poke(t, at + sizeof word, &(u64){VDSO_ADDRESS}, sizeof word));
+        if (entry[0] != AT_RANDOM) continue;
+        fill_random(random, sizeof random);
+        MUST(poke(t, entry[1], random, sizeof random));
+    }
+}
+
+/* The kernel has mapped the program and its loader without a call to open. */
+static void note_mapped_inputs(const Thread *t) {
+    char maps[4 * PATH_BYTES], *rest;
+    struct stat status;
+    MUST(read_proc(t->tid, "maps", maps, sizeof maps));
+    for (char *line = strtok_r(maps, "\n", &rest); line; line = strtok_r(NULL, "\n", &rest)) {
+        const char *path = strchr(line, '/');
+        if (path && !stat(path, &status)) note_input(path, &status);
+    }
+}
+
+void prepare_image(Thread *t) {
+    if (t->regs.cs != CODE_SEGMENT_64) fail("%s is a 32-bit program, which the engine cannot run", program_name(t));
+    note_mapped_inputs(t);
+    map_vdso(t);
+    rewrite_auxiliary_vector(t);
+    drop_timers(t->process, true);
+    t->clear_tid = 0;
+    EACH_THREAD(other) {
+        if (other->vfork_child == t->tid) other->vfork_child = 0;
+        if (other != t && other->process == t->process) other->retired = false;
+    }
+}

@@ -1,0 +1,56 @@
+/* The calls that would reveal the host's size or load. They describe the same idle machine everywhere. */
+#include "engine.h"
+
+#include <sys/resource.h>
+#include <sys/statfs.h>
+#include <sys/sysinfo.h>
+#include <sys/times.h>
+
+#define TICK_NS (10 * MILLISECOND)
+#define DISK_BLOCKS (1ul << 24)
+#define DEFAULT_PRIORITY 20
+
+long call_times(Thread *t) {
+    long ticks = time_of(t->process->node, CLOCK_MONOTONIC) / TICK_NS;
+    return give(t, t->call.args[0], &(struct tms){0}, sizeof(struct tms)) ?: ticks;
+}
+
+long call_getrusage(Thread *t) {
+    return give(t, t->call.args[1], &(struct rusage){0}, sizeof(struct rusage));
+}
+
+long call_getpriority(Thread *t) {
+    (void)t;
+    return DEFAULT_PRIORITY;
+}
+
+long call_getcpu(Thread *t) {
+    unsigned zero = 0;
+    return give(t, t->call.args[0], &zero, sizeof zero) ?: give(t, t->call.args[1], &zero, sizeof zero);
+}
+
+long call_sched_getaffinity(Thread *t) {
+    u64 mask = (1ul << CPUS) - 1;
+    if ((unsigned)t->call.args[1] < sizeof mask) return -EINVAL;
+    return give(t, t->call.args[2], &mask, sizeof mask) ?: (long)sizeof mask;
+}
+
+long call_sysinfo(Thread *t) {
+    struct sysinfo info;
+    memset(&info, 0, sizeof info);
+    info.uptime = time_of(t->process->node, CLOCK_MONOTONIC) / SECOND;
+    info.totalram = MEMORY_BYTES;
+    info.freeram = MEMORY_BYTES / 2;
+    info.procs = info.mem_unit = 1;
+    return give(t, t->call.args[0], &info, sizeof info);
+}
+
+long call_statfs(Thread *t) {
+    struct statfs space;
+    long result = native(t);
+    if (result || !peek(t, t->call.args[1], &space, sizeof space)) return result;
+    space.f_bsize = space.f_frsize = PAGE_SIZE;
+    space.f_blocks = space.f_bfree = space.f_bavail = space.f_files = space.f_ffree = DISK_BLOCKS;
+    memset(&space.f_fsid, 0, sizeof space.f_fsid);
+    return give(t, t->call.args[1], &space, sizeof space);
+}

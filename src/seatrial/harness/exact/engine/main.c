@@ -1,0 +1,80 @@
+/* The command line. execution.py is its only caller, and describes the options. */
+#include "engine.h"
+
+#include <getopt.h>
+
+Options options = {.until = NEVER, .branch_at = NEVER, .spin_seconds = 60};
+volatile sig_atomic_t stop_requested;
+
+static _Noreturn void usage(void) {
+    fputs("usage: engine --report FILE [OPTION]... -- PROGRAM [ARGUMENT]...\n", stderr);
+    exit(2);
+}
+
+static u64 number(const char *text) {
+    char *end;
+    errno = 0;
+    u64 value = strtoull(text, &end, 10);
+    if (errno || end == text || *end) usage();
+    return value;
+}
+
+static void parse(int argc, char **argv) {
+    static const struct option known[] = {
+        {"seed", 1, NULL, 's'},
+        {"until", 1, NULL, 'u'},
+        {"branch-at", 1, NULL, 'b'},
+        {"branch-seed", 1, NULL, 'B'},
+        {"trace", 1, NULL, 't'},
+        {"trace-from", 1, NULL, 'T'},
+        {"trace-origin", 1, NULL, 'O'},
+        {"spin-seconds", 1, NULL, 'S'},
+        {"report", 1, NULL, 'r'},
+        {"import", 1, NULL, 'i'},
+        {"export", 1, NULL, 'e'},
+        {"share", 1, NULL, 'h'},
+        {NULL, 0, NULL, 0},
+    };
+    options.shares = resize(NULL, argc, sizeof *options.shares);
+    for (int option; (option = getopt_long(argc, argv, "+", known, NULL)) != -1;) {
+        switch (option) {
+        case 's': options.seed = number(optarg); break;
+        case 'u': options.until = number(optarg); break;
+        case 'b': options.branch_at = number(optarg); break;
+        case 'B': options.branch_seed = number(optarg); break;
+        case 't': options.trace = optarg; break;
+        case 'T': options.trace_from = number(optarg); break;
+        case 'O': options.trace_origin = number(optarg); break;
+        case 'S': options.spin_seconds = number(optarg); break;
+        case 'r': options.report = optarg; break;
+        case 'i': options.import = optarg; break;
+        case 'e': options.export = optarg; break;
+        case 'h': options.shares[options.share_count++] = optarg; break;
+        default: usage();
+        }
+    }
+    if (optind == argc || !options.report) usage();
+    options.command = argv + optind;
+}
+
+/* Only one thread runs at a time, and a wake-up on another core costs much more than one on the same core. */
+static void stay_on_this_core(void) {
+    cpu_set_t cores;
+    int core = sched_getcpu();
+    if (core < 0 || core >= CPU_SETSIZE) return;
+    CPU_ZERO(&cores);
+    CPU_SET(core, &cores);
+    sched_setaffinity(0, sizeof cores, &cores);
+}
+
+int main(int argc, char **argv) {
+    parse(argc, argv);
+    open_report();
+    seed_streams(options.seed);
+    stay_on_this_core();
+    enter_sandbox();
+    signal(SIGPIPE, SIG_IGN);
+    launch();
+    start_watchdog();
+    schedule();
+}

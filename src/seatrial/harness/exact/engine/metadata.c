@@ -1,0 +1,117 @@
+/* The attributes of files that would differ between runs: inode numbers, times, and the order of directory entries. */
+#include "engine.h"
+
+#include <dirent.h>
+
+static Map inodes;
+
+/* Inodes are numbered in the order in which the run first sees them. */
+Inode *inode_of(dev_t device, ino_t number) {
+    if (device == proc_device) number = 0; /* The kernel renumbers these when it drops them from its cache. */
+    Inode *inode = map_get(&inodes, device, number);
+    if (!inode) {
+        inode = allocate(sizeof *inode);
+        *inode = (Inode){.number = inodes.count + 2, .modified = time_of(0, CLOCK_REALTIME)};
+        map_put(&inodes, device, number, inode);
+    }
+    return inode;
+}
+
+void touch(const Thread *t, const struct stat *status) {
+    inode_of(status->st_dev, status->st_ino)->modified = time_of(t->process->node, CLOCK_REALTIME);
+    if (!t->process->node) mark_synced(status); /* What the harness writes is durable. */
+}
+
+static void normalize(const Thread *t, struct stat *status) {
+    Inode *inode = inode_of(status->st_dev, status->st_ino);
+    bool is_private = status->st_dev == private_device;
+    if (S_ISDIR(status->st_mode)) {
+        /* The size of a directory in a tmpfs counts its entries. */
+        if (is_private && inode->size != (u64)status->st_size) touch(t, status);
+        inode->size = status->st_size;
+        status->st_size = PAGE_SIZE;
+        status->st_nlink = 1;
+    }
+    /* Installed files keep their times, which caches of compiled code compare. */
+    bool is_installed = S_ISREG(status->st_mode) && !is_private && status->st_dev != proc_device && status->st_nlink;
+    if (is_installed) status->st_nlink = 1;
+    else status->st_mtim = (struct timespec){inode->modified / SECOND, inode->modified % SECOND};
+    status->st_atim = status->st_ctim = status->st_mtim;
+    status->st_dev = 1;
+    status->st_ino = inode->number;
+    status->st_blksize = PAGE_SIZE;
+    status->st_blocks = (status->st_size + PAGE_SIZE - 1) / PAGE_SIZE * (PAGE_SIZE / 512);
+}
+
+/* stat, lstat, fstat and newfstatat */
+long call_stat(Thread *t) {
+    u64 address = t->call.args[t->call.number == SYS_newfstatat ? 2 : 1];
+    struct stat status;
+    if (t->call.number == SYS_fstat) {
+        if (!stat_descriptor(t, t->call.args[0], &status)) return -EBADF;
+    } else {
+        long result = native(t);
+        if (result || !peek(t, address, &status, sizeof status)) return result;
+    }
+    normalize(t, &status);
+    return poke(t, address, &status, sizeof status) ? 0 : -EFAULT;
+}
+
+long call_utimensat(Thread *t) {
+    u64 *args = t->call.args;
+    struct timespec times[2] = {{0, UTIME_NOW}, {0, UTIME_NOW}};
+    struct stat status;
+    char path[PATH_BYTES];
+    long result = native(t);
+    if (result || (args[2] && !peek(t, args[2], times, sizeof times)) || times[1].tv_nsec == UTIME_OMIT) return result;
+    bool found = args[1] ? resolve_path(t, args[0], args[1], path) && !fstatat(AT_FDCWD, path, &status, args[3])
+                         : stat_descriptor(t, args[0], &status);
+    if (!found) return 0;
+    Inode *inode = inode_of(status.st_dev, status.st_ino);
+    inode->size = status.st_size;
+    if (times[1].tv_nsec == UTIME_NOW) touch(t, &status);
+    else inode->modified = times[1].tv_sec * SECOND + times[1].tv_nsec;
+    return 0;
+}
+
+static int by_name(const void *a, const void *b) {
+    return strcmp(*(char *const *)a + offsetof(struct dirent64, d_name),
+                  *(char *const *)b + offsetof(struct dirent64, d_name));
+}
+
+/* These entries appear as a side effect of running Python or pytest on the host. */
+static bool is_cache(const char *name) {
+    return !strcmp(name, "__pycache__") || !strcmp(name, ".pytest_cache") || !strcmp(name, ".hypothesis");
+}
+
+/* Rewrite a batch of entries into `out`, and return its new size. A host's directory is sorted within the batch. */
+static size_t rewrite_entries(char *batch, size_t size, dev_t device, char *out) {
+    bool is_host = device != private_device && device != proc_device;
+    char **entries = resize(NULL, size / offsetof(struct dirent64, d_name), sizeof *entries);
+    size_t count = 0, used = 0;
+    for (size_t at = 0; at < size; at += ((struct dirent64 *)(batch + at))->d_reclen) entries[count++] = batch + at;
+    if (is_host) qsort(entries, count, sizeof *entries, by_name);
+    for (size_t i = 0; i < count; i++) {
+        struct dirent64 *entry = (struct dirent64 *)entries[i];
+        if (is_host && count > 1 && is_cache(entry->d_name)) continue;
+        /* Numbering the host's entries would let an unrelated file shift all later numbers. */
+        entry->d_ino = is_host ? UINT32_MAX : inode_of(device, entry->d_ino)->number;
+        memcpy(out + used, entry, entry->d_reclen);
+        used += entry->d_reclen;
+    }
+    free(entries);
+    return used;
+}
+
+long call_getdents(Thread *t) {
+    struct stat status;
+    long size = native(t);
+    if (size <= 0) return size;
+    char *batch = allocate(size + sizeof(struct dirent64)), *out = allocate(size);
+    MUST(stat_descriptor(t, t->call.args[0], &status) && peek(t, t->call.args[1], batch, size));
+    size = rewrite_entries(batch, size, status.st_dev, out);
+    MUST(poke(t, t->call.args[1], out, size));
+    free(batch);
+    free(out);
+    return size;
+}

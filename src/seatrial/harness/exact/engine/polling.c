@@ -1,0 +1,142 @@
+/* Waiting for descriptors. The engine polls its own duplicates, so it needs no model of files or of epoll. */
+#include "engine.h"
+
+#include <sys/epoll.h>
+
+#define EVENTS_MAX 1024 /* The kernel keeps further events for the next call. */
+#define DESCRIPTORS_MAX (1 << 20)
+
+/* Take over the engine's descriptor `fd`, and block the thread until it is ready. */
+long watch(Thread *t, int fd, short events) {
+    t->watched = resize(t->watched, t->watched_count + 1, sizeof *t->watched);
+    t->watched[t->watched_count++] = (struct pollfd){fd, events, 0};
+    return BLOCK;
+}
+
+void unwatch(Thread *t) {
+    while (t->watched_count) close(t->watched[--t->watched_count].fd);
+}
+
+static int poll_now(struct pollfd *list, size_t count) {
+    int ready;
+    while ((ready = poll(list, count, 0)) < 0) MUST(errno == EINTR);
+    return ready;
+}
+
+/* All descriptors belong to the sandbox, so their readiness changes only through the engine's own steps. */
+void wake_ready_threads(void) {
+    static struct pollfd *all;
+    static size_t capacity;
+    size_t count = 0;
+    EACH_THREAD(t) {
+        if (!t->blocked || !t->watched_count) continue;
+        if (count + t->watched_count > capacity)
+            all = resize(all, capacity = 2 * (count + t->watched_count), sizeof *all);
+        memcpy(all + count, t->watched, t->watched_count * sizeof *all);
+        count += t->watched_count;
+    }
+    if (!count || !poll_now(all, count)) return;
+    count = 0;
+    EACH_THREAD(t) {
+        if (!t->blocked) continue;
+        for (size_t i = 0; i < t->watched_count; i++)
+            if (all[count++].revents) t->blocked = false;
+    }
+}
+
+static u64 from_milliseconds(int timeout) {
+    return timeout < 0 ? NEVER : timeout * MILLISECOND;
+}
+
+long call_epoll_wait(Thread *t) {
+    static struct epoll_event events[EVENTS_MAX];
+    u64 *args = t->call.args, timeout = from_milliseconds(args[3]);
+    if (t->call.number != SYS_epoll_wait) t->call.mask_address = args[4];
+    long error = t->call.number == SYS_epoll_pwait2 ? peek_time(t, args[3], 1, &timeout) : 0;
+    if (error) return error;
+    int fd = borrow(t, args[0]), count = epoll_wait(fd, events, MIN((int)args[2], EVENTS_MAX), 0);
+    if (count < 0) count = -errno;
+    if (!count && !timed_out(t, timeout)) return watch(t, fd, POLLIN);
+    close(fd);
+    return count > 0 && !poke(t, args[1], events, count * sizeof *events) ? -EFAULT : count;
+}
+
+/* Fill in `revents`, and return the number of ready entries. The thread then watches all of them. */
+static long poll_for(Thread *t, struct pollfd *list, size_t count) {
+    long ready = 0;
+    for (size_t i = 0; i < count; i++) watch(t, list[i].fd < 0 ? -1 : borrow(t, list[i].fd), list[i].events);
+    poll_now(t->watched, count);
+    for (size_t i = 0; i < count; i++) {
+        list[i].revents = list[i].fd >= 0 && t->watched[i].fd < 0 ? POLLNVAL : t->watched[i].revents;
+        ready += list[i].revents != 0;
+    }
+    return ready;
+}
+
+long call_poll(Thread *t) {
+    static struct pollfd *list;
+    u64 *args = t->call.args, count = (unsigned)args[1], timeout = from_milliseconds(args[2]);
+    if (t->call.number == SYS_ppoll) {
+        t->call.mask_address = args[3];
+        long error = peek_time(t, args[2], 1, &timeout);
+        if (error) return error;
+    }
+    if (count > DESCRIPTORS_MAX) return -EINVAL;
+    list = resize(list, count, sizeof *list);
+    if (!peek(t, args[0], list, count * sizeof *list)) return -EFAULT;
+    long ready = poll_for(t, list, count);
+    if (!ready && !timed_out(t, timeout)) return BLOCK;
+    return poke(t, args[0], list, count * sizeof *list) ? ready : -EFAULT;
+}
+
+/* For each of the three sets of select: the event that it asks for, and the events that satisfy it. */
+static const short asked[] = {POLLIN, POLLOUT, POLLPRI};
+static const short satisfying[] = {POLLIN | POLLHUP | POLLERR, POLLOUT | POLLERR, POLLPRI};
+static unsigned char sets[3][DESCRIPTORS_MAX / 8];
+
+static long select_ready(Thread *t, int limit) {
+    static struct pollfd *list;
+    size_t count = 0;
+    long ready = 0;
+    list = resize(list, limit, sizeof *list);
+    for (int fd = 0; fd < limit; fd++) {
+        list[count] = (struct pollfd){fd, 0, 0};
+        for (int set = 0; set < 3; set++)
+            if (sets[set][fd / 8] >> fd % 8 & 1) list[count].events |= asked[set];
+        count += list[count].events != 0;
+    }
+    poll_for(t, list, count);
+    for (size_t i = 0; i < count; i++) {
+        if (list[i].revents & POLLNVAL) return -EBADF;
+        long before = ready;
+        for (int set = 0; set < 3; set++) {
+            if (list[i].events & asked[set] && list[i].revents & satisfying[set]) ready++;
+            else sets[set][list[i].fd / 8] &= ~(1 << list[i].fd % 8);
+        }
+        if (list[i].revents && ready == before) { /* A hang-up that select ignores must not wake the thread. */
+            close(t->watched[i].fd);
+            t->watched[i].fd = -1;
+        }
+    }
+    return ready;
+}
+
+long call_select(Thread *t) {
+    u64 *args = t->call.args, unit = t->call.number == SYS_select ? MICROSECOND : 1, timeout;
+    int limit = MIN((int)args[0], DESCRIPTORS_MAX);
+    if (limit < 0) return -EINVAL;
+    if (unit == 1 && args[5] && !peek(t, args[5], &t->call.mask_address, sizeof(u64))) return -EFAULT;
+    long error = peek_time(t, args[4], unit, &timeout);
+    if (error) return error;
+    size_t bytes = (limit + 63) / 64 * 8;
+    for (int set = 0; set < 3; set++) {
+        memset(sets[set], 0, bytes);
+        if (args[1 + set] && !peek(t, args[1 + set], sets[set], bytes)) return -EFAULT;
+    }
+    long ready = select_ready(t, limit);
+    if (ready < 0) return ready;
+    if (!ready && !timed_out(t, timeout)) return BLOCK;
+    for (int set = 0; set < 3; set++) give(t, args[1 + set], sets[set], bytes);
+    if (t->call.retrying) give_time(t, args[4], time_left(t->call.deadline), unit);
+    return ready;
+}

@@ -1,0 +1,68 @@
+/* Creating, replacing, ending and waiting for processes. */
+#include "engine.h"
+
+#include <sys/prctl.h>
+#include <sys/resource.h>
+
+#define NEW_NAMESPACES (CLONE_NEWUSER | CLONE_NEWPID | CLONE_NEWNS | CLONE_NEWNET | CLONE_NEWIPC)
+
+long call_clone(Thread *t) {
+    u64 flags = t->call.args[0];
+    if (flags & (NEW_NAMESPACES | CLONE_UNTRACED)) unsupported(t, "a new namespace or CLONE_UNTRACED");
+    if (flags & CLONE_THREAD && !(flags & CLONE_FILES)) unsupported(t, "a thread that has its own descriptors");
+    return native(t);
+}
+
+/* A script is an input even if its interpreter never opens it. */
+long call_execve(Thread *t) {
+    char path[PATH_BYTES];
+    struct stat status;
+    if (resolve_path(t, AT_FDCWD, t->call.args[0], path) && !stat(path, &status)) note_input(path, &status);
+    return native(t);
+}
+
+/* The kernel reports the exit of a main thread only after all others, so it stays in its call until then. */
+long call_exit(Thread *t) {
+    bool has_others = false;
+    EACH_THREAD(other) has_others |= other != t && other->process == t->process;
+    if (t->tid != t->process->pid || !has_others) return native(t);
+    if (t->clear_tid && poke(t, t->clear_tid, &(int){0}, sizeof(int)))
+        wake_futex(t->process, t->clear_tid, INT32_MAX, ~0u, false);
+    t->retired = true;
+    t->call.on_signal = WAITS;
+    return BLOCK;
+}
+
+/* wait4 and waitid. The death of a process wakes its relatives, which then try again. */
+long call_wait(Thread *t) {
+    u64 *args = t->call.args;
+    bool is_waitid = t->call.number == SYS_waitid, found;
+    long result;
+    if (is_waitid) {
+        siginfo_t info;
+        result = native_as(t, SYS_waitid, args[0], args[1], SCRATCH_ADDRESS, args[3] | WNOHANG);
+        memset(&info, 0, sizeof info);
+        memcpy(&info, shared->scratch, offsetof(siginfo_t, si_status) + sizeof info.si_status);
+        found = !result && info.si_pid;
+        if (!result) result = give(t, args[2], &info, sizeof info);
+    } else {
+        result = native_as(t, SYS_wait4, args[0], args[1], args[2] | WNOHANG, 0);
+        found = result > 0;
+    }
+    if (found) give(t, args[is_waitid ? 4 : 3], &(struct rusage){0}, sizeof(struct rusage));
+    if (found || result < 0 || args[is_waitid ? 3 : 2] & WNOHANG) return result;
+    rewind_call(t);
+    t->call.on_signal = RESTARTS;
+    return BLOCK;
+}
+
+long call_set_tid_address(Thread *t) {
+    t->clear_tid = t->call.args[0];
+    return native(t);
+}
+
+long call_prctl(Thread *t) {
+    int option = t->call.args[0];
+    if (option == PR_SET_TSC || option == PR_SET_SECCOMP) unsupported(t, "PR_SET_TSC or PR_SET_SECCOMP");
+    return option == PR_SET_DUMPABLE ? 0 : native(t); /* The engine must keep its access to the process. */
+}

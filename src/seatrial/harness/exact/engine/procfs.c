@@ -1,0 +1,148 @@
+/* /proc. A file there is known to be reproducible, is replaced, or does not exist. */
+#include "engine.h"
+
+#include <fnmatch.h>
+
+#define REPLACEMENT_FILE "/seatrial/replacement"
+#define PF_FORKNOEXEC 0x40
+
+typedef bool Writer(FILE *out, pid_t pid);
+
+static const char *const reproducible_of_process[] = {
+    "cmdline",         "comm", "environ", "exe",    "auxv",    "limits",   "children", "oom_score_adj",
+    "coredump_filter", "fd/*", "cwd/*",   "root/*", "net/tcp", "net/tcp6", "net/udp",  "net/udp6",
+};
+static const char *const reproducible[] = {
+    "version",  "filesystems",          "net/tcp",           "net/tcp6",           "net/udp",
+    "net/udp6", "sys/kernel/osrelease", "sys/kernel/ostype", "sys/kernel/hostname"};
+static const struct {
+    const char *name, *content;
+} constants[] = {
+    {"stat", "cpu  2 0 2 2 0 0 0 0 0 0\ncpu0 1 0 1 1 0 0 0 0 0 0\ncpu1 1 0 1 1 0 0 0 0 0 0\nbtime 1800000000\n"},
+    {"meminfo", "MemTotal: 8388608 kB\nMemFree: 4194304 kB\nMemAvailable: 4194304 kB\nBuffers: 0 kB\nCached: 0 kB\n"
+                "SwapTotal: 0 kB\nSwapFree: 0 kB\n"},
+    {"cpuinfo", "processor\t: 0\ncpu MHz\t\t: 1000.000\n\nprocessor\t: 1\ncpu MHz\t\t: 1000.000\n\n"},
+    {"loadavg", "0.00 0.00 0.00 1/1 1\n"},
+    {"uptime", "1000.00 1000.00\n"},
+    {"sys/net/core/somaxconn", "4096\n"},
+    {"sys/vm/overcommit_memory", "1\n"},
+    {"sys/vm/max_map_count", "1048576\n"},
+    {"sys/kernel/random/boot_id", "00000000-0000-4000-8000-000000000000\n"},
+};
+
+typedef struct {
+    char name[64], state;
+    int parent, group, session, threads, exit_status;
+    unsigned flags;
+} Summary;
+
+/* A traced thread is always stopped, so the state is the engine's own view. */
+static bool summarize(pid_t pid, Summary *summary) {
+    char text[2048];
+    if (!read_proc(pid, "stat", text, sizeof text)) return false;
+    const char *start = strchr(text, '(') + 1, *end = strrchr(text, ')');
+    *summary = (Summary){.threads = 0};
+    snprintf(summary->name, sizeof summary->name, "%.*s", (int)(end - start), start);
+    sscanf(end, ") %c %d %d %d %*d %*d %u", &summary->state, &summary->parent, &summary->group, &summary->session,
+           &summary->flags);
+    const Thread *thread = find_thread(pid);
+    if (summary->state == 'Z') summary->exit_status = atoi(strrchr(text, ' '));
+    else summary->state = thread && thread->process->paused ? 'T' : 'S';
+    EACH_THREAD(t) summary->threads += thread && t->process == thread->process;
+    return true;
+}
+
+static bool write_stat(FILE *out, pid_t pid) {
+    Summary s;
+    if (!summarize(pid, &s)) return false;
+    fprintf(out, "%d (%s) %c %d %d %d 0 -1 %u 0 0 0 0 0 0 0 0 20 0 %d 0 1 4096000 1000", pid, s.name, s.state, s.parent,
+            s.group, s.session, s.flags & PF_FORKNOEXEC, MAX(s.threads, 1));
+    for (int field = 25; field < 52; field++) fputs(" 0", out);
+    return fprintf(out, " %d\n", s.exit_status) > 0;
+}
+
+static bool write_status(FILE *out, pid_t pid) {
+    Summary s;
+    if (!summarize(pid, &s)) return false;
+    const Thread *thread = find_thread(pid);
+    int user = getuid();
+    fprintf(out, "Name:\t%s\nState:\t%c\nTgid:\t%d\nPid:\t%d\nPPid:\t%d\nTracerPid:\t0\n", s.name, s.state,
+            thread ? thread->process->pid : pid, pid, s.parent);
+    fprintf(out, "Uid:\t%d\t%d\t%d\t%d\nGid:\t%d\t%d\t%d\t%d\n", user, user, user, user, user, user, user, user);
+    return fprintf(out, "VmSize:\t4000 kB\nVmRSS:\t4000 kB\nThreads:\t%d\nCapEff:\t0000000000000000\n",
+                   MAX(s.threads, 1)) > 0;
+}
+
+static bool write_statm(FILE *out, pid_t pid) {
+    (void)pid;
+    return fputs("1000 1000 0 0 0 0 0\n", out) >= 0;
+}
+
+/* Omit the devices and inode numbers. */
+static bool write_maps(FILE *out, pid_t pid) {
+    char path[64], line[PATH_BYTES + 128], range[40], access[8], offset[20];
+    snprintf(path, sizeof path, "/proc/%d/maps", pid);
+    FILE *maps = fopen(path, "r");
+    if (!maps) return false;
+    for (int name; fgets(line, sizeof line, maps);) {
+        if (sscanf(line, "%39s %7s %19s %*s %*s%n", range, access, offset, &name) != 3) continue;
+        fprintf(out, "%s %s %s 00:00 0 %s", range, access, offset, line + name + strspn(line + name, " "));
+    }
+    fclose(maps);
+    return true;
+}
+
+static const struct {
+    const char *name;
+    Writer *write;
+} writers[] = {{"stat", write_stat}, {"status", write_status}, {"statm", write_statm}, {"maps", write_maps}};
+
+/* Open a file with this content, or with the output of `write`, in place of the one that the thread asked for. */
+static long open_replacement(Thread *t, int flags, const char *content, Writer *write, pid_t pid) {
+    if ((flags & O_ACCMODE) != O_RDONLY) return -EACCES;
+    FILE *out = fopen(REPLACEMENT_FILE, "w");
+    MUST(out);
+    bool exists = write ? write(out, pid) : fputs(content, out) >= 0;
+    MUST(!fclose(out));
+    memcpy(shared->scratch, REPLACEMENT_FILE, sizeof REPLACEMENT_FILE);
+    long result = exists ? native_as(t, SYS_open, SCRATCH_ADDRESS, flags, 0, 0) : -ENOENT;
+    MUST(!unlink(REPLACEMENT_FILE));
+    return result;
+}
+
+static bool matches(const char *name, const char *const *patterns, size_t count) {
+    while (count--)
+        if (!fnmatch(patterns[count], name, 0)) return true;
+    return false;
+}
+
+/* If `*name` starts with the directory of a process or thread, skip that and return its ID. Otherwise return 0. */
+static pid_t skip_process(const Thread *t, const char **name) {
+    size_t size = strcspn(*name, "/");
+    pid_t pid = !strncmp(*name, "self/", 5)           ? t->process->pid
+                : !strncmp(*name, "thread-self/", 12) ? t->tid
+                                                      : atoi(*name);
+    if (pid <= 0) return 0;
+    *name += size + ((*name)[size] == '/');
+    int used = 0;
+    pid_t tid;
+    if (sscanf(*name, "task/%d/%n", &tid, &used) != 1 || !used) return pid;
+    *name += used;
+    return tid;
+}
+
+long open_proc(Thread *t, const char *path, int flags) {
+    const char *name = path + strlen("/proc/");
+    struct stat status;
+    if (flags & O_DIRECTORY || (!stat(path, &status) && S_ISDIR(status.st_mode))) return native(t);
+    pid_t pid = skip_process(t, &name);
+    if (pid) {
+        for (size_t i = 0; i < LENGTH(writers); i++)
+            if (!strcmp(name, writers[i].name)) return open_replacement(t, flags, NULL, writers[i].write, pid);
+        return pid != getpid() && matches(name, reproducible_of_process, LENGTH(reproducible_of_process)) ? native(t)
+                                                                                                          : -ENOENT;
+    }
+    for (size_t i = 0; i < LENGTH(constants); i++)
+        if (!strcmp(name, constants[i].name)) return open_replacement(t, flags, constants[i].content, NULL, 0);
+    return matches(name, reproducible, LENGTH(reproducible)) ? native(t) : -ENOENT;
+}

@@ -1,0 +1,199 @@
+/* The namespaces and the file system of a run. None of this needs a privilege.
+ *
+ * The root directory is a new tmpfs. The host's directories that were named with --share appear in it read-only.
+ */
+#include "engine.h"
+
+#include <linux/mount.h>
+#include <net/if.h>
+#include <netinet/in.h>
+#include <sys/ioctl.h>
+#include <sys/mman.h>
+#include <sys/prctl.h>
+#include <sys/resource.h>
+
+#define NOBODY 65534 /* Files of unmapped users show this owner too, so the caller's identity is invisible. */
+#define NAMESPACES (CLONE_NEWUSER | CLONE_NEWPID | CLONE_NEWNS | CLONE_NEWNET | CLONE_NEWUTS | CLONE_NEWIPC)
+#define RECURSIVE 0x8000
+
+__asm__(".pushsection .rodata\nvdso_start: .incbin \"vdso.so\"\nvdso_end:\n.popsection");
+extern const char vdso_start[], vdso_end[];
+
+Shared *shared;
+dev_t private_device, proc_device;
+ino_t output_inode;
+static int work_directory = -1, export_directory = -1;
+
+static void require(bool ok, const char *action) {
+    if (ok) return;
+    fail(
+        "cannot %s: %s. The exact environment needs Linux 5.12 or later with unprivileged user namespaces: set the "
+        "sysctl kernel.apparmor_restrict_unprivileged_userns=0 (Ubuntu) and user.max_user_namespaces above 0, or start "
+        "the container with --privileged",
+        action, strerror(errno));
+}
+
+static bool write_file(const char *path, const char *text) {
+    int fd = open(path, O_WRONLY | O_CREAT, 0644);
+    bool written = fd >= 0 && write(fd, text, strlen(text)) >= 0;
+    if (fd >= 0) close(fd);
+    return written;
+}
+
+static void enter_namespaces(void) {
+    char users[64], groups[64];
+    snprintf(users, sizeof users, "%d %u 1", NOBODY, geteuid());
+    snprintf(groups, sizeof groups, "%d %u 1", NOBODY, getegid());
+    require(!unshare(NAMESPACES), "create namespaces");
+    require(write_file("/proc/self/setgroups", "deny") && write_file("/proc/self/uid_map", users) &&
+                write_file("/proc/self/gid_map", groups),
+            "map the user into a namespace");
+}
+
+static void request_stop(int number) {
+    (void)number;
+    stop_requested = true;
+}
+
+/* Stay outside the PID namespace, and pass a request to stop on to the child. It is unreaped, so its pid is valid. */
+static _Noreturn void wait_outside(pid_t child, const sigset_t *signals) {
+    for (;;) {
+        int status, number = sigwaitinfo(signals, NULL);
+        if (waitpid(child, &status, WNOHANG) == child) _exit(WIFEXITED(status) ? WEXITSTATUS(status) : ENGINE_FAILED);
+        if (number == SIGINT || number == SIGTERM) kill(child, SIGTERM);
+    }
+}
+
+static void become_first_process(void) {
+    sigset_t signals;
+    sigemptyset(&signals);
+    sigaddset(&signals, SIGINT);
+    sigaddset(&signals, SIGTERM);
+    sigaddset(&signals, SIGCHLD);
+    signal(SIGCHLD, SIG_DFL);
+    sigprocmask(SIG_SETMASK, &signals, NULL);
+    int parent = syscall(SYS_pidfd_open, getpid(), 0);
+    require(parent >= 0, "open a process descriptor");
+    pid_t child = fork();
+    require(child >= 0, "start a process in a namespace");
+    if (child) wait_outside(child, &signals);
+    MUST(getpid() == 1 && setsid() == 1 && !prctl(PR_SET_PDEATHSIG, SIGKILL));
+    if (poll(&(struct pollfd){parent, POLLIN, 0}, 1, 0)) _exit(ENGINE_FAILED); /* The parent has died already. */
+    close(parent);
+    sigaction(SIGTERM, &(struct sigaction){.sa_handler = request_stop}, NULL);
+    sigprocmask(SIG_UNBLOCK, &signals, NULL);
+}
+
+static void make_directories(const char *path, bool including_last) {
+    char partial[PATH_BYTES];
+    MUST(snprintf(partial, sizeof partial, "%s%s", path, including_last ? "/" : "") < PATH_BYTES);
+    for (char *slash = partial; (slash = strchr(slash + 1, '/'));) {
+        *slash = 0;
+        MUST(!mkdir(partial, 0755) || errno == EEXIST);
+        *slash = '/';
+    }
+}
+
+/* Return a detached, read-only copy of the mounts at a path. */
+static int detach(const char *path) {
+    struct mount_attr attributes = {.attr_set = MOUNT_ATTR_RDONLY};
+    int tree = syscall(SYS_open_tree, AT_FDCWD, path, OPEN_TREE_CLONE | RECURSIVE);
+    if (tree < 0 && (errno == ENOENT || errno == EACCES)) fail("cannot share %s: %s", path, strerror(errno));
+    require(tree >= 0 &&
+                !syscall(SYS_mount_setattr, tree, "", AT_EMPTY_PATH | RECURSIVE, &attributes, sizeof attributes),
+            "make a read-only mount");
+    return tree;
+}
+
+/* Attach mounts below the current directory. */
+static void attach(int tree, const char *path) {
+    struct stat status;
+    MUST(!fstat(tree, &status));
+    make_directories(path + 1, S_ISDIR(status.st_mode));
+    if (!S_ISDIR(status.st_mode)) mknod(path + 1, S_IFREG | 0644, 0);
+    require(!syscall(SYS_move_mount, tree, "", AT_FDCWD, path + 1, MOVE_MOUNT_F_EMPTY_PATH), "attach a mount");
+    close(tree);
+}
+
+static void populate_root(void) {
+    static const char *const directories[] = {
+        "proc", "run", "tmp", "dev/shm", "sys/devices/system/cpu", "seatrial/home", &WORK_DIRECTORY[1]};
+    static const char *const devices[] = {"/dev/null", "/dev/zero", "/dev/full", "/dev/random", "/dev/urandom"};
+    for (size_t i = 0; i < LENGTH(directories); i++) make_directories(directories[i], true);
+    for (size_t i = 0; i < LENGTH(devices); i++) attach(detach(devices[i]), devices[i]);
+    MUST(!chmod("tmp", 01777) && !symlink("/proc/self/fd", "dev/fd") && !symlink("fd/0", "dev/stdin"));
+    MUST(!symlink("fd/1", "dev/stdout") && !symlink("fd/2", "dev/stderr"));
+    _Static_assert(CPUS == 2, "these files list the CPUs");
+    MUST(write_file("sys/devices/system/cpu/online", "0-1\n") &&
+         write_file("sys/devices/system/cpu/possible", "0-1\n"));
+    require(!syscall(SYS_mount, "proc", "proc", "proc", MS_NOSUID | MS_NODEV | MS_NOEXEC, NULL), "mount /proc");
+}
+
+static void build_root(void) {
+    require(!syscall(SYS_mount, NULL, "/", NULL, MS_REC | MS_PRIVATE, NULL), "make mounts private");
+    int *trees = resize(NULL, options.share_count, sizeof *trees);
+    for (size_t i = 0; i < options.share_count; i++) trees[i] = detach(options.shares[i]);
+    require(!syscall(SYS_mount, "tmpfs", "/tmp", "tmpfs", 0, "mode=755") && !chdir("/tmp"), "mount a tmpfs");
+    populate_root();
+    for (size_t i = 0; i < options.share_count; i++) attach(trees[i], options.shares[i]);
+    free(trees);
+    MUST(!chroot(".") && !chdir(WORK_DIRECTORY));
+    struct stat status;
+    MUST(!stat("/proc", &status));
+    proc_device = status.st_dev;
+    MUST(write_file(OUTPUT_FILE, "") && !stat(OUTPUT_FILE, &status));
+    private_device = status.st_dev;
+    output_inode = status.st_ino;
+}
+
+/* No packet uses the device. It has a second address because getaddrinfo ignores 127.0.0.1 for AI_ADDRCONFIG. */
+static void configure_loopback(void) {
+    struct ifreq up = {.ifr_name = "lo", .ifr_flags = IFF_UP}, alias = {.ifr_name = "lo:1"};
+    struct sockaddr_in second = {.sin_family = AF_INET, .sin_addr = {htonl(INADDR_LOOPBACK + 1)}};
+    memcpy(&alias.ifr_addr, &second, sizeof second);
+    int fd = socket(AF_INET, SOCK_DGRAM, 0);
+    require(!ioctl(fd, SIOCSIFFLAGS, &up) && !ioctl(fd, SIOCSIFADDR, &alias), "configure the loopback device");
+    close(fd);
+    MUST(!sethostname("localhost", strlen("localhost")));
+}
+
+static void create_shared_page(void) {
+    ssize_t size = vdso_end - vdso_start;
+    int fd = open(VDSO_FILE, O_RDWR | O_CREAT, 0700);
+    MUST(size <= (ssize_t)VDSO_SIZE && write(fd, vdso_start, size) == size && !ftruncate(fd, VDSO_SIZE + SHARED_SIZE));
+    void *page = mmap(NULL, SHARED_SIZE, PROT_READ | PROT_WRITE, MAP_SHARED, fd, VDSO_SIZE);
+    MUST(page != MAP_FAILED);
+    shared = page;
+    close(fd);
+}
+
+static int open_directory(const char *path) {
+    int fd = path ? open(path, O_DIRECTORY) : -1;
+    if (path && fd < 0) fail("cannot open %s: %s", path, strerror(errno));
+    return fd;
+}
+
+void enter_sandbox(void) {
+    pid_t caller = getppid();
+    int import_directory = open_directory(options.import);
+    export_directory = open_directory(options.export);
+    umask(022);
+    enter_namespaces();
+    MUST(!prctl(PR_SET_PDEATHSIG, SIGKILL) && getppid() == caller);
+    become_first_process();
+    build_root();
+    configure_loopback();
+    create_shared_page();
+    int work = open_directory(WORK_DIRECTORY);
+    if (options.import && !copy_tree(import_directory, work))
+        fail("cannot copy %s: %s", options.import, strerror(errno));
+    work_directory = work;
+    struct rlimit files;
+    MUST(!getrlimit(RLIMIT_NOFILE, &files));
+    files.rlim_cur = files.rlim_max; /* The engine holds two descriptors for each connection. */
+    MUST(!setrlimit(RLIMIT_NOFILE, &files));
+}
+
+bool export_files(void) {
+    return work_directory < 0 || export_directory < 0 || copy_tree(work_directory, export_directory);
+}

@@ -1,0 +1,42 @@
+/* The page that the engine shares with every traced process, and the clock arithmetic that both sides use. */
+#pragma once
+#include <stdint.h>
+
+#define VDSO_ADDRESS 0x6f0000000000ul
+#define VDSO_SIZE 0x8000ul
+#define SHARED_ADDRESS (VDSO_ADDRESS + VDSO_SIZE)
+#define SHARED_SIZE 4096ul
+
+#define MICROSECOND 1000ul
+#define MILLISECOND 1000000ul
+#define SECOND 1000000000ul
+#define MILLION 1000000ul
+#define UPTIME (1000 * SECOND)      /* The monotonic clock at the start of a run. */
+#define EPOCH (1800000000 * SECOND) /* The wall clock minus the monotonic clock. */
+#define CLOCK_READ_NS 200ul
+
+/* One node's clock. Its monotonic time was `base` at the virtual time `since`. */
+typedef struct {
+    uint64_t since, base;
+    int64_t drift_ppm, wall_offset;
+} Clock;
+
+typedef struct {
+    uint64_t now;         /* Virtual nanoseconds since the start of the run. */
+    int64_t budget;       /* The clock reads that are left before the running thread must yield. */
+    uint64_t reads;       /* The clock reads since the engine last collected them. */
+    Clock clock;          /* The clock of the running thread's node. */
+    uint64_t scratch[64]; /* Arguments of the calls that the engine makes in a thread's name. */
+} Shared;
+
+static inline int is_wall_clock(long id) {
+    return id == 0 || id == 5 || id == 8 || id == 11; /* CLOCK_REALTIME, its coarse and alarm forms, and CLOCK_TAI */
+}
+
+static inline uint64_t clock_value(const Clock *clock, uint64_t now, long id) {
+    uint64_t elapsed = now - clock->since, rate = MILLION + clock->drift_ppm;
+    uint64_t local = clock->base + elapsed / MILLION * rate + elapsed % MILLION * rate / MILLION;
+    if (is_wall_clock(id)) return EPOCH + UPTIME + local + clock->wall_offset;
+    if (id < 0 || id == 2 || id == 3) return local; /* CPU clocks show the elapsed time. */
+    return UPTIME + local;
+}

@@ -1,0 +1,114 @@
+/* Threads that run for a long time without a call.
+ *
+ * A real timer interrupts such a thread, and the engine single-steps it. If its state repeats, it is waiting for
+ * another thread, and the number of rounds does not matter. It is then parked in the least state of its cycle, which
+ * does not depend on when the timer fired. Any other thread continues until it reaches the limit on CPU time.
+ */
+#include "engine.h"
+
+#include <sys/time.h>
+
+#define TICKS_PER_SECOND 20
+#define STEPS_PER_TICK 64
+#define STEPS_MAX 8192
+#define SETTLING_STEPS 8
+#define STACK_BYTES 256
+#define RED_ZONE_BYTES 128
+#define BLOCKED_PATIENCE 5 /* A busy host may keep a thread from running for a while. */
+
+typedef struct {
+    struct user_regs_struct regs;
+    struct user_fpregs_struct vectors;
+    char stack[STACK_BYTES];
+} State;
+
+static void tick(int number) {
+    (void)number; /* The signal only interrupts the wait for a thread. */
+}
+
+void start_watchdog(void) {
+    struct timeval period = {.tv_usec = MILLION / TICKS_PER_SECOND};
+    MUST(!sigaction(SIGALRM, &(struct sigaction){.sa_handler = tick}, NULL));
+    MUST(!setitimer(ITIMER_REAL, &(struct itimerval){period, period}, NULL));
+}
+
+static u64 cpu_time(const Process *process) {
+    clockid_t clock;
+    struct timespec time;
+    if (clock_getcpuclockid(process->pid, &clock) || clock_gettime(clock, &time)) return 0;
+    return time.tv_sec * SECOND + time.tv_nsec;
+}
+
+/* End the run if the engine has waited too long for the thread. `ticks` counts from 1 during each wait. */
+void check_progress(Thread *t, u64 ticks) {
+    static u64 cpu_at_start;
+    if (t->in_call) {
+        if (ticks > BLOCKED_PATIENCE * options.spin_seconds * TICKS_PER_SECOND)
+            fail("%s is blocked in the system call %s, which the engine cannot wait for", program_name(t),
+                 call_name(t->call.number));
+    } else if (ticks == 2) {
+        cpu_at_start = cpu_time(t->process);
+    } else if (ticks > 2 && cpu_time(t->process) > cpu_at_start + options.spin_seconds * SECOND) {
+        fail("%s has computed for %lu s without a system call; if it spins until another thread acts, it cannot run "
+             "under the engine",
+             program_name(t), options.spin_seconds);
+    }
+}
+
+static void read_state(const Thread *t, State *state) {
+    memset(state, 0, sizeof *state);
+    ptrace(PTRACE_GETREGS, t->tid, 0, &state->regs);
+    ptrace(PTRACE_GETFPREGS, t->tid, 0, &state->vectors);
+    peek(t, state->regs.rsp - RED_ZONE_BYTES, state->stack, sizeof state->stack);
+}
+
+/* The instructions syscall and pushf would show the trap flag to the program. */
+static bool reveals_stepping(const Thread *t, u64 address) {
+    unsigned char code[2];
+    return !peek(t, address, code, sizeof code) || (code[0] == 0x0f && code[1] == 0x05) || code[0] == 0x9c;
+}
+
+static int find_cycle(Thread *t, u64 limit) {
+    State first, least, state;
+    bool cyclic = false;
+    for (u64 steps = 0; steps < (cyclic ? 2 * limit : limit); steps++) {
+        read_state(t, &state);
+        if (reveals_stepping(t, state.regs.rip)) break;
+        if (steps <= SETTLING_STEPS) {
+            first = least = state;
+        } else {
+            cyclic |= !memcmp(&state, &first, sizeof state);
+            int order = memcmp(&state, &least, sizeof state);
+            if (cyclic && !order) return SPINNING;
+            if (order < 0) least = state;
+        }
+        ptrace(PTRACE_SINGLESTEP, t->tid, 0, 0);
+        int stop = next_stop(t, false);
+        if (stop != SIGTRAP) return stop;
+    }
+    return 0;
+}
+
+static int step_through(Thread *t, u64 limit) {
+    /* If SIGTRAP were blocked, the kernel would reset its handler at the first step. */
+    u64 mask = swap_signal_mask(t, ~SIGNAL_BIT(SIGTRAP) & ~SIGNAL_BIT(SIGSEGV) & ~SIGNAL_BIT(SIGBUS) &
+                                       ~SIGNAL_BIT(SIGFPE) & ~SIGNAL_BIT(SIGILL));
+    int stop = find_cycle(t, limit);
+    swap_signal_mask(t, mask);
+    return stop;
+}
+
+/* Examine a thread that is overdue. Return SPINNING, a stop that the caller must handle, or 0 if it makes progress.
+ *
+ * Most such threads only compute, and stepping is slow. So the probes become rarer, and longer, as `ticks` grows. */
+int probe(Thread *t, u64 *ticks) {
+    for (;;) {
+        check_progress(t, ++*ticks);
+        if (!(*ticks & (*ticks - 1))) break;
+        int stop = next_stop(t, true);
+        if (stop != OVERDUE) return stop;
+    }
+    ptrace(PTRACE_INTERRUPT, t->tid, 0, 0);
+    int stop = next_stop(t, false);
+    return stop >> 8 == PTRACE_EVENT_STOP ? step_through(t, MIN(*ticks * STEPS_PER_TICK, STEPS_MAX)) : stop;
+}

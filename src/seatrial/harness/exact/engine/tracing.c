@@ -1,0 +1,181 @@
+/* The ptrace mechanics: running a thread up to its next call, and letting the kernel execute a call.
+ *
+ * A request fails only if its thread has just been killed. The next wait reports that, so results are not checked here.
+ */
+#include "engine.h"
+
+#define SYSCALL_BYTES 2
+#define SPIN_SLEEP_NS (5 * MILLISECOND)
+
+static pid_t early_child; /* A new thread whose first stop was reported before its parent's. */
+
+static int event_of(int stop) {
+    return stop < 0 ? 0 : stop >> 8;
+}
+
+/* A thread that calls exec takes over the ID of the main thread, which vanishes without a report. */
+static void replace_leader(Thread *t) {
+    Thread *leader = find_thread(t->process->pid);
+    leader->tid = t->tid;
+    leader->clear_tid = 0;
+    note_exit(leader->tid, 0);
+    t->tid = t->process->pid;
+}
+
+/* Return the thread's next stop, or EXITED. With `may_be_overdue`, return OVERDUE if it runs for a whole tick. */
+int next_stop(Thread *t, bool may_be_overdue) {
+    if (t->tid == early_child) {
+        early_child = 0;
+        return SIGTRAP | PTRACE_EVENT_STOP << 8;
+    }
+    for (u64 ticks = 0; !t->dead;) {
+        int status;
+        pid_t tid = waitpid(-1, &status, __WALL);
+        if (tid < 0) {
+            MUST(errno == EINTR);
+            if (stop_requested) finish("interrupted", 0);
+            if (++ticks > 1 && may_be_overdue) return OVERDUE;
+            if (t->in_call) check_progress(t, ticks);
+        } else if (!WIFSTOPPED(status)) {
+            note_exit(tid, status);
+        } else if (tid == t->tid) {
+            return status >> 8;
+        } else if (event_of(status >> 8) == PTRACE_EVENT_EXEC) {
+            replace_leader(t);
+            return status >> 8;
+        } else {
+            early_child = tid;
+        }
+    }
+    return EXITED;
+}
+
+u64 swap_signal_mask(Thread *t, u64 mask) {
+    u64 before = 0;
+    ptrace(PTRACE_GETSIGMASK, t->tid, sizeof before, &before);
+    ptrace(PTRACE_SETSIGMASK, t->tid, sizeof mask, &mask);
+    return before;
+}
+
+/* Bring the thread back to the stop before its call. It runs no code of its own, and no signal handler. */
+void rewind_call(Thread *t) {
+    struct user_regs_struct regs = t->regs;
+    regs.rax = t->call.number;
+    regs.orig_rax = -1;
+    regs.rip -= SYSCALL_BYTES;
+    u64 mask = swap_signal_mask(t, ~0ul);
+    ptrace(PTRACE_SETREGS, t->tid, 0, &regs);
+    do ptrace(PTRACE_CONT, t->tid, 0, 0);
+    while (event_of(next_stop(t, false)) != PTRACE_EVENT_SECCOMP && !t->dead);
+    swap_signal_mask(t, mask);
+    t->call.executed = false;
+}
+
+/* The time stamp counter is disabled, so rdtsc and rdtscp raise SIGSEGV. */
+static bool emulate_rdtsc(Thread *t) {
+    unsigned char code[3] = {0};
+    struct user_regs_struct regs;
+    if (ptrace(PTRACE_GETREGS, t->tid, 0, &regs) || !peek(t, regs.rip, code, 2) || code[0] != 0x0f) return false;
+    bool with_cpu = code[1] == 0x01 && peek(t, regs.rip, code, 3) && code[2] == 0xf9;
+    if (code[1] != 0x31 && !with_cpu) return false;
+    NOW += CLOCK_READ_NS;
+    u64 cycles = time_of(t->process->node, CLOCK_MONOTONIC);
+    regs.rax = (uint32_t)cycles;
+    regs.rdx = cycles >> 32;
+    regs.rip += with_cpu ? 3 : 2;
+    if (with_cpu) regs.rcx = 0;
+    ptrace(PTRACE_SETREGS, t->tid, 0, &regs);
+    return true;
+}
+
+/* Return the signal to deliver when the thread continues from this stop. */
+static int signal_to_deliver(Thread *t, int stop) {
+    if (event_of(stop) || (stop == SIGSEGV && emulate_rdtsc(t))) return 0;
+    siginfo_t info;
+    if (stop == SIGCHLD && !ptrace(PTRACE_GETSIGINFO, t->tid, 0, &info)) {
+        hide_cpu_times(&info);
+        ptrace(PTRACE_SETSIGINFO, t->tid, 0, &info);
+    }
+    return stop;
+}
+
+static void begin_call(Thread *t) {
+    const struct user_regs_struct *r = &t->regs;
+    ptrace(PTRACE_GETREGS, t->tid, 0, &t->regs);
+    t->call = (Call){.number = r->orig_rax, .args = {r->rdi, r->rsi, r->rdx, r->r10, r->r8, r->r9}, .deadline = NEVER};
+    t->in_call = true;
+}
+
+/* Run the thread's own code until it makes a call, exits, or is found to spin. */
+void resume(Thread *t) {
+    bool probed = false;
+    u64 ticks = 0;
+    t->signalled = false;
+    for (int number = 0;;) {
+        ptrace(PTRACE_CONT, t->tid, 0, number);
+        int stop = next_stop(t, true);
+        if (stop == OVERDUE) {
+            probed = true;
+            stop = probe(t, &ticks);
+        }
+        if (stop == SPINNING) t->stalled_until = NOW + SPIN_SLEEP_NS;
+        if (stop == SPINNING || stop == EXITED) return;
+        if (event_of(stop) == PTRACE_EVENT_SECCOMP) break;
+        number = signal_to_deliver(t, stop);
+        bool read_counter = stop == SIGSEGV && !number;
+        if (read_counter && --shared->budget < 0) return; /* A loop that polls the counter must let others run. */
+    }
+    begin_call(t);
+    if (probed) rewind_call(t); /* An interrupt that came too late would otherwise disturb the call. */
+}
+
+void complete_call(Thread *t, long result) {
+    if (!t->call.executed) t->regs.orig_rax = -1; /* The kernel skips the call. */
+    t->regs.rax = result;
+    ptrace(PTRACE_SETREGS, t->tid, 0, &t->regs);
+}
+
+static void adopt_child(Thread *t, int event) {
+    unsigned long tid = 0;
+    u64 flags = t->call.number == SYS_clone ? t->call.args[0] : 0;
+    MUST(!ptrace(PTRACE_GETEVENTMSG, t->tid, 0, &tid));
+    Thread *child = add_thread(tid, flags & CLONE_THREAD ? t->process : NULL, t->next_node ?: t->process->node);
+    if (!(flags & CLONE_THREAD)) t->next_node = 0;
+    next_stop(child, false);
+    if (flags & CLONE_CHILD_CLEARTID) child->clear_tid = t->call.args[3];
+    if (event == PTRACE_EVENT_VFORK) t->vfork_child = tid;
+}
+
+/* Let the kernel execute the thread's call, which must not block. */
+long native(Thread *t) {
+    bool replaced = false;
+    t->call.executed = io_happened = true;
+    for (;;) {
+        ptrace(PTRACE_SYSCALL, t->tid, 0, 0);
+        int stop = next_stop(t, false), event = event_of(stop);
+        if (stop == EXITED) return NO_RESULT;
+        if (stop == SYSCALL_STOP) break;
+        replaced |= event == PTRACE_EVENT_EXEC;
+        if (event == PTRACE_EVENT_CLONE || event == PTRACE_EVENT_FORK || event == PTRACE_EVENT_VFORK) {
+            adopt_child(t, event);
+            return NO_RESULT;
+        }
+    }
+    if (!replaced) return ptrace(PTRACE_PEEKUSER, t->tid, offsetof(struct user_regs_struct, rax), 0);
+    ptrace(PTRACE_GETREGS, t->tid, 0, &t->regs);
+    prepare_image(t);
+    return 0;
+}
+
+/* Let the kernel execute another call in place of the thread's own. The fifth and sixth arguments stay. */
+long native_as(Thread *t, long number, u64 a, u64 b, u64 c, u64 d) {
+    if (t->call.executed) rewind_call(t);
+    struct user_regs_struct regs = t->regs;
+    regs.orig_rax = number;
+    regs.rdi = a;
+    regs.rsi = b;
+    regs.rdx = c;
+    regs.r10 = d;
+    ptrace(PTRACE_SETREGS, t->tid, 0, &regs);
+    return native(t);
+}

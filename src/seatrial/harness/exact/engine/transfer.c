@@ -1,0 +1,303 @@
+/* Reads and writes. The engine performs them on a duplicate of the descriptor, without blocking. */
+#include "network.h"
+
+#include <limits.h>
+#include <sys/sysmacros.h>
+
+#define FILE_BYTES_MAX 0x7ffff000ul  /* As in Linux. */
+#define STREAM_BYTES_MAX (1ul << 20) /* More than a pipe or a socket takes at once. */
+
+typedef struct {
+    bool writing;
+    int number, flags;
+    struct iovec *parts; /* In the thread's memory. */
+    size_t part_count;
+    u64 name, name_size; /* When reading, `name_size` is the address of the size. */
+    bool has_control;
+    int result_flags;
+    /* The remaining fields describe the open file. */
+    int fd;
+    struct stat status;
+    Socket *socket;
+} Transfer;
+
+static struct iovec parts[IOV_MAX];
+
+static char *buffer_for(size_t size) {
+    static char *buffer;
+    static size_t capacity;
+    if (size > capacity || !buffer) {
+        free(buffer);
+        capacity = (size / STREAM_BYTES_MAX + 1) * STREAM_BYTES_MAX;
+        MUST((buffer = aligned_alloc(PAGE_SIZE, capacity)));
+    }
+    return buffer;
+}
+
+static size_t total_size(const Transfer *x) {
+    size_t size = 0;
+    for (size_t i = 0; i < x->part_count; i++) size += MIN(x->parts[i].iov_len, FILE_BYTES_MAX);
+    return MIN(size, FILE_BYTES_MAX);
+}
+
+/* Drop what earlier attempts of this call have transferred. */
+static void skip(Transfer *x, size_t size) {
+    for (size_t i = 0; size && i < x->part_count; i++) {
+        size_t part = MIN(size, x->parts[i].iov_len);
+        x->parts[i].iov_base = (char *)x->parts[i].iov_base + part;
+        x->parts[i].iov_len -= part;
+        size -= part;
+    }
+}
+
+static bool move_bytes(const Thread *t, const Transfer *x, char *data, size_t size) {
+    struct iovec local = {data, size};
+    if (!size) return true;
+    return (x->writing ? process_vm_readv : process_vm_writev)(t->tid, &local, 1, x->parts, x->part_count, 0) ==
+           (ssize_t)size;
+}
+
+/* Block until the descriptor is ready, or return -EAGAIN once the socket's timeout has passed. */
+long wait_on_socket(Thread *t, int fd, bool writing) {
+    struct timeval limit = {0};
+    getsockopt(fd, SOL_SOCKET, writing ? SO_SNDTIMEO : SO_RCVTIMEO, &limit, &(socklen_t){sizeof limit});
+    u64 timeout = limit.tv_sec * SECOND + limit.tv_usec * MICROSECOND;
+    if (timed_out(t, timeout ?: NEVER)) return -EAGAIN;
+    if (t->call.executed) rewind_call(t);
+    t->call.on_signal = timeout ? INTERRUPTS : RESTARTS;
+    int copy = dup(fd);
+    MUST(copy >= 0);
+    return watch(t, copy, writing ? POLLOUT : POLLIN);
+}
+
+static long take_error(Socket *socket) {
+    int error = socket->error;
+    socket->error = 0;
+    return -error;
+}
+
+static long on_datagram_socket(Thread *t, Transfer *x, char *data, size_t size) {
+    Socket *socket = x->socket;
+    Address address = socket->peer;
+    if (socket->error) return take_error(socket);
+    if (x->writing) {
+        if (!x->name && !socket->connected) return -EDESTADDRREQ;
+        long error = x->name ? peek_address(t, x->name, x->name_size, &address) : 0;
+        socket->node = t->process->node;
+        return error ?: send_datagram(socket, x->fd, address, data, size);
+    }
+    long length = receive_datagram(x->fd, data, size, x->flags, &address);
+    if (length < 0) return length;
+    if ((size_t)length > size) x->result_flags = MSG_TRUNC;
+    return give_address(t, x->name, x->name_size, address) ?: x->flags & MSG_TRUNC ? length : MIN(length, (long)size);
+}
+
+static long on_socket(Thread *t, Transfer *x, char *data, size_t size) {
+    if (x->socket && x->socket->type == SOCK_DGRAM) return on_datagram_socket(t, x, data, size);
+    if (x->socket && !x->socket->connected) return x->writing ? -EPIPE : -ENOTCONN;
+    if (!x->socket && !x->writing) {
+        Timer *timer = find_timerfd(x->status.st_ino);
+        Signalfd *signalfd = find_signalfd(x->status.st_ino);
+        if (timer) return read_timerfd(timer, x->fd, data, size);
+        if (signalfd) return read_signalfd(t, signalfd, x->fd, data, size);
+    }
+    int flags = (x->flags & ~MSG_WAITALL) | MSG_DONTWAIT;
+    long done = x->writing ? send(x->fd, data, size, flags) : recv(x->fd, data, size, flags);
+    if (done < 0) done = -errno;
+    if (!x->socket) return done;
+    if (!x->writing && x->name) give(t, x->name_size, &(socklen_t){0}, sizeof(socklen_t));
+    if (done == -ECONNRESET) x->socket->error = 0;
+    return size && (done == 0 || done == -EPIPE) && x->socket->error ? take_error(x->socket) : done;
+}
+
+static void mirror_output(const char *data, size_t size) {
+    for (ssize_t done; size; data += done, size -= done) {
+        done = write(STDOUT_FILENO, data, size);
+        if (done < 0 && errno != EINTR) return; /* Nobody reads the output, which must not change the run. */
+        done = MAX(done, 0);
+    }
+}
+
+static long on_file(Thread *t, Transfer *x, char *data, size_t size) {
+    long done = x->writing ? check_write(t, x->number) : 0;
+    if (done) return done;
+    if (x->writing) before_write(t, x->number, -1, size);
+    done = x->writing ? write(x->fd, data, size) : read(x->fd, data, size);
+    if (done < 0 && errno == ENOSPC) fail("the run's files no longer fit in memory");
+    if (done < 0) return -errno;
+    if (!x->writing) return done;
+    touch(t, &x->status);
+    if (x->status.st_dev == private_device && x->status.st_ino == output_inode) mirror_output(data, done);
+    return done;
+}
+
+/* Pipes, devices, eventfds and the like. */
+static long on_other(Transfer *x, char *data, size_t size) {
+    dev_t device = S_ISCHR(x->status.st_mode) ? x->status.st_rdev : 0;
+    if (!x->writing && (device == makedev(1, 8) || device == makedev(1, 9))) {
+        fill_random(data, size);
+        return size;
+    }
+    int mode = fcntl(x->fd, F_GETFL);
+    if (!(mode & O_NONBLOCK)) fcntl(x->fd, F_SETFL, mode | O_NONBLOCK);
+    long done = x->writing ? write(x->fd, data, size) : read(x->fd, data, size);
+    if (done < 0) done = -errno;
+    if (!(mode & O_NONBLOCK)) fcntl(x->fd, F_SETFL, mode);
+    return done;
+}
+
+static bool may_block(const Transfer *x) {
+    return !S_ISREG(x->status.st_mode) && !(x->flags & MSG_DONTWAIT) && !(fcntl(x->fd, F_GETFL) & O_NONBLOCK);
+}
+
+/* Names, credentials and descriptors on Unix and netlink sockets must pass through the thread itself. */
+static long in_thread(Thread *t, const Transfer *x) {
+    u64 *args = t->call.args;
+    long number = t->call.number, result;
+    if (number == SYS_sendmmsg || number == SYS_recvmmsg) unsupported(t, "a Unix socket");
+    if (number == SYS_sendmsg || number == SYS_recvmsg)
+        result = native_as(t, number, args[0], args[1], args[2] | MSG_DONTWAIT, 0);
+    else result = native_as(t, number, args[0], args[1], args[2], args[3] | MSG_DONTWAIT);
+    return result == -EAGAIN && may_block(x) ? wait_on_socket(t, x->fd, x->writing) : result;
+}
+
+static long attempt(Thread *t, Transfer *x) {
+    bool is_file = S_ISREG(x->status.st_mode), is_socket = S_ISSOCK(x->status.st_mode);
+    size_t left = total_size(x), size = is_file ? left : MIN(left, STREAM_BYTES_MAX);
+    char *data = buffer_for(size);
+    if (x->writing && !move_bytes(t, x, data, size)) return -EFAULT;
+    long done = is_file ? on_file(t, x, data, size) : is_socket ? on_socket(t, x, data, size) : on_other(x, data, size);
+    if (done == -EPIPE && !(x->flags & MSG_NOSIGNAL))
+        send_signal(t->process, t->tid, &(siginfo_t){.si_signo = SIGPIPE, .si_code = SI_QUEUE});
+    if (done < 0) return done;
+    io_happened |= !is_file;
+    if (x->writing) digest_written(data, done);
+    else if (!move_bytes(t, x, data, MIN((size_t)done, size))) return -EFAULT;
+    return done;
+}
+
+static long transfer_on(Thread *t, Transfer *x) {
+    size_t size = total_size(x);
+    skip(x, t->call.transferred);
+    long done = attempt(t, x);
+    bool is_datagram = x->socket && x->socket->type == SOCK_DGRAM;
+    bool wants_all = x->writing || (x->flags & MSG_WAITALL && !(x->flags & MSG_PEEK) && !is_datagram);
+    if (done > 0) t->call.transferred += done;
+    bool is_short = done > 0 && wants_all && t->call.transferred < size;
+    if ((done == -EAGAIN || is_short) && may_block(x)) {
+        io_happened = true;
+        done = wait_on_socket(t, x->fd, x->writing);
+        if (done == BLOCK) return BLOCK;
+    }
+    return t->call.transferred ? (long)t->call.transferred : done;
+}
+
+/* Return the call's result, and set `by_engine` unless the kernel has filled in the thread's structures. */
+static long transfer(Thread *t, Transfer *x, bool needs_socket, bool *by_engine) {
+    x->fd = borrow(t, x->number);
+    if (x->fd < 0) return -EBADF;
+    MUST(!fstat(x->fd, &x->status));
+    bool is_socket = S_ISSOCK(x->status.st_mode);
+    x->socket = is_socket ? find_socket(x->status.st_ino) : NULL;
+    *by_engine = x->socket || !(x->name || x->has_control);
+    long result;
+    if (needs_socket && !is_socket) result = -ENOTSOCK;
+    else if (x->status.st_dev == proc_device) result = native(t); /* The kernel checks who writes these files. */
+    else result = *by_engine ? transfer_on(t, x) : in_thread(t, x);
+    close(x->fd);
+    return result;
+}
+
+static long peek_parts(const Thread *t, Transfer *x, u64 address, u64 count) {
+    if (count > LENGTH(parts)) return -EINVAL;
+    x->parts = parts;
+    x->part_count = count;
+    return peek(t, address, parts, count * sizeof *parts) ? 0 : -EFAULT;
+}
+
+/* read, write, readv and writev */
+long call_read_write(Thread *t) {
+    u64 *args = t->call.args;
+    long number = t->call.number;
+    struct iovec whole = {(void *)args[1], args[2]};
+    Transfer x = {
+        .writing = number == SYS_write || number == SYS_writev, .number = args[0], .parts = &whole, .part_count = 1};
+    long error = number == SYS_readv || number == SYS_writev ? peek_parts(t, &x, args[1], (unsigned)args[2]) : 0;
+    return error ?: transfer(t, &x, false, &(bool){0});
+}
+
+/* sendto and recvfrom */
+long call_send_receive(Thread *t) {
+    u64 *args = t->call.args;
+    struct iovec whole = {(void *)args[1], args[2]};
+    Transfer x = {.writing = t->call.number == SYS_sendto,
+                  .number = args[0],
+                  .flags = args[3],
+                  .parts = &whole,
+                  .part_count = 1,
+                  .name = args[4],
+                  .name_size = args[5]};
+    return transfer(t, &x, true, &(bool){0});
+}
+
+static long transfer_message(Thread *t, bool writing, u64 address, int flags) {
+    struct msghdr message;
+    if (!peek(t, address, &message, sizeof message)) return -EFAULT;
+    Transfer x = {.writing = writing,
+                  .number = t->call.args[0],
+                  .flags = flags,
+                  .name = (u64)message.msg_name,
+                  .name_size = writing ? message.msg_namelen : address + offsetof(struct msghdr, msg_namelen),
+                  .has_control = message.msg_controllen};
+    bool by_engine = false;
+    long result = peek_parts(t, &x, (u64)message.msg_iov, message.msg_iovlen) ?: transfer(t, &x, true, &by_engine);
+    if (result >= 0 && by_engine && !writing) {
+        poke(t, address + offsetof(struct msghdr, msg_controllen), &(size_t){0}, sizeof(size_t));
+        poke(t, address + offsetof(struct msghdr, msg_flags), &x.result_flags, sizeof x.result_flags);
+    }
+    return result;
+}
+
+/* sendmsg and recvmsg */
+long call_message(Thread *t) {
+    return transfer_message(t, t->call.number == SYS_sendmsg, t->call.args[1], t->call.args[2]);
+}
+
+/* sendmmsg and recvmmsg may transfer fewer messages than they were given. Here, they transfer one. */
+long call_messages(Thread *t) {
+    u64 *args = t->call.args;
+    if (!(unsigned)args[2]) return 0;
+    long result = transfer_message(t, t->call.number == SYS_sendmmsg, args[1], args[3] & ~MSG_WAITFORONE);
+    if (result < 0) return result;
+    return give(t, args[1] + offsetof(struct mmsghdr, msg_len), &(unsigned){result}, sizeof(unsigned)) ?: 1;
+}
+
+static long send_from(Thread *t, Transfer *x, int source) {
+    u64 *args = t->call.args;
+    off_t offset = lseek(source, 0, SEEK_CUR);
+    if (args[2] && !peek(t, args[2], &offset, sizeof offset)) return -EFAULT;
+    char *data = buffer_for(STREAM_BYTES_MAX);
+    long size = pread(source, data, MIN(args[3], STREAM_BYTES_MAX), offset);
+    if (size <= 0) return size ? (errno == ESPIPE ? -EINVAL : -errno) : 0;
+    mode_t mode = x->status.st_mode;
+    x->socket = socket_of(x->fd);
+    long done = S_ISREG(mode)    ? on_file(t, x, data, size)
+                : S_ISSOCK(mode) ? on_socket(t, x, data, size)
+                                 : on_other(x, data, size);
+    if (done == -EAGAIN && may_block(x)) return wait_on_socket(t, x->fd, true);
+    if (done < 0) return done;
+    digest_written(data, done);
+    io_happened = true;
+    offset += done;
+    if (!args[2]) lseek(source, offset, SEEK_SET);
+    return give(t, args[2], &offset, sizeof offset) ?: done;
+}
+
+long call_sendfile(Thread *t) {
+    Transfer x = {.writing = true, .number = t->call.args[0], .fd = borrow(t, t->call.args[0])};
+    int source = borrow(t, t->call.args[1]);
+    long result = source < 0 || fstat(x.fd, &x.status) ? -EBADF : send_from(t, &x, source);
+    close(source);
+    close(x.fd);
+    return result;
+}

@@ -1,0 +1,78 @@
+/* UDP. In the receiver's Unix socket, each datagram starts with the address of its sender. */
+#include "network.h"
+
+#define PAYLOAD_MAX 65507
+#define FULL_RETRY_NS MILLISECOND
+#define FULL_RETRIES_MAX 100 /* A Unix socket queues few datagrams, so the engine keeps the others for a while. */
+
+typedef struct Datagram {
+    struct Datagram *next;
+    const Socket *receiver;
+    u64 due, retries;
+    size_t size;
+    char data[];
+} Datagram;
+
+u64 next_datagram = NEVER;
+static Datagram *under_way;
+
+long send_datagram(Socket *socket, int fd, Address target, const void *data, size_t size) {
+    if (size > PAYLOAD_MAX) return -EMSGSIZE;
+    if (!is_local(target)) return -ENETUNREACH;
+    long error = socket->bound ? 0 : bind_socket(socket, fd, (Address){0});
+    if (error) return error;
+    const Socket *receiver = find_receiver(SOCK_DGRAM, target);
+    if (!receiver) {
+        if (socket->connected) socket->error = ECONNREFUSED;
+        return size;
+    }
+    Link *link = link_between(socket->node, receiver->node);
+    if (link->settings[LINK_HELD] || link->settings[LINK_RESETS]) {
+        link->counters[PACKETS_LOST]++;
+        return size;
+    }
+    Address source = {socket->own.ip ?: INADDR_LOOPBACK, socket->own.port};
+    if (receiver->connected && (receiver->peer.ip != source.ip || receiver->peer.port != source.port)) return size;
+    Datagram *datagram = allocate(sizeof *datagram + sizeof source + size), **place = &under_way;
+    *datagram = (Datagram){.receiver = receiver, .due = arrival_time(link, size), .size = sizeof source + size};
+    memcpy(datagram->data, &source, sizeof source);
+    memcpy(datagram->data + sizeof source, data, size);
+    while (*place) place = &(*place)->next;
+    *place = datagram;
+    next_datagram = MIN(next_datagram, datagram->due);
+    return size;
+}
+
+/* Return the datagram's full size, which can exceed `size`. */
+long receive_datagram(int fd, void *data, size_t size, int flags, Address *source) {
+    struct iovec parts[] = {{source, sizeof *source}, {data, size}};
+    struct msghdr message = {.msg_iov = parts, .msg_iovlen = LENGTH(parts)};
+    ssize_t length = recvmsg(fd, &message, (flags & MSG_PEEK) | MSG_DONTWAIT | MSG_TRUNC);
+    return length < 0 ? -errno : MAX(length - (long)sizeof *source, 0);
+}
+
+/* Return whether the datagram has arrived or is lost. */
+static bool deliver(Datagram *datagram) {
+    struct sockaddr_un name = name_of(datagram->receiver);
+    int fd = socket(AF_UNIX, SOCK_DGRAM | SOCK_NONBLOCK, 0);
+    MUST(fd >= 0);
+    bool is_full = sendto(fd, datagram->data, datagram->size, 0, (void *)&name, sizeof name) < 0 && errno == EAGAIN;
+    close(fd);
+    io_happened = true;
+    datagram->due = NOW + FULL_RETRY_NS;
+    return !is_full || ++datagram->retries > FULL_RETRIES_MAX;
+}
+
+void deliver_datagrams(void) {
+    next_datagram = NEVER;
+    for (Datagram **place = &under_way; *place;) {
+        Datagram *datagram = *place;
+        if (datagram->due <= NOW && deliver(datagram)) {
+            *place = datagram->next;
+            free(datagram);
+        } else {
+            next_datagram = MIN(next_datagram, datagram->due);
+            place = &datagram->next;
+        }
+    }
+}

@@ -1,0 +1,45 @@
+/* The replacement vDSO. It reads virtual time without a context switch, but a loop that polls the clock still yields.
+ */
+#include <sys/syscall.h>
+
+#include "shared.h"
+
+static uint64_t read_clock(long id) {
+    Shared *shared = (Shared *)SHARED_ADDRESS;
+    if (--shared->budget < 0) {
+        long call = SYS_sched_yield;
+        __asm__ volatile("syscall" : "+a"(call) : : "rcx", "r11", "memory");
+    }
+    shared->reads++;
+    shared->now += CLOCK_READ_NS;
+    return clock_value(&shared->clock, shared->now, id);
+}
+
+int __vdso_clock_gettime(int id, long *out) {
+    uint64_t time = read_clock(id);
+    out[0] = time / SECOND;
+    out[1] = time % SECOND;
+    return 0;
+}
+
+int __vdso_gettimeofday(long *out, int *zone) {
+    uint64_t time = read_clock(0);
+    if (out) {
+        out[0] = time / SECOND;
+        out[1] = time % SECOND / MICROSECOND;
+    }
+    if (zone) zone[0] = zone[1] = 0;
+    return 0;
+}
+
+long __vdso_time(long *out) {
+    long seconds = read_clock(0) / SECOND;
+    if (out) *out = seconds;
+    return seconds;
+}
+
+int __vdso_getcpu(unsigned *cpu, unsigned *node) {
+    if (cpu) *cpu = 0;
+    if (node) *node = 0;
+    return 0;
+}

@@ -1,0 +1,146 @@
+"""Runs one command under the engine, and reads the engine's report."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import tempfile
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final
+
+from seatrial.harness.exact.build import built
+
+WORK_DIRECTORY: Final = Path("/seatrial/run")
+ORDER: Final = "order.json"  # These two files are given to a harness in the work directory.
+PREPARED: Final = "prepared.json"
+HOME: Final = "/seatrial/home"
+# The sandbox has its own, empty versions of these top-level directories.
+PRIVATE: Final = frozenset({"dev", "proc", "run", "seatrial", "sys", "tmp"})
+STOP_TIMEOUT_S: Final = 60
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Settings:
+    """How the engine runs a command. Times are in virtual nanoseconds since the start.
+
+    Attributes:
+        shares: Paths below the `PRIVATE` directories that programs can read, like the rest of the host's files.
+        files_in: A directory that is copied to `WORK_DIRECTORY`, where the command starts.
+        files_out: The directory to which `WORK_DIRECTORY` is copied at the end, however the run ends.
+        until_ns: The time at which the run is stopped.
+        branch: A time and a second seed, which changes all random choices from that time on.
+        trace: A file that receives one line for each system call from `trace_from_ns` on, timed from `trace_origin_ns`.
+        spin_s: The CPU time after which a thread that makes no system call ends the run.
+    """
+
+    seed: int
+    environment: Mapping[str, str] = field(default_factory=dict)
+    shares: Sequence[str] = ()
+    files_in: Path | None = None
+    files_out: Path | None = None
+    until_ns: int | None = None
+    branch: tuple[int, int] | None = None
+    trace: Path | None = None
+    trace_from_ns: int = 0
+    trace_origin_ns: int = 0
+    spin_s: int = 60
+
+
+@dataclass(slots=True, kw_only=True)
+class Execution:
+    """The engine's report.
+
+    Attributes:
+        ending: "exited", "until", "interrupted" or "failed". In the last case, `failure` says why.
+        status: The command's exit status, if it exited.
+        digest: A hash of all system calls and of all bytes written.
+        checkpoints: The digest so far, every 100 ms of virtual time in which a call was made.
+        inputs: The host's files and directories that programs opened.
+    """
+
+    ending: str = "failed"
+    failure: str = ""
+    status: int = 0
+    elapsed_ns: int = 0
+    calls: int = 0
+    digest: str = ""
+    checkpoints: list[tuple[int, str]] = field(default_factory=list)
+    inputs: list[str] = field(default_factory=list)
+
+
+def execute(
+    command: Sequence[str], settings: Settings, *, output: Callable[[bytes], object] = len, engine: Path | None = None
+) -> Execution:
+    """Run the command until its first process exits. `output` is called with each line that it prints.
+
+    Raises EngineUnavailable if the engine cannot be built. On an interrupt, the run's files are still copied out.
+    """
+    with tempfile.TemporaryDirectory(prefix="seatrial-exact-") as scratch, tempfile.TemporaryFile() as errors:
+        report = Path(scratch) / "report"
+        report.touch()
+        arguments = [str(engine or built()), f"--report={report}", *_options(settings), "--", *command]
+        process = subprocess.Popen(
+            arguments, env=dict(settings.environment), stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=errors
+        )
+        try:
+            for line in process.stdout or ():
+                output(line)
+            process.wait()
+        finally:
+            _stop(process)
+        execution = _parse(os.fsdecode(report.read_bytes()).split("\n")[:-1])
+        if not execution.failure and (execution.ending == "failed" or process.returncode):
+            errors.seek(0)
+            printed = errors.read().decode(errors="replace").strip()[:4000]
+            execution.ending = "failed"
+            execution.failure = f"the engine ended with status {process.returncode}: {printed or 'no message'}"
+    return execution
+
+
+def _stop(process: subprocess.Popen[bytes]) -> None:
+    process.terminate()
+    try:
+        process.communicate(timeout=STOP_TIMEOUT_S)
+    finally:
+        process.kill()
+        process.wait()
+
+
+def _options(settings: Settings) -> list[str]:
+    branch_at, branch_seed = settings.branch or (None, None)
+    options = {
+        "seed": settings.seed % 2**64,
+        "import": settings.files_in,
+        "export": settings.files_out,
+        "until": settings.until_ns,
+        "branch-at": branch_at,
+        "branch-seed": branch_seed,
+        "trace": settings.trace,
+        "trace-from": settings.trace_from_ns,
+        "trace-origin": settings.trace_origin_ns,
+        "spin-seconds": settings.spin_s,
+    }
+    visible = [str(path) for path in sorted(Path("/").iterdir()) if path.name not in PRIVATE]
+    shares = [f"--share={path}" for path in (*visible, *settings.shares) if os.path.exists(path)]  # noqa: PTH110
+    return [*(f"--{name}={value}" for name, value in options.items() if value is not None), *shares]
+
+
+def _parse(lines: Iterable[str]) -> Execution:
+    execution = Execution()
+    for line in lines:
+        kind, _, rest = line.partition(" ")
+        if kind == "input":
+            execution.inputs.append(rest)
+        elif kind == "checkpoint":
+            at, digest = rest.split()
+            execution.checkpoints.append((int(at), digest))
+        elif kind == "begin":
+            execution.checkpoints.clear()
+        elif kind == "failure":
+            execution.failure = execution.failure or rest
+        elif kind == "end":
+            execution.ending, status, elapsed, calls, execution.digest = rest.split()
+            execution.status, execution.elapsed_ns, execution.calls = int(status), int(elapsed), int(calls)
+    return execution

@@ -1,0 +1,82 @@
+"""Starts a harness under the engine, as a new execution or exactly as a recorded one was started."""
+
+from __future__ import annotations
+
+import sys
+import tempfile
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from pathlib import Path
+
+from seatrial.harness.cluster.driver import Driver
+from seatrial.harness.exact import preparation, surroundings
+from seatrial.harness.exact.build import built
+from seatrial.harness.exact.execution import ORDER, PREPARED, Execution, Settings, execute
+from seatrial.harness.exact.recording import Launch, Recording, fingerprint, short_digest
+
+
+class Launcher:
+    """Prepares the host for a driver, and runs Python under the engine. Raises EngineUnavailable or Unavailable.
+
+    Args:
+        order: What the harness inside finds in the file `ORDER`.
+        modules: The modules that it imports. Python compiles any others during each run.
+        texts: The paths and contents of the user's files, which may name variables and entries of /tmp.
+        recorded: The execution to compare with. If it had the same `order` and Python, its launch is repeated.
+    """
+
+    def __init__(
+        self, driver: Driver, order: str, *, modules: Sequence[str], texts: Sequence[str], recorded: Recording | None
+    ) -> None:
+        built()
+        prepared = preparation.prepare(driver)
+        modules = [*modules, "httpcore", "anyio._backends._asyncio", "concurrent.futures.thread"]
+        modules += ["seatrial.launcher", "seatrial.server.process"] if driver.name == "own" else []
+        self.recorded = recorded
+        self._variables = surroundings.mentioned_variables(texts)
+        if recorded is not None and (recorded.launch.python, recorded.launch.order) == (sys.executable, order):
+            self._launch = recorded.launch
+        else:
+            environment = surroundings.environment(modules)
+            shares = surroundings.shares([order, prepared, *texts, *(environment | self._variables).values()])
+            self._launch = Launch(sys.executable, environment, shares, order, prepared)
+        surroundings.compile_modules(modules, self._launch.environment)
+
+    def execute(self, arguments: Sequence[str], settings: Settings, output: Callable[[bytes], object]) -> Execution:
+        """Run Python with these arguments. An interrupt of the engine raises KeyboardInterrupt."""
+        launch = self._launch
+        with tempfile.TemporaryDirectory(prefix="seatrial-exact-") as scratch:
+            given = Path(scratch)
+            (given / ORDER).write_text(launch.order, encoding="utf-8")
+            (given / PREPARED).write_text(launch.prepared, encoding="utf-8")
+            environment = launch.environment | self._variables | dict(settings.environment)
+            settings = replace(settings, environment=environment, shares=launch.shares, files_in=given)
+            execution = execute([launch.python, "-P", *arguments], settings, output=output)
+        if execution.ending == "interrupted":
+            raise KeyboardInterrupt
+        return execution
+
+    def divergence(self, execution: Execution, before_ns: int | None = None) -> str:
+        """Describe how the execution, or its part before a time, differs from the recorded one, or return ""."""
+        at_ns = None if self.recorded is None else self.recorded.divergence_ns(execution, before_ns)
+        if self.recorded is None or at_ns is None:
+            return ""
+        return self.recorded.describe_divergence(at_ns, self._inputs(execution))
+
+    def record(self, execution: Execution, *, subject: str, origin_ns: int) -> Recording:
+        return Recording(
+            subject=subject,
+            launch=self._launch,
+            origin_ns=origin_ns,
+            elapsed_ns=execution.elapsed_ns,
+            calls=execution.calls,
+            digest=execution.digest,
+            checkpoints=execution.checkpoints,
+            inputs=self._inputs(execution),
+        )
+
+    def _inputs(self, execution: Execution) -> dict[str, str]:
+        launch = self._launch
+        inherited = {name: value for name, value in launch.environment.items() if name not in surroundings.FIXED}
+        paths = {"the path of Python": launch.python, "the paths of your files": short_digest(launch.order.encode())}
+        return paths | fingerprint(execution.inputs, inherited | self._variables)

@@ -1,0 +1,130 @@
+"""exact.json: how a run was started, what it read, and its digests. A replay is compared with it.
+
+Invariant: a run is called a replay only if its digest equals the recorded one.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import platform
+import re
+from collections.abc import Iterable, Mapping
+from pathlib import Path
+from typing import Final, Literal
+
+import msgspec
+
+from seatrial.harness.exact.build import source_digest
+from seatrial.harness.exact.execution import Execution
+
+CHECKPOINT_NS: Final = 100_000_000  # A checkpoint is taken up to this long after its nominal time.
+HIDDEN: Final = ("__pycache__", ".pytest_cache", ".hypothesis")  # The engine omits these from listings.
+INPUTS_SHOWN: Final = 5
+
+
+class Launch(msgspec.Struct, frozen=True):
+    """Everything that a replay must repeat to start the same execution. See `Launcher`."""
+
+    python: str
+    environment: dict[str, str]
+    shares: list[str]
+    order: str
+    prepared: str
+
+
+class Recording(msgspec.Struct, frozen=True, kw_only=True):
+    """One execution.
+
+    Attributes:
+        subject: What was run: a digest of the stored trial, or the ID of a test.
+        origin_ns: The engine's time at which the history's time is 0.
+        inputs: A digest of each file, directory and variable that the run used, and a description of the host.
+    """
+
+    format: Literal[1] = 1
+    subject: str
+    launch: Launch
+    origin_ns: int
+    elapsed_ns: int
+    calls: int
+    digest: str
+    checkpoints: list[tuple[int, str]]
+    inputs: dict[str, str]
+
+    @classmethod
+    def load(cls, path: Path) -> Recording:
+        """Read a recording. Raises ValueError."""
+        try:
+            return msgspec.json.decode(path.read_bytes().removeprefix(b"\xef\xbb\xbf"), type=cls)
+        except (OSError, msgspec.DecodeError) as error:
+            raise ValueError(f"cannot read the recording {path}: {error}; remove it to start a new run") from error
+
+    def save(self, path: Path) -> None:
+        path.write_bytes(msgspec.json.encode(self) + b"\n")
+
+    def divergence_ns(self, execution: Execution, before_ns: int | None = None) -> int | None:
+        """Return the last time at which the execution was still the recorded one, or None if it never differed.
+
+        An execution that was stopped early is compared as far as it went, and none is compared beyond `before_ns`.
+        """
+        agreed = 0
+        for recorded, seen in zip(self.checkpoints, execution.checkpoints, strict=False):
+            if before_ns is not None and min(recorded[0], seen[0]) + CHECKPOINT_NS > before_ns:
+                return None
+            if recorded != seen:
+                return agreed
+            agreed = recorded[0]
+        is_prefix = execution.ending == "until" and len(execution.checkpoints) <= len(self.checkpoints)
+        return None if is_prefix or execution.digest == self.digest else agreed
+
+    def describe_divergence(self, at_ns: int, inputs: Mapping[str, str]) -> str:
+        """Say when a run with these inputs left the recorded execution, and which inputs differ."""
+        when = f"at {(at_ns - self.origin_ns) / 1e9:.1f} s" if at_ns >= self.origin_ns else "during start-up"
+        # What only one of the runs used is more likely an effect of the divergence than its cause.
+        changed = [name for name, value in self.inputs.items() if inputs.get(name, value) != value]
+        changed += [name for name in self.inputs if name not in inputs and _has_changed(name, self.inputs[name])]
+        # A directory's listing changes often, and seldom matters.
+        changed = [name for name in changed if not Path(name).is_dir()] or changed
+        if not changed:
+            cause = "no recorded input differs, so a program may use the CPU's random numbers (rdrand)"
+        else:
+            more = f" and {len(changed) - INPUTS_SHOWN} more" if len(changed) > INPUTS_SHOWN else ""
+            cause = f"these inputs differ: {', '.join(changed[:INPUTS_SHOWN])}{more}"
+        return f"this run is not a replay: it left the recorded execution {when}; {cause}"
+
+
+def short_digest(content: bytes) -> str:
+    return hashlib.sha256(content).hexdigest()[:16]
+
+
+def fingerprint(paths: Iterable[str], variables: Mapping[str, str]) -> dict[str, str]:
+    """Return the `inputs` of a run on this host that opened these paths and was given these variables."""
+    processor = Path("/proc/cpuinfo").read_text().partition("\n\n")[0]
+    model, flags = (
+        " ".join(re.findall(rf"^{key}\s*: (.*)", processor, re.MULTILINE)) for key in ("model name", "flags")
+    )
+    return {
+        "the engine": source_digest(),
+        "the kernel": platform.release(),
+        "the CPU": f"{model}, features {short_digest(flags.encode())}",
+        **{f"${name}": short_digest(os.fsencode(value)) for name, value in variables.items()},
+        **{os.fsencode(path).decode(errors="replace"): _digest_of(Path(path)) for path in paths},
+    }
+
+
+def _has_changed(name: str, recorded: str) -> bool:
+    return name.startswith("$") or _digest_of(Path(name)) != recorded
+
+
+def _digest_of(path: Path) -> str:
+    try:
+        if path.is_dir():
+            names = sorted(entry.name for entry in path.iterdir() if entry.name not in HIDDEN)
+            return short_digest(os.fsencode("/".join(names)))
+        if not path.is_file():
+            return "missing"
+        with path.open("rb") as file:
+            return hashlib.file_digest(file, "sha256").hexdigest()[:16]
+    except OSError:
+        return "unreadable"

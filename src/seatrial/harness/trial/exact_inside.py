@@ -1,0 +1,123 @@
+"""The part of `--env exact` that runs under the engine: the cluster, the clients and the faults, but no checker.
+
+It reads order.json in the run directory and writes outcome.json there. Each line of progress on its standard output
+starts with `MARK`.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from dataclasses import replace
+from typing import Final
+
+import msgspec
+
+from seatrial.exit_status import explain
+from seatrial.harness.cluster.errors import NodeExited
+from seatrial.harness.exact.cluster import spawn_exact
+from seatrial.harness.exact.control import Request, control
+from seatrial.harness.exact.execution import ORDER, WORK_DIRECTORY
+from seatrial.harness.exact.links import unix_bypasses
+from seatrial.harness.report.console import Console, Progress
+from seatrial.harness.rundir import RunDirectory, client_log_of
+from seatrial.harness.trial.earned import Claims
+from seatrial.harness.trial.model import Trial
+from seatrial.harness.trial.phases import CouldNotRun
+from seatrial.harness.trial.run import on_processes, plan_of
+from seatrial.history import Assertion
+from seatrial.inputs import cancellation
+
+MARK: Final = b"\x1e"
+OUTCOME: Final = "outcome.json"
+
+
+class Order(msgspec.Struct, frozen=True, kw_only=True):
+    """A trial, with the directory that its relative paths refer to."""
+
+    trial: Trial
+    directory: str
+
+
+class Crash(msgspec.Struct, frozen=True):
+    who: str
+    exit_status: int
+    log_tail: str
+    how: str
+    cause: str | None
+
+    def exited(self) -> NodeExited:
+        exited = NodeExited(self.who, self.exit_status, self.log_tail, how=self.how)
+        exited.cause = self.cause
+        return exited
+
+
+class Outcome(msgspec.Struct, frozen=True, kw_only=True):
+    """The results that the checkers need besides the record files. `problem` is set if the trial could not run."""
+
+    problem: str = ""
+    nodes: tuple[int, ...] = ()
+    events: int = 0
+    origin_ns: int = 0
+    faults_ns: int = 0
+    unfinished: list[str] = []
+    observed: Claims | None = None
+    assertions: list[Assertion] = []
+    crashes: list[Crash] = []
+
+
+class Message(msgspec.Struct, frozen=True, omit_defaults=True):
+    phase: str = ""
+    notice: str = ""
+    progress: Progress | None = None
+
+
+class _Relay(Console):
+    """Sends the progress to the console outside. The execution is then the same on a terminal and in a pipe."""
+
+    def phase(self, name: str) -> None:
+        self._send(Message(phase=name))
+
+    def progress(self, progress: Progress) -> None:
+        self._send(Message(progress=progress))
+
+    def notice(self, text: str) -> None:
+        self._send(Message(notice=text))
+
+    def _send(self, message: Message) -> None:
+        os.write(1, MARK + msgspec.json.encode(message) + b"\n")
+
+
+def _carry_out(order: Order, run: RunDirectory) -> Outcome:
+    os.chdir(order.directory)
+    trial = order.trial
+    workloads, plan = plan_of(trial)
+    relay = _Relay(sys.stderr, quiet=True)
+    with client_log_of(run):
+        collected, cluster = cancellation.run(on_processes(trial, run, workloads, plan, relay, True, spawn_exact))
+    observed = collected.observed
+    if observed is not None and any("links" in fault.needs for fault in plan.faults):
+        observed = replace(observed, bypasses=unix_bypasses(cluster.nodes))
+    return Outcome(
+        nodes=tuple(cluster.nodes),
+        events=collected.recorder.events,
+        origin_ns=control(Request.ELAPSED) - collected.recorder.now_ns(),
+        faults_ns=collected.faults_ns,
+        unfinished=collected.unfinished,
+        observed=observed,
+        assertions=list(cluster.assertions()),
+        crashes=[Crash(one.who, one.exit_status, one.log_tail, one.how, one.cause) for one in collected.crashes],
+    )
+
+
+def main() -> None:
+    try:
+        order = msgspec.json.decode((WORK_DIRECTORY / ORDER).read_bytes(), type=Order)
+        (WORK_DIRECTORY / ORDER).unlink()
+        outcome = _carry_out(order, RunDirectory(WORK_DIRECTORY))
+    except (CouldNotRun, KeyboardInterrupt) as error:  # `loop_watchdog.Blocked` carries the reason
+        outcome = Outcome(problem=str(error))
+    except Exception as error:  # A failure of the harness is reported outside, as UNKNOWN.
+        outcome = Outcome(problem=explain(error))
+    (WORK_DIRECTORY / OUTCOME).write_bytes(msgspec.json.encode(outcome))
+    os._exit(0)  # A client's threads must not keep the run alive.

@@ -1,0 +1,299 @@
+/* `conformance CASE` exits with 0 and prints the same on Linux and under the engine. */
+#define _GNU_SOURCE
+#include <arpa/inet.h>
+#include <errno.h>
+#include <fcntl.h>
+#include <netinet/tcp.h>
+#include <poll.h>
+#include <pthread.h>
+#include <semaphore.h>
+#include <signal.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/epoll.h>
+#include <sys/file.h>
+#include <sys/mman.h>
+#include <sys/random.h>
+#include <sys/sem.h>
+#include <sys/sendfile.h>
+#include <sys/signalfd.h>
+#include <sys/stat.h>
+#include <sys/syscall.h>
+#include <sys/time.h>
+#include <sys/timerfd.h>
+#include <sys/wait.h>
+#include <unistd.h>
+#include <x86intrin.h>
+
+#define CHECK(ok) ((ok) ? (void)0 : (printf("line %d: %s (%m)\n", __LINE__, #ok), exit(1)))
+#define FAILS(call, error) CHECK((call) == -1 && errno == (error))
+#define MS 1000000
+
+static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
+static pthread_cond_t changed = PTHREAD_COND_INITIALIZER;
+static volatile int counter, handled;
+static int channel[2];
+
+static long now(void) {
+    struct timespec t;
+    clock_gettime(CLOCK_MONOTONIC, &t);
+    return t.tv_sec * 1000000000 + t.tv_nsec;
+}
+
+static pthread_t start(void *(*work)(void *), long argument) {
+    pthread_t thread;
+    CHECK(!pthread_create(&thread, NULL, work, (void *)argument));
+    return thread;
+}
+
+static int status_of(pid_t child) {
+    int status;
+    CHECK(waitpid(child, &status, 0) == child);
+    return WIFEXITED(status) ? WEXITSTATUS(status) : -WTERMSIG(status);
+}
+
+static void *take_turns(void *id) {
+    for (int round = 0; round < 50; round++) {
+        pthread_mutex_lock(&lock);
+        while (counter % 4 != (long)id) pthread_cond_wait(&changed, &lock);
+        counter++;
+        pthread_cond_broadcast(&changed);
+        pthread_mutex_unlock(&lock);
+    }
+    return NULL;
+}
+
+static void threads(void) {
+    pthread_t all[4];
+    for (int i = 0; i < 4; i++) all[i] = start(take_turns, i);
+    for (int i = 0; i < 4; i++) pthread_join(all[i], NULL);
+    CHECK(counter == 200);
+}
+
+static void *outlive(void *main_thread) {
+    pthread_join((pthread_t)main_thread, NULL);
+    puts("outlived the main thread");
+    return NULL;
+}
+
+static void *replace_image(void *unused) {
+    execl("/bin/sh", "sh", "-c", "exit 7", NULL);
+    return unused;
+}
+
+static void thread_exits(void) {
+    pid_t child = fork();
+    if (!child) start(outlive, pthread_self()), pthread_exit(NULL);
+    CHECK(status_of(child) == 0);
+    if (!(child = fork())) start(replace_image, 0), pause();
+    CHECK(status_of(child) == 7);
+}
+
+static void futexes(void) {
+    struct timespec soon;
+    long began = now();
+    clock_gettime(CLOCK_REALTIME, &soon);
+    soon.tv_sec += (soon.tv_nsec + 20 * MS) / (1000 * MS);
+    soon.tv_nsec = (soon.tv_nsec + 20 * MS) % (1000 * MS);
+    pthread_mutex_lock(&lock);
+    CHECK(pthread_cond_timedwait(&changed, &lock, &soon) == ETIMEDOUT && now() - began >= 19 * MS);
+    struct { sem_t ready; pthread_mutex_t robust; } *both = mmap(NULL, 4096, 3, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
+    pthread_mutexattr_t attributes;
+    pthread_mutexattr_init(&attributes);
+    pthread_mutexattr_setpshared(&attributes, 1);
+    pthread_mutexattr_setrobust(&attributes, PTHREAD_MUTEX_ROBUST);
+    pthread_mutex_init(&both->robust, &attributes);
+    sem_init(&both->ready, 1, 0);
+    if (!fork()) pthread_mutex_lock(&both->robust), sem_post(&both->ready), usleep(10000), _exit(0);
+    CHECK(!sem_wait(&both->ready) && pthread_mutex_lock(&both->robust) == EOWNERDEAD);
+}
+
+static void count(int number) { handled += number > 0; }
+static void feed(int number) { CHECK(write(channel[1], &number, 1) == 1); }
+static void every(int microseconds) { setitimer(ITIMER_REAL, &(struct itimerval){{0, microseconds}, {0, microseconds}}, NULL); }
+
+static void signals(void) {
+    char byte;
+    struct timespec left;
+    sigset_t set, none;
+    CHECK(!pipe(channel));
+    sigaction(SIGALRM, &(struct sigaction){.sa_handler = count}, NULL);
+    every(5000);
+    FAILS(read(channel[0], &byte, 1), EINTR);
+    FAILS(nanosleep(&(struct timespec){100, 0}, &left), EINTR);
+    CHECK(left.tv_sec > 50 && left.tv_sec <= 100);
+    sigaction(SIGALRM, &(struct sigaction){.sa_handler = feed, .sa_flags = SA_RESTART}, NULL);
+    CHECK(read(channel[0], &byte, 1) == 1);
+    every(0);
+    sigemptyset(&none), sigemptyset(&set), sigaddset(&set, SIGUSR1), sigaddset(&set, SIGCHLD);
+    signal(SIGUSR1, count), sigprocmask(SIG_BLOCK, &set, NULL), raise(SIGUSR1);
+    handled = 0;
+    FAILS(ppoll(NULL, 0, NULL, &none), EINTR);
+    CHECK(handled == 1);
+    FAILS(sigtimedwait(&set, NULL, &(struct timespec){0, MS}), EAGAIN);
+    struct signalfd_siginfo info;
+    int fd = signalfd(-1, &set, 0);
+    pid_t child = fork();
+    if (!child) usleep(5000), _exit(3);
+    CHECK(poll(&(struct pollfd){fd, POLLIN, 0}, 1, -1) == 1 && read(fd, &info, sizeof info) == sizeof info);
+    CHECK(info.ssi_signo == SIGCHLD && info.ssi_status == 3 && !poll(&(struct pollfd){fd, POLLIN, 0}, 1, 0));
+    close(channel[0]);
+    if (!(child = fork())) _exit(write(channel[1], "x", 1));
+    CHECK(status_of(child) == -SIGPIPE);
+}
+
+static void timers(void) {
+    unsigned long expirations;
+    struct epoll_event event = {EPOLLIN, {0}};
+    int fd = timerfd_create(CLOCK_MONOTONIC, 0), poller = epoll_create1(0);
+    long began = now();
+    CHECK(!timerfd_settime(fd, 0, &(struct itimerspec){{0, 2 * MS}, {0, 10 * MS}}, NULL));
+    CHECK(!epoll_ctl(poller, EPOLL_CTL_ADD, fd, &event) && epoll_wait(poller, &event, 1, -1) == 1);
+    CHECK(now() - began >= 10 * MS && !usleep(10000) && read(fd, &expirations, 8) == 8 && expirations >= 5);
+    CHECK(!timerfd_settime(fd, 0, &(struct itimerspec){0}, NULL) && !epoll_wait(poller, &event, 1, 5));
+    timer_t timer;
+    sigset_t set;
+    siginfo_t info;
+    sigemptyset(&set), sigaddset(&set, SIGUSR2), sigprocmask(SIG_BLOCK, &set, NULL);
+    CHECK(!timer_create(CLOCK_MONOTONIC, &(struct sigevent){.sigev_signo = SIGUSR2, .sigev_value = {42}}, &timer));
+    CHECK(!timer_settime(timer, 0, &(struct itimerspec){{0}, {0, MS}}, NULL));
+    CHECK(sigwaitinfo(&set, &info) == SIGUSR2 && info.si_value.sival_int == 42 && info.si_code == SI_TIMER);
+    CHECK(alarm(50) == 0 && alarm(0) > 40);
+}
+
+static int bound_socket(int type, struct sockaddr_in *address) {
+    int fd = socket(AF_INET, type, 0);
+    *address = (struct sockaddr_in){AF_INET, 0, {htonl(INADDR_LOOPBACK)}, {0}};
+    CHECK(!bind(fd, (void *)address, sizeof *address) && !getsockname(fd, (void *)address, &(socklen_t){16}));
+    return fd;
+}
+
+static void connect_pair(int *client, int *server) {
+    struct sockaddr_in address, seen, own;
+    int listener = bound_socket(SOCK_STREAM, &address), other = socket(AF_INET, SOCK_STREAM, 0);
+    FAILS(connect(other, (void *)&address, sizeof address), ECONNREFUSED);
+    CHECK(!listen(listener, 5));
+    FAILS(bind(socket(AF_INET, SOCK_STREAM, 0), (void *)&address, sizeof address), EADDRINUSE);
+    CHECK(!connect(*client = socket(AF_INET, SOCK_STREAM, 0), (void *)&address, sizeof address));
+    CHECK((*server = accept(listener, (void *)&seen, &(socklen_t){16})) >= 0);
+    CHECK(!getsockname(*client, (void *)&own, &(socklen_t){16}) && own.sin_port == seen.sin_port);
+}
+
+static void tcp(void) {
+    static char sent[12 << 20], received[sizeof sent];
+    int client, server, value = 1;
+    connect_pair(&client, &server);
+    CHECK(!setsockopt(client, IPPROTO_TCP, TCP_NODELAY, &value, 4));
+    CHECK(!getsockopt(client, IPPROTO_TCP, TCP_NODELAY, &value, &(socklen_t){4}) && value);
+    for (size_t i = 0; i < sizeof sent; i += 251) sent[i] = i;
+    if (!fork()) CHECK(write(client, sent, sizeof sent) == sizeof sent && !shutdown(client, SHUT_WR)), _exit(0);
+    usleep(50000);
+    CHECK(recv(server, received, sizeof sent, MSG_WAITALL) == sizeof sent && !memcmp(sent, received, sizeof sent));
+    CHECK(read(server, received, 1) == 0);
+    int file = memfd_create("data", 0);
+    CHECK(write(file, "reply", 5) == 5 && sendfile(server, file, &(off_t){0}, 9) == 5 && read(client, received, 9) == 5);
+    setsockopt(client, SOL_SOCKET, SO_RCVTIMEO, &(struct timeval){0, 5000}, sizeof(struct timeval));
+    FAILS(read(client, received, 1), EAGAIN);
+}
+
+static void resets(void) {
+    int client, server;
+    char byte;
+    connect_pair(&client, &server);
+    CHECK(write(client, "x", 1) == 1 && poll(&(struct pollfd){server, POLLIN, 0}, 1, -1) == 1 && !close(server));
+    FAILS(read(client, &byte, 1), ECONNRESET);
+    connect_pair(&client, &server);
+    CHECK(!close(server) && read(client, &byte, 1) == 0 && write(client, "x", 1) == 1);
+    CHECK(poll(&(struct pollfd){client, 0, 0}, 1, -1) == 1);
+    FAILS(send(client, "x", 1, MSG_NOSIGNAL), EPIPE);
+}
+
+static void udp(void) {
+    struct sockaddr_in first, second, source;
+    int a = bound_socket(SOCK_DGRAM, &first), b = bound_socket(SOCK_DGRAM, &second);
+    char text[8];
+    for (int i = 0; i < 30; i++) CHECK(sendto(a, "hello", 5, 0, (void *)&second, sizeof second) == 5);
+    for (int i = 0; i < 30; i++) CHECK(recvfrom(b, text, 3, 0, (void *)&source, &(socklen_t){16}) == 3);
+    CHECK(source.sin_port == first.sin_port && !memcmp(text, "hel", 3));
+    CHECK(!close(b) && !connect(a, (void *)&second, sizeof second) && write(a, "x", 1) == 1);
+    FAILS(read(a, text, 1), ECONNREFUSED);
+}
+
+static void processes(void) {
+    pid_t child = vfork();
+    if (!child) execl("/bin/sh", "sh", "-c", "echo a | tr a b; exit 5", NULL), _exit(1);
+    CHECK(status_of(child) == 5);
+    char byte;
+    CHECK(!pipe(channel));
+    if (!(child = fork())) setsid(), fork(), start(take_turns, 1), feed(1), pause();
+    CHECK(read(channel[0], &byte, 1) == 1 && read(channel[0], &byte, 1) == 1 && !close(channel[1]));
+    CHECK(!kill(child, SIGSTOP) && !killpg(child, SIGKILL) && status_of(child) == -SIGKILL);
+    CHECK(read(channel[0], &byte, 1) == 0);
+    if (!(child = fork())) pause();
+    CHECK(!kill(child, SIGTERM) && status_of(child) == -SIGTERM);
+    FAILS(wait(NULL), ECHILD);
+}
+
+static void files(void) {
+    struct stat before, after;
+    int fd = open("file", O_RDWR | O_CREAT, 0600), semaphore = semget(IPC_PRIVATE, 1, 0600);
+    CHECK(!fstat(fd, &before) && !usleep(30000) && write(fd, "x", 1) == 1 && !fsync(fd) && !stat("file", &after));
+    CHECK(before.st_ino == after.st_ino && memcmp(&before.st_mtim, &after.st_mtim, sizeof after.st_mtim));
+    CHECK(!futimens(fd, (struct timespec[]){{5, 0}, {7, 0}}) && !fstat(fd, &after) && after.st_mtime == 7);
+    CHECK(!flock(fd, LOCK_EX));
+    pid_t child = fork();
+    if (!child) {
+        int own = open("file", O_RDWR);
+        FAILS(flock(own, LOCK_EX | LOCK_NB), EWOULDBLOCK);
+        CHECK(!semop(semaphore, &(struct sembuf){0, 1, 0}, 1) && !flock(own, LOCK_EX));
+        _exit(lseek(own, 0, SEEK_END));
+    }
+    CHECK(!semop(semaphore, &(struct sembuf){0, -1, 0}, 1) && !semctl(semaphore, 0, IPC_RMID) && !usleep(10000));
+    CHECK(write(fd, "y", 1) == 1 && !flock(fd, LOCK_UN) && status_of(child) == 2);
+}
+
+static void *release(void *unused) {
+    usleep(1000);
+    handled = 1;
+    return unused;
+}
+
+static void spins(void) {
+    start(release, 0);
+    while (!handled) _mm_pause();
+    for (long began = now(); now() - began < 20 * MS;) continue;
+}
+
+/* The remaining cases run only under the engine. */
+
+static void *announce(void *id) {
+    for (int i = 0; i < 5; i++) dprintf(1, "%ld", (long)id);
+    return NULL;
+}
+
+static void chance(void) {
+    pthread_t all[4];
+    long random[2];
+    struct stat status;
+    for (int i = 0; i < 4; i++) all[i] = start(announce, i);
+    for (int i = 0; i < 4; i++) pthread_join(all[i], NULL);
+    CHECK(getrandom(random, 8, 0) == 8 && read(open("/dev/urandom", O_RDONLY), random + 1, 8) == 8);
+    CHECK(!pipe(channel) && !fstat(channel[0], &status) && !sleep(86400));
+    printf("\n%lx %lx %p %d %ld %llu %lu\n", random[0], random[1], malloc(1), getpid(), now(), __rdtsc(), status.st_ino);
+}
+
+static void counts_forever(void) {
+    while (!handled) counter++;
+}
+
+static void unknown_call(void) { syscall(SYS_msgget, 0, 0); }
+static void deadlock(void) { pause(); }
+
+int main(int argc, char **argv) {
+#define CASE(name) if (argc > 1 && !strcmp(argv[1], #name)) return name(), puts("passed"), 0
+    setvbuf(stdout, NULL, _IONBF, 0);
+    CASE(threads); CASE(thread_exits); CASE(futexes); CASE(signals); CASE(timers); CASE(tcp); CASE(resets); CASE(udp);
+    CASE(processes); CASE(files); CASE(spins); CASE(chance); CASE(counts_forever); CASE(unknown_call); CASE(deadlock);
+    return 2;
+}

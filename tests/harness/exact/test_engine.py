@@ -1,0 +1,174 @@
+"""The engine behaves like Linux, repeats exactly, and ends with a reason when it cannot."""
+
+import os
+import re
+import select
+import shutil
+import signal
+import subprocess
+import sys
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+import seatrial
+from seatrial.harness.exact.build import SOURCES, built
+from seatrial.harness.exact.execution import PRIVATE, Settings, execute
+from seatrial.harness.local.subreaper import descendants
+
+pytestmark = [pytest.mark.slow, pytest.mark.full]
+
+PROGRAMS = Path(__file__).with_name("programs")
+CASES = [
+    "threads",
+    "thread_exits",
+    "futexes",
+    "signals",
+    "timers",
+    "tcp",
+    "resets",
+    "udp",
+    "processes",
+    "files",
+    "spins",
+]
+SANITIZED = ("-O0", "-g", "-Werror", "-fsanitize=address,undefined", "-fno-sanitize-recover=all")
+
+
+def run(command, engine, **settings):
+    needed = [Path(command[0]).parent, PROGRAMS, Path(sys.prefix), Path(sys.base_prefix)]
+    shares = sorted({str(path) for path in needed if path.parts[1] in PRIVATE})
+    lines, base = [], Settings(seed=1, shares=shares, environment={"PATH": "/usr/bin:/bin"})
+    execution = execute(command, replace(base, **settings), output=lines.append, engine=engine)
+    return execution, b"".join(lines).decode()
+
+
+def assert_conforms(command, engine, directory):
+    on_linux = subprocess.run(command, cwd=directory, capture_output=True, text=True, timeout=120)
+    assert on_linux.stdout.endswith("passed\n"), on_linux
+    for seed in (1, 2):
+        first, output = run(command, engine, seed=seed)
+        assert (first.failure, first.status, output) == ("", 0, on_linux.stdout)
+        assert run(command, engine, seed=seed) == (first, output)
+
+
+@pytest.mark.parametrize("case", CASES)
+def test_a_c_program_behaves_as_on_linux_and_repeats(case, conformance, engine, tmp_path):
+    assert_conforms([conformance, case], engine, tmp_path)
+
+
+def test_a_python_program_behaves_as_on_linux_and_repeats(engine, tmp_path):
+    assert_conforms([sys.executable, "-I", "-S", str(PROGRAMS / "conformance.py")], engine, tmp_path)
+
+
+@pytest.mark.external
+@pytest.mark.skipif(not shutil.which("go"), reason="go is not installed")
+def test_a_go_program_behaves_as_on_linux_and_repeats(engine, tmp_path):
+    subprocess.run(["go", "build", "-o", tmp_path / "program", PROGRAMS / "conformance.go"], check=True)
+    assert_conforms([str(tmp_path / "program")], engine, tmp_path)
+
+
+def test_the_engine_has_no_warnings_and_is_clean_under_the_sanitizers(conformance, engine, tmp_path):
+    sanitized = built(SANITIZED)
+    commands = [[conformance, case] for case in (*CASES, "chance")]
+    for command in [*commands, [sys.executable, "-I", "-S", str(PROGRAMS / "conformance.py")]]:
+        execution, output = run(command, sanitized, files_out=tmp_path, trace=tmp_path / "trace")
+        assert (execution.failure, output[-7:]) == ("", "passed\n"), command
+        assert execution.digest == run(command, engine)[0].digest
+
+
+def test_the_seed_decides_the_schedule_and_all_entropy(conformance, engine):
+    (first, output), (other, other_output) = (run([conformance, "chance"], engine, seed=seed) for seed in (1, 2))
+    assert run([conformance, "chance"], engine, seed=1) == (first, output)
+    assert first.digest != other.digest
+    assert all(a != b for a, b in zip(output.split()[:3], other_output.split()[:3], strict=True))
+    assert first.elapsed_ns > 86_400 * 10**9
+
+
+def test_a_branch_keeps_the_past_and_changes_the_future(engine):
+    command = ["/bin/sh", "-c", "for i in 1 2; do od -An -N8 -tx8 /dev/urandom; sleep 2; done"]
+    plain, branched = (run(command, engine, branch=branch)[1].split() for branch in (None, (10**9, 1)))
+    assert plain[0] == branched[0]
+    assert plain[1] != branched[1]
+
+
+def test_files_are_copied_in_and_out_and_the_host_is_read_only(engine, tmp_path):
+    for name in ("in", "out", "shared"):
+        (tmp_path / name).mkdir()
+    (tmp_path / "in" / "a").write_text("one\n")
+    (tmp_path / "shared" / "b").write_text("two\n")
+    script = f"cat a {tmp_path}/shared/b > early; echo x > {tmp_path}/shared/b; sleep 5; touch late"
+    files = {"files_in": tmp_path / "in", "files_out": tmp_path / "out", "shares": [str(tmp_path / "shared")]}
+    execution, output = run(["/bin/sh", "-c", script], engine, until_ns=10**9, **files)
+    assert (execution.ending, execution.elapsed_ns) == ("until", 10**9)
+    assert "Read-only file system" in output
+    assert {path.name: path.read_text() for path in (tmp_path / "out").iterdir()} == {
+        "a": "one\n",
+        "early": "one\ntwo\n",
+    }
+    assert f"{tmp_path}/shared/b" in execution.inputs
+
+
+@pytest.mark.parametrize(
+    ("case", "reason"),
+    [
+        ("unknown_call", "conformance made the system call msgget, which the engine does not support"),
+        ("counts_forever", "conformance has computed for 1 s without a system call"),
+        ("deadlock", "deadlock"),
+    ],
+)
+def test_what_the_engine_cannot_run_ends_with_a_reason(case, reason, conformance, engine):
+    execution, _ = run([conformance, case], engine, spin_s=1)
+    assert execution.ending == "failed"
+    assert reason in execution.failure
+
+
+def test_a_missing_program_is_named(engine):
+    assert "cannot execute /bin/no-such-program" in run(["/bin/no-such-program"], engine)[0].failure
+
+
+@pytest.mark.skipif(not shutil.which("unshare"), reason="unshare is not installed")
+def test_without_namespaces_the_message_names_the_setting_and_no_process_is_signalled(engine):
+    """The limit is lowered only inside the test's own namespaces, which also hold the bystander."""
+    attempt = (
+        "from seatrial.harness.exact.execution import *; import sys; "
+        "print(execute(['/bin/true'], Settings(seed=0), engine=Path(sys.argv[1])).failure)"
+    )
+    script = 'echo 0 > /proc/sys/user/max_user_namespaces || exit 77; sleep 300 & "$@"; sleep 0.1; cat /proc/$!/stat'
+    isolated = ["unshare", "--user", "--map-root-user", "--pid", "--fork", "--mount-proc", "sh", "-c", script, "sh"]
+    environment = {**os.environ, "PYTHONPATH": str(Path(seatrial.__file__).parents[1])}
+    command = [*isolated, sys.executable, "-c", attempt, engine]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=120, env=environment)
+    if done.returncode == 77:
+        pytest.skip("/proc/sys is read-only")
+    assert "cannot create namespaces" in done.stdout, done
+    assert "user.max_user_namespaces" in done.stdout
+    assert "kernel.apparmor_restrict_unprivileged_userns" in done.stdout
+    assert re.search(r"\(sleep\) [RSD] ", done.stdout)
+
+
+def test_the_only_call_of_kill_is_aimed_at_the_engines_own_child():
+    source = "".join(path.read_text() for path in SOURCES.glob("*.c"))
+    assert re.findall(r"\b(?:kill|killpg|tgkill|syscall\(SYS_t?g?kill)\b[(,][^;]*;", source) == [
+        "kill(child, SIGTERM);"
+    ]
+
+
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGKILL])
+def test_no_process_outlives_the_engine(number, engine, tmp_path):
+    shares = [f"--share={path}" for path in Path("/").iterdir() if path.name not in PRIVATE and path.exists()]
+    script = "setsid sleep 9999999 & echo started; while :; do sleep 1; done"
+    command = [engine, f"--report={tmp_path}/report", *shares, "--", "/bin/sh", "-c", script]
+    with subprocess.Popen(command, stdout=subprocess.PIPE) as process:
+        try:
+            assert process.stdout.readline() == b"started\n"
+            family = descendants(process.pid)
+            handles = [os.pidfd_open(pid) for pid in family[:2]]
+        finally:
+            process.send_signal(number)
+    for handle in handles:  # The first process of a PID namespace exits only after all others.
+        assert select.select([handle], [], [], 60)[0]
+        os.close(handle)
+    assert len(family) >= 3
+    assert ("end interrupted" in (tmp_path / "report").read_text()) == (number == signal.SIGTERM)
