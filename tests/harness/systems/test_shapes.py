@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import socket
 import sys
 from itertools import combinations, permutations
 from pathlib import Path
@@ -68,6 +69,10 @@ def test_a_file_can_declare_a_service_and_a_client_program(tmp_path):
     driver, _ = lay_out(tmp_path, HEAD + text)
     assert (driver.service.variables, list(driver.proxied_ports)) == ({"URL": "a://{primary}"}, ["peer", "http"])
     assert driver.clients["kv"].command == (f"{tmp_path}/c", "{node}")
+
+
+def test_the_valkey_example_is_a_valid_description():
+    assert by_name(str(Path(__file__).parents[3] / "examples/valkey-cluster/valkey.toml"), None, {}).sharded
 
 
 def ask_each(driver, places, answers):
@@ -199,3 +204,19 @@ def test_leader_targets_reach_the_leader_of_every_shard(tmp_path):
             assert {await choose_nodes(target, cluster, Rng(seed)) for seed in range(6)} == expected
 
     run(describe(tmp_path, text), scenario, nodes=4)
+
+
+@pytest.mark.slow
+@pytest.mark.full
+def test_a_cluster_of_25_nodes_can_be_partitioned(tmp_path):
+    listen = "import _socket as s, time; a = s.socket(); a.bind(('{peer_host}', 7000)); a.listen(99); time.sleep(999)"
+
+    async def scenario(cluster):
+        async with cluster.partition(range(1, 13), mode="reset") as cut:
+            assert cluster.connected_majority() == tuple(range(13, 26))
+            with pytest.raises(ConnectionError), socket.create_connection(cluster.places[0].peer(25), 60) as link:
+                link.sendall(b"x")
+                link.recv(1)
+        assert cut.bit and len(cut.links) == 2 * 12 * 13
+
+    run(describe(tmp_path, HEAD, [sys.executable, "-I", "-S", "-c", listen]), scenario, nodes=25)

@@ -49,10 +49,14 @@ def port_findings(cluster: ProcessCluster) -> list[Finding]:
             return [Finding(f"the ports of node {node.id} could not be examined: {error}")]
         declared = {node.address(name).port: name for name in cluster.driver.ports}
         reachable = set()
-        for one in sorted(sockets):
+        for one in sorted(
+            one for one in sockets if one.protocol == "tcp" or not cluster.has_packets or one.local.port in declared
+        ):
             name, at, said = declared.get(one.local.port), one.local, f"node {node.id} listens on {one.local}"
             if name is None:
-                fix = "if nodes or clients use this port, declare it under [ports]"
+                users = "clients" if cluster.has_packets else "nodes or clients"
+                fix = f"if {users} use this port, declare it under [ports]"
+                fix = fix if one.protocol == "tcp" else f"if nodes use this port, {USE_NETNS}"
                 found.setdefault(
                     (one.protocol, at.port), Finding(f"{said} ({one.protocol}), which is not declared; {fix}")
                 )
@@ -75,11 +79,11 @@ def file_findings(cluster: ProcessCluster) -> list[Finding]:
     for node, pids in _processes(cluster):
         home = cluster.run.node(node.id)
         created = (Path(parent, name) for parent, _, names in os.walk(home) for name in names)
-        ours = cluster.run.command_line(node.id)
+        expected = (node.directory, cluster.run.command_line(node.id), home / "assertions")
         outside = sorted(
             str(path)
             for path in {*created, *_written(pids)}
-            if not path.is_relative_to(node.directory) and path != ours and not _HARMLESS.search(str(path))
+            if not any(map(path.is_relative_to, expected)) and not _HARMLESS.search(str(path))
         )
         if outside:
             listed = ", ".join(outside[:3]) + (f" and {len(outside) - 3} more files" if outside[3:] else "")

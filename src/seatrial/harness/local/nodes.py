@@ -37,7 +37,7 @@ from seatrial.inputs import cancellation, plugins
 
 T = TypeVar("T")
 EXIT_POLL_S = 0.05
-READY_POLL_S = 0.02  # polling takes CPU time from a starting node
+READY_POLL_S = 0.02  # for three nodes; polling takes CPU time from the starting nodes
 READY_TIMEOUT_S = 1.0
 ANSWER_S = 120.0  # A generous limit, because callers set their own timeouts.
 SIGNAL_POLL_S = 0.001
@@ -98,7 +98,7 @@ class Nodes(NodeGroup):
         self.http_headers = driver.client_view(places[self.nodes[0]]).http_headers
         self._http = http_client(ANSWER_S, self.http_headers)
         self._ready_http = http_client(READY_TIMEOUT_S, self.http_headers)
-        self._start_timeout = start_timeout
+        self._start_timeout = start_timeout * max(1, len(places) / 9)  # The nodes share the host's processors.
         self._nodes = {node: _Node(place) for node, place in sorted(places.items())}
 
     async def close(self) -> None:
@@ -345,7 +345,7 @@ class Nodes(NodeGroup):
                     )
                     this.overdue = str(late)
                     raise late from error
-            await asyncio.sleep(READY_POLL_S)
+            await asyncio.sleep(READY_POLL_S * max(1, len(self.nodes) // 3))
 
     async def kill(self, node: int) -> ExitReport:
         """Kill every process of the node and wait for the last exit. Raises ClusterError if the node is down."""
