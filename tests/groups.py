@@ -37,18 +37,24 @@ class Selection:
         return cls(sources, changed_since(settings["base"], root))
 
     def is_needed(self, test_file):
-        prefix = max((prefix for prefix in self.sources if test_file.startswith(prefix)), key=len, default=None)
+        prefix = self._prefix_of(test_file)
         if prefix is None or self.changed is None:
             return True
         return any(
-            path.startswith((test_file, *self.sources[prefix])) or self._supports(path, test_file)
+            (path.startswith(test_file) and self._prefix_of(path) == prefix)
+            or path.startswith(self.sources[prefix])
+            or self._supports(path, test_file)
             for path in self.changed
+            if not path.endswith(".md")
         )
+
+    def _prefix_of(self, path):
+        return max((prefix for prefix in self.sources if path.startswith(prefix)), key=len, default=None)
 
     def _supports(self, path, test_file):
         """Return whether `path` is a group's helper or data file, and lies above, beside or below the test file."""
         helper, test = PurePosixPath(path), PurePosixPath(test_file.rpartition("/")[0])
-        if not path.startswith(tuple(self.sources)) or helper.match("test_*.py") or helper.suffix == ".md":
+        if not path.startswith(tuple(self.sources)) or helper.match("test_*.py"):
             return False
         return test.is_relative_to(helper.parent) or helper.is_relative_to(test)
 

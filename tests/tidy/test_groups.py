@@ -17,7 +17,7 @@ FILES = ("tests/server/node/test_a.py", "tests/server/raft/test_b.py", "tests/si
     ("changed", "needed"),
     [
         (None, FILES),
-        (["src/seatrial/cli.py", "tests/harness/conftest.py"], ()),
+        (["src/seatrial/cli.py", "src/seatrial/server/DESIGN.md", "tests/harness/conftest.py"], ()),
         (["src/seatrial/server/raft/node.py"], FILES),
         (["src/seatrial/sim/world.py"], FILES[2:]),
         ([FILES[1]], FILES[1:2]),

@@ -37,7 +37,6 @@ class Configuration(msgspec.Struct, frozen=True, rename="pascal"):
     cmd: tuple[str, ...] | None = None
     env: tuple[str, ...] | None = None
     volumes: dict[str, object] | None = None
-    exposed_ports: dict[str, object] | None = None
     working_dir: str | None = None
     stop_signal: str | None = None
 
