@@ -212,7 +212,13 @@ def test_etcds_members_become_node_numbers_once_they_have_answered(tmp_path: Pat
 
 def test_every_system_is_listed_with_a_line_of_its_own() -> None:
     listed = {entry.name: entry for entry in systems()}
-    assert list(listed) == [*sorted((*DRIVERS, *BUILT_IN)), "maelstrom:COMMAND", "FILE.toml", "FILE.py:NAME"]
+    assert list(listed) == [
+        *sorted((*DRIVERS, *BUILT_IN)),
+        "maelstrom:COMMAND",
+        "FILE.toml",
+        "FILE.yaml",
+        "FILE.py:NAME",
+    ]
     assert all(entry.summary for entry in listed.values())
 
 

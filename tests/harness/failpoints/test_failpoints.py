@@ -4,6 +4,7 @@ import asyncio
 import json
 import shutil
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -23,6 +24,17 @@ SYSTEMS = {
     "fail-rs at start": ("cargo", 'library = "fail-rs"\npoints = ["tick"]'),
 }
 WAIT_S = 30
+# These nodes store nothing.
+CLIENT = """
+from seatrial.api import Client
+
+class Idle(Client):
+    async def read(self, key):
+        raise OSError("no store")
+
+    async def write(self, key, value):
+        pass
+"""
 
 
 def real(test):
@@ -37,8 +49,8 @@ def system_file(directory, program, table):
 
 
 @pytest.fixture
-def inject(tmp_path, tmp_path_factory, worker_id):
-    """Return a function that injects the fault until it has a result, and returns it with the node's crashes."""
+def build(tmp_path, tmp_path_factory, worker_id):
+    """Return a function that builds the node with a tool, and returns its path."""
     built = tmp_path_factory.getbasetemp() if worker_id == "master" else tmp_path_factory.getbasetemp().parent
 
     def build(tool):
@@ -49,6 +61,13 @@ def inject(tmp_path, tmp_path_factory, worker_id):
             return tmp_path / "node"
         subprocess.run(["cargo", "build", "-q", "--target-dir", built / "rust"], cwd=TESTDATA / "rust", check=True)
         return built / "rust/debug/node"
+
+    return build
+
+
+@pytest.fixture
+def inject(build, tmp_path):
+    """Return a function that injects each fault until it has a result, and returns it with the node's crashes."""
 
     async def scenario(system, *faults):
         results = []
@@ -96,6 +115,18 @@ def test_each_action_takes_effect_at_a_reached_point_and_none_at_another(system,
 def test_an_exit_without_the_message_of_the_failpoint_is_a_crash(inject):
     ((_, crashes),) = inject("gofail", (Failpoint(point="tick", action="return", value="crash"), True))
     assert [crash.exit_status for crash in crashes] == [3]
+
+
+@real
+def test_a_generated_plan_chooses_a_point_that_is_reached(build, tmp_path):
+    system = system_file(tmp_path, build("go"), SYSTEMS["gofail"][1])
+    (tmp_path / "idle.py").write_text(CLIENT)
+    options = ["--client", "idle.py:Idle", "--faults", "failpoint", "--duration", "4s", "--rate", "20", "--seed", "1"]
+    command = [sys.executable, "-m", "seatrial", "run", "--system", system, *options, "--out", "run", "--json"]
+    verdict = json.loads(subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=200).stdout)
+    assert verdict["faults"]["bit"]["failpoint"] and verdict["validity"] != "INVALID", verdict
+    events = map(json.loads, (tmp_path / "run/faults.jsonl").read_text().splitlines())
+    assert {event["evidence"]["point"] for event in events if event["type"] == "heal"} == {"tick"}
 
 
 @pytest.mark.parametrize(

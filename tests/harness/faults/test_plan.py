@@ -244,7 +244,9 @@ def test_all_kinds_are_those_that_the_cluster_can_suffer() -> None:
         *of_requests,
     }
     on_machines = {
-        name for name, fault in FAULTS.items() if fault.needs in {*NEEDS, "clients", "packets", "companions"}
+        name
+        for name, fault in FAULTS.items()
+        if fault.needs in {*NEEDS, "clients", "packets", "companions", "failpoints"}
     }
     assert set(FAULTS) - set(every_kind(nodes=3, has={"links"})) == {
         "majorities-ring",
