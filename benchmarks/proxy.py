@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import argparse
 import asyncio
+import contextlib
 import json
 import os
 import socket
@@ -24,7 +25,7 @@ from pathlib import Path
 
 import psutil
 
-from seatrial.harness.proxy.client import ProxyClient
+from seatrial.harness.proxy.client import ProxyClient, ProxyError
 
 CHUNK_BYTES = 256 * 1024
 MESSAGE = b"x" * 128
@@ -120,7 +121,12 @@ def measure(name: str, port: int, pid: int, options: argparse.Namespace) -> None
 def proxied_port(api: str, upstream_port: int) -> int:
     async def create() -> int:
         client = ProxyClient(api)
-        await client.wait_until_ready(START_TIMEOUT_SECONDS)
+        async with asyncio.timeout(START_TIMEOUT_SECONDS):
+            while True:
+                with contextlib.suppress(ProxyError):
+                    await client.check_ready()
+                    break
+                await asyncio.sleep(0.01)
         shown = await client.create("benchmark", "127.0.0.1:0", f"127.0.0.1:{upstream_port}")
         return int(shown["listen"].rpartition(":")[2])
 

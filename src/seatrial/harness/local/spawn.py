@@ -29,7 +29,6 @@ from seatrial.harness.local.diagnosis import check_health_port, with_diagnosis
 from seatrial.harness.local.netns.client import Network
 from seatrial.harness.local.netns.client import unavailable as without_namespaces
 from seatrial.harness.local.nodes import clean_environment, one_try
-from seatrial.harness.local.process import NodeProcess
 from seatrial.harness.local.temp_dirs import TemporaryWorkspace, sweep
 from seatrial.harness.node import Address, Node
 from seatrial.harness.proxy.client import ProxyClient, ProxyError
@@ -290,8 +289,8 @@ async def _newcomer(cluster: ProcessCluster, lease: AddressLease, node: int) -> 
     return replace(place, peers={other: Address.of(at) for other, at in peers.items()}, advertised=advertised)
 
 
-async def _proxy_url(cluster: ProcessCluster, lease: AddressLease) -> str:
-    """Start the proxy and return its URL."""
+async def _start_proxy(cluster: ProcessCluster, lease: AddressLease) -> ProxyClient:
+    """Start the proxy, and return a client once it responds."""
     address = lease.address(API_SLOT, API_PORT)
     logs = cluster.run.root / "proxy"
     logs.mkdir(parents=True, exist_ok=True)
@@ -303,20 +302,13 @@ async def _proxy_url(cluster: ProcessCluster, lease: AddressLease) -> str:
             own, advertised = (lease.address(slot, cluster.driver.ports["peer"]) for slot in (node, PROXY_SLOT + node))
             argv += ["--map-source", split_address(own)[0], split_address(advertised)[0]]
     process = cluster.processes.spawn("the proxy", argv, environment=clean_environment({}), cwd=logs, logs=logs)
-    url = f"http://{address}"
-    await _until_proxy_answers(url, process)
-    return url
-
-
-async def _until_proxy_answers(url: str, process: NodeProcess) -> None:
-    loop = asyncio.get_running_loop()
+    loop, client = asyncio.get_running_loop(), ProxyClient(address)
     deadline = loop.time() + PROXY_START_TIMEOUT_S
-    client = ProxyClient(url)
     while True:
         process.check_alive()
         try:
-            await client.version()
-            return
+            await client.check_ready()
+            return client
         except ProxyError as error:
             if loop.time() >= deadline:
                 raise DeadlineExceeded("response from the proxy", PROXY_START_TIMEOUT_S, {0: str(error)}) from error
@@ -325,7 +317,7 @@ async def _until_proxy_answers(url: str, process: NodeProcess) -> None:
 
 async def _links(cluster: ProcessCluster, lease: AddressLease) -> Links:
     """Create the proxies that carry the traffic between nodes and, if requested, between clients and nodes."""
-    client = ProxyClient(await _proxy_url(cluster, lease))
+    client = await _start_proxy(cluster, lease)
     style = LinkStyle(cluster.driver.links)
     ports = cluster.driver.linked_ports if cluster.network is None and cluster.spec.links else ()
     proxies = [

@@ -49,6 +49,7 @@ shard = "id"                            # the shard's name; use it alone if each
 [endpoints]                             # client addresses; your own client finds them in `node.endpoints`
 http = "http://{http_address}"
 kafka = "{kafka_address}"
+nats = "nats://{peer_address}"
 sessions = true                         # only if a write repeated with the same Seatrial-Client-Id is applied once
 
 [client]                                # a client program; optional: timeout, consistency, any_node, workloads
