@@ -9,14 +9,14 @@ request is closed, so that no later request waits behind it.
 from __future__ import annotations
 
 import asyncio
-from typing import Any, Final, Protocol
+from typing import Any, Final
 
 from aiokafka import TopicPartition
 from aiokafka.client import AIOKafkaClient
 from aiokafka.conn import AIOKafkaConnection, create_conn
 
 from seatrial.harness.cluster.ports import split_address
-from seatrial.harness.node import KafkaLogin, Node
+from seatrial.harness.node import KafkaLogin
 from seatrial.harness.workloads.kafka.aiokafka_clients import (
     BACKOFF_MS,
     CLIENT_ERRORS,
@@ -27,6 +27,7 @@ from seatrial.harness.workloads.kafka.aiokafka_clients import (
 )
 from seatrial.harness.workloads.kafka.security import ANYBODY, Servers, for_aiokafka
 from seatrial.scenario.errors import NotSupported
+from seatrial.scenario.recording_cluster import RecordedCluster
 from seatrial.scenario.retries import NoAnswer
 
 CLIENT_ID: Final = "seatrial-scenario"
@@ -34,18 +35,10 @@ CONTROL_S: Final = 1.5  # timeout for metadata and for connecting
 NEVER_MS: Final = 3_600_000  # An effectively infinite timeout for aiokafka. This module applies its own timeouts.
 
 
-class ClusterView(Protocol):
-    """The part of a cluster that the connections use."""
-
-    def running(self) -> tuple[int, ...]: ...
-
-    def addresses(self, node: int) -> Node: ...
-
-
 class Brokers:
     """The connections to one cluster's brokers for one topic."""
 
-    def __init__(self, cluster: ClusterView, topic: str) -> None:
+    def __init__(self, cluster: RecordedCluster, topic: str) -> None:
         self._cluster = cluster
         self._topic = topic
         self._clients: dict[int | None, AIOKafkaClient] = {}

@@ -13,7 +13,7 @@ from __future__ import annotations
 import json
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import Any, Protocol, TypeVar
+from typing import Any, TypeVar
 
 from seatrial.env import Rng
 from seatrial.harness.workloads.base import Request
@@ -28,8 +28,9 @@ from seatrial.scenario.key_value_protocols import (
     OwnApi,
     Session,
 )
+from seatrial.scenario.recording_cluster import RecordedCluster
 from seatrial.scenario.retries import NoAnswer, until_done
-from seatrial.scenario.run_records import Records, recorded
+from seatrial.scenario.run_records import recorded
 from seatrial.scenario.waiting import TIMEOUT_S
 
 T = TypeVar("T")
@@ -37,19 +38,6 @@ ATTEMPT_S = 1.2  # timeout of one attempt when retrying
 STALE_READ = "stale-read"  # the operation name of stale reads, which the linearizability checker ignores
 # One attempt. Its arguments are the HTTP client, the base URL and the timeout in seconds.
 Attempt = Callable[[Any, str, float], Awaitable[T]]
-
-
-class ClusterView(Protocol):
-    """The part of a cluster that this client uses."""
-
-    records: Records
-
-    def running(self) -> tuple[int, ...]: ...
-
-    def http_url(self, node: int) -> str:
-        """Return a node's base URL. Raises NotSupported if it has no HTTP API."""
-
-    def open_http(self) -> Any: ...
 
 
 def protocol_of(system: str) -> KeyValueProtocol | None:
@@ -84,7 +72,7 @@ class KeyValue:
     """
 
     def __init__(
-        self, cluster: ClusterView, system: str, rng: Rng, *, via: int | None = None, one_client: bool = False
+        self, cluster: RecordedCluster, system: str, rng: Rng, *, via: int | None = None, one_client: bool = False
     ) -> None:
         self._cluster = cluster
         self._system = system
@@ -292,20 +280,6 @@ class KeyValue:
         """
         self._keys[request.key or ""] = None
         operation = self._cluster.records.operation(client.number, request)
-        try:
-            with operation:
-                result, node = await self._until_done(client, request, attempt, timeout, retries, again)
-                if result is False:
-                    operation.fail(MISMATCH, node=node)
-                else:
-                    operation.ok(recorded(answer(result)), node=node)
-                return result
-        finally:
-            self._give_back(client, operation.completion.type)
-
-    async def _until_done(
-        self, client: _Client, request: Request, attempt: Attempt[T], timeout: float, retries: bool, again: bool
-    ) -> tuple[T, int]:
         first = self._rng.integer(0, 1 << 20)
 
         async def at_a_node(turn: int, seconds: float) -> tuple[T, int]:
@@ -319,7 +293,18 @@ class KeyValue:
                 raise Refused(f"node {node}: {error}", code=error.code) from error
 
         what = f"{request.f} of {request.key}"
-        return await until_done(what, at_a_node, timeout=timeout, attempt_s=ATTEMPT_S, retries=retries, again=again)
+        try:
+            with operation:
+                result, node = await until_done(
+                    what, at_a_node, timeout=timeout, attempt_s=ATTEMPT_S, retries=retries, again=again
+                )
+                if result is False:
+                    operation.fail(MISMATCH, node=node)
+                else:
+                    operation.ok(recorded(answer(result)), node=node)
+                return result
+        finally:
+            self._give_back(client, operation.completion.type)
 
     def _node(self, pinned: int | None, turn: int) -> int:
         """Return the node for attempt number `turn`.

@@ -15,7 +15,7 @@ import itertools
 import time
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from typing import Any, Final, Protocol, TypeAlias
+from typing import Any, Final, TypeAlias
 
 from aiokafka import TopicPartition
 from aiokafka.client import AIOKafkaClient
@@ -34,8 +34,9 @@ from seatrial.history import OpType
 from seatrial.scenario import brokers
 from seatrial.scenario.brokers import Brokers
 from seatrial.scenario.errors import Refused, Unavailable
+from seatrial.scenario.recording_cluster import RecordedCluster
 from seatrial.scenario.retries import NoAnswer, until_done
-from seatrial.scenario.run_records import RecordedOperation, Records, recorded
+from seatrial.scenario.run_records import RecordedOperation, recorded
 from seatrial.scenario.waiting import TIMEOUT_S
 
 Value: TypeAlias = int | str | bytes
@@ -45,19 +46,8 @@ SECONDS_A_MEGABYTE: Final = 1.0  # extra time for large records
 PLAIN: Final = (-1, -1)  # no producer ID, so the broker does not deduplicate
 TYPE: Final = "seatrial-type"  # the header of a record whose value is not a number
 NOT_ENOUGH_REPLICAS: Final = 19
-REFUSED: Final = REFUSED_BEFORE_APPEND.keys() - {NOT_ENOUGH_REPLICAS} | {
-    17,
-    29,
-}  # INVALID_TOPIC, TOPIC_AUTHORIZATION_FAILED
-
-
-class ClusterView(brokers.ClusterView, Protocol):
-    """The part of a cluster that this client uses."""
-
-    records: Records
-
-    @property
-    def nodes(self) -> tuple[int, ...]: ...
+INVALID_TOPIC, TOPIC_AUTHORIZATION_FAILED = 17, 29
+REFUSED: Final = REFUSED_BEFORE_APPEND.keys() - {NOT_ENOUGH_REPLICAS} | {INVALID_TOPIC, TOPIC_AUTHORIZATION_FAILED}
 
 
 @dataclass(slots=True)
@@ -83,7 +73,7 @@ class Log:
         Refused: The broker rejected the operation.
     """
 
-    def __init__(self, cluster: ClusterView, topic: str, *, partitions: int, replication: int | None) -> None:
+    def __init__(self, cluster: RecordedCluster, topic: str, *, partitions: int, replication: int | None) -> None:
         self.topic = topic
         self.partitions = partitions
         self._replication = replication

@@ -12,11 +12,12 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import Callable, Mapping
-from typing import Any, Protocol
+from typing import Any
 
 import httpx
 
 from seatrial.scenario.errors import NotSupported, Refused, Unavailable
+from seatrial.scenario.recording_cluster import RecordedCluster
 from seatrial.scenario.retries import NoAnswer, until_done
 
 TIMEOUT_S = 20.0
@@ -25,34 +26,10 @@ LOOK_AGAIN_S = 0.1
 PASSING = frozenset({"NOT_LEADER"})  # error codes that go away once there is a leader
 
 
-class ClusterView(Protocol):
-    """The part of a cluster that membership changes use."""
-
-    @property
-    def system(self) -> str: ...
-
-    def running(self) -> tuple[int, ...]: ...
-
-    def http_url(self, node: int) -> str: ...
-
-    def open_http(self) -> Any: ...
-
-    async def new_node(self) -> tuple[int, Mapping[str, str]]:
-        """Start a new node that is not yet a member of the cluster, and return its id and its addresses."""
-
-    def member_came(self, node: int) -> None:
-        """Add the node to the cluster's list of nodes."""
-
-    def member_left(self, node: int) -> None:
-        """Remove the node from the cluster's list of nodes."""
-
-    async def wait_for_leader(self, timeout: float, *, group: str | None = None) -> int: ...
-
-
 class Members:
     """The membership client of one cluster. Each method's `timeout` is in seconds."""
 
-    def __init__(self, cluster: ClusterView) -> None:
+    def __init__(self, cluster: RecordedCluster) -> None:
         self._cluster = cluster
         self._http: Any = None
 

@@ -93,16 +93,21 @@ class AsyncFinalReadClient:
         """Do nothing, because no connection is open between reads."""
 
 
-async def read_partition(client: AIOKafkaClient, place: TopicPartition, node: int | None) -> list[Any]:
-    """Return all records on a node, or on the leader, in the order served. Raises Incomplete or KafkaError."""
+async def leader_and_end(client: AIOKafkaClient, place: TopicPartition) -> tuple[int, int]:
+    """Return a partition's leader and its high watermark. Raises Incomplete or KafkaError."""
     await client.add_topic(place.topic)
     leader = client.cluster.leader_for_partition(place)
     if leader is None or leader < 0:
         raise Incomplete(f"no leader of {place.topic}/{place.partition} is known")
-    end = await high_watermark(client, leader, place)
+    return leader, await high_watermark(client, leader, place)
+
+
+async def read_partition(client: AIOKafkaClient, place: TopicPartition, node: int | None, start: int = 0) -> list[Any]:
+    """Return all records on a node, or on the leader, in the order served. Raises Incomplete or KafkaError."""
+    leader, end = await leader_and_end(client, place)
     server = leader if node is None else node
     records: list[Any] = []
-    position = 0
+    position = start
     while position < end:
         position, found, _ = await fetch(client, server, place, position)
         records += found

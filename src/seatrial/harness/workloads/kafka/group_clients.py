@@ -34,7 +34,7 @@ from seatrial.harness.workloads.kafka.aiokafka_clients import (
     started,
     stopped,
 )
-from seatrial.harness.workloads.kafka.aiokafka_final_reads import READ_S_MAX, Incomplete, fetch, high_watermark
+from seatrial.harness.workloads.kafka.aiokafka_final_reads import READ_S_MAX, Incomplete, read_partition
 from seatrial.harness.workloads.kafka.librdkafka_settings import OPERATION_MS, POLL_S
 from seatrial.harness.workloads.kafka.outcomes import REFUSED_BEFORE_COMMIT
 from seatrial.history import Json, OpType
@@ -244,17 +244,9 @@ class GroupObserverClient:
         records: dict[str, Json] = {}
         try:
             await start_client(client.bootstrap())
-            await client.add_topic(self._places[0].topic)
             for place in self._places:
-                leader = client.cluster.leader_for_partition(place)
-                if leader is None or leader < 0:
-                    raise Incomplete(f"no leader of {place.topic}/{place.partition} is known")
-                end = await high_watermark(client, leader, place)
-                position, found = max(offsets[str(place.partition)], 0), []
-                while position < end:
-                    position, more, _ = await fetch(client, leader, place, position)
-                    found += pairs_of(more)
-                records[str(place.partition)] = found
+                start = max(offsets[str(place.partition)], 0)
+                records[str(place.partition)] = pairs_of(await read_partition(client, place, None, start))
         finally:
             await close_with_timeout(client.close())
         return records

@@ -33,7 +33,7 @@ from seatrial.harness.workloads.kafka.aiokafka_clients import (
     started,
     stopped,
 )
-from seatrial.harness.workloads.kafka.aiokafka_final_reads import Incomplete, high_watermark
+from seatrial.harness.workloads.kafka.aiokafka_final_reads import Incomplete, leader_and_end
 from seatrial.harness.workloads.kafka.librdkafka_settings import POLL_S, split_key
 from seatrial.history import Json, OpType
 
@@ -195,7 +195,7 @@ class FinishClient:
             async with asyncio.timeout(FINISH_S):
                 await start_client(client.bootstrap())
                 for partition, transformer in enumerate(self._transformers):
-                    end = await self._end_of(client, TopicPartition(topic, partition))
+                    _, end = await leader_and_end(client, TopicPartition(topic, partition))
                     await self._process(transformer, end)
                 output = await self._read(client)
         except (*UNCLEAR, Incomplete) as error:
@@ -213,15 +213,8 @@ class FinishClient:
                 await transformer.write(records, f"{self._name}-{self._count}")
                 await transformer.end(commits=True)
 
-    async def _end_of(self, client: AIOKafkaClient, place: TopicPartition) -> int:
-        await client.add_topic(place.topic)
-        leader = client.cluster.leader_for_partition(place)
-        if leader is None or leader < 0:
-            raise Incomplete(f"no leader of {place.topic}/{place.partition} is known")
-        return await high_watermark(client, leader, place)
-
     async def _read(self, client: AIOKafkaClient) -> dict[str, Json]:
-        ends = {place: await self._end_of(client, place) for place in self._sinks}
+        ends = {place: (await leader_and_end(client, place))[1] for place in self._sinks}
         consumer = await started(
             AIOKafkaConsumer(**self._settings, isolation_level="read_committed", auto_offset_reset="none"),
             START_S,
