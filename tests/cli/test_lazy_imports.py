@@ -9,7 +9,9 @@ from pathlib import Path
 import pytest
 
 HISTORY = "".join(
-    f'{{"process": 0, "type": "{type}", "f": "write", "key": "a", "value": 1}}\n' for type in ("invoke", "ok")
+    f'{{"process": 0, "type": "{type}", "f": "{f}", "key": "a", "value": 1}}\n'
+    for f in ("write", "read")
+    for type in ("invoke", "ok")
 )
 
 

@@ -142,13 +142,11 @@ class _Found:
         self._transactions = len(possible)
         graph = Dependencies(len(possible))
         objects.connect(graph, has_real_time=has_real_time)
-        begins, ends = [one.begin for one in possible], [one.end for one in possible]
-        tangled: list[int] = []
-        if not graph.has_order_in_time(begins, ends):
-            for before, after in successive(possible):
-                graph.add(before, after, PROCESS)
-            graph.add_times([*zip(begins, ends, strict=True)] if has_real_time else [])
-            tangled = graph.tangled()
+        for before, after in successive(possible):
+            graph.add(before, after, PROCESS)
+        if has_real_time:
+            graph.add_times([(one.begin, one.end) for one in possible])
+        tangled = graph.tangled()
         self._add_cycles(graph, tangled, possible, objects)
         suspects = [node for node in tangled if node < graph.count]
         # A fractured read also forms a cycle. If a cycle is already listed, only count the fractured read.

@@ -102,37 +102,6 @@ class Dependencies:
             if latest >= 0:
                 out[latest].append(number << _BITS | _PASS)
 
-    def has_order_in_time(self, begins: Sequence[int], ends: Sequence[int | None]) -> bool:
-        """Return whether the graph would still be acyclic if real-time edges were added.
-
-        Transaction i runs from `begins[i]` to `ends[i]`, and `begins` must be ascending. The edges are not built.
-        Instead, a topological sort holds back each transaction until all those that ended before it began are sorted.
-        """
-        out, count = self._out, self.count
-        incoming = [1] * count + [0] * (len(out) - count)
-        for edges in out:
-            for edge in edges:
-                incoming[edge >> _BITS] += 1
-        free = [node for node in range(count, len(out)) if not incoming[node]]
-        begun = 0
-        by_end = sorted((number for number in range(count) if ends[number] is not None), key=ends.__getitem__)  # type: ignore[arg-type]
-        for ended in (*by_end, -1):
-            end = None if ended < 0 else ends[ended]
-            while begun < count and (end is None or begins[begun] < end):
-                incoming[begun] -= 1
-                if not incoming[begun]:
-                    free.append(begun)
-                begun += 1
-            while free:
-                for edge in out[free.pop()]:
-                    target = edge >> _BITS
-                    incoming[target] -= 1
-                    if not incoming[target]:
-                        free.append(target)
-            if end is not None and incoming[ended]:
-                return False
-        return not any(incoming)
-
     def cyclic(self) -> list[int]:
         """Return the nodes that lie on a cycle or are reachable from one. The list is empty if the graph is acyclic."""
         out = self._out

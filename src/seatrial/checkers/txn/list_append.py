@@ -26,8 +26,6 @@ from seatrial.checkers.txn.writes import NOBODY, UNORDERED, KeyWrites, Transacti
 from seatrial.history import Json
 
 APPEND: Final = "append"
-_PLAIN: Final = (int, str)  # the types whose values are their own identity
-_VALUES: Final = {APPEND: _PLAIN, READ: (list,)}
 
 
 @dataclass(slots=True)
@@ -67,32 +65,6 @@ class ListAppend(TransactionObjects[_List]):
         self._unanswered = {number for number, one in enumerate(self._all) if one.end is None}
 
     def _enter(self, number: int, one: Transaction) -> None:
-        """Record the reads and appends of transaction `one`, which has the index `number`.
-
-        The common case is handled here: the transaction committed, uses each key once, and has only simple keys and
-        values. All other transactions go to `_enter_any`.
-        """
-        if one.end is None:
-            return self._enter_any(number, one)
-        objects, keys = self._objects, []
-        for part in one.operations:
-            key = part[1]
-            if len(part) < 3 or type(key) not in _PLAIN or key in keys or type(part[2]) not in _VALUES[part[0]]:
-                return self._enter_any(number, one)
-            keys.append(key)
-        for name, key, value in one.operations:
-            here = objects.get(key) or self._object(key)
-            if name == APPEND:
-                writers = here.writers
-                writers[value] = NOBODY if value in writers else number
-                continue
-            self.reads += 1
-            here.reads.append((number, value))
-            if len(value) > len(here.longest) or here.reader == NOBODY:
-                here.longest, here.reader = value, number
-        return None
-
-    def _enter_any(self, number: int, one: Transaction) -> None:
         known: dict[Identity, list[Json]] = {}  # each list as this transaction last read it
         since: dict[Identity, list[Json]] = {}  # the values appended after that read
         latest: dict[Identity, Identity] = {}  # the last value appended
