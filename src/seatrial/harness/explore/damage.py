@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
+from itertools import islice
 from typing import Final
 
 from seatrial.harness.explore.records import CHANGES, FLIP, Injection, State
@@ -86,15 +87,8 @@ def corrupted(state: State, fault: Injection) -> State | None:
     # Count only the bytes in use, because files are often preallocated.
     pages = file.nonzero_pages()
     rank = sum(PAGE - page.count(0) for page in pages.values()) * fault.percent // 100
-    offset, byte = next(_used_bytes(pages, skip=rank))
+    used = ((number * PAGE + index, byte) for number, page in pages.items() for index, byte in enumerate(page) if byte)
+    offset, byte = next(islice(used, rank, None))
     change = Operation("write" if fault.mode == FLIP else "truncate", path, identity, offset=offset, external=True)
     change = change._replace(data=bytes([byte ^ 1]) if fault.mode == FLIP else b"")
     return replace(state, operations=[*state.operations, change], unsynced_remain=False)
-
-
-def _used_bytes(pages: dict[int, bytes], *, skip: int) -> Iterator[tuple[int, int]]:
-    for number, page in pages.items():
-        used = PAGE - page.count(0)
-        if skip < used:
-            yield from [(number * PAGE + index, byte) for index, byte in enumerate(page) if byte][skip:]
-        skip = max(0, skip - used)

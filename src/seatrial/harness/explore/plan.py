@@ -356,7 +356,7 @@ def unsynced_acknowledgement(run: Incarnation) -> str | None:
     """Return a file that the node wrote for a request that it acknowledged without any sync, or None."""
     for step in run.steps:
         during = run.operations[step.sent : step.answered] if step.completion.type is OpType.OK else ()
-        written = [one.path for one in during if one.kind == "write"]
+        written = [one.path for one in during if one.kind == "write" and not one.external]
         if written and not any(one.kind in SYNCS for one in during):
             return written[0]
     return None

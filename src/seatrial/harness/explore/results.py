@@ -248,7 +248,7 @@ def format_finding(finding: Mapping[str, Any], *, limit: int | None) -> list[str
     sections = {
         "observed": cut(details),
         "second start": {True: ["succeeds"], False: ["fails too"], None: []}[finding["second_start"]],
-        "node log": [finding["log_line"]] if finding["log_line"] else [],
+        "node log": [finding["log_line"]] if finding["log_line"] not in details[0] else [],
         "operations": finding["last_operations"][0 if limit is None or MODES[finding["mode"]].fails else -limit :],
         "damaged": cut(finding["damaged"]),
         "phases": [", ".join(finding["phases"])] if len(finding["phases"]) > 1 else [],
