@@ -2,7 +2,7 @@
 
 import pytest
 
-from seatrial.harness.local.persistence import PAGE, ROOT, Mode, Operation, Tree, crash_state
+from seatrial.harness.local.persistence import PAGE, ROOT, Mode, Operation, Tree, surviving
 
 CREATE = Operation("create", "log", 1, new=(ROOT, "log"))
 SYNC = Operation("sync", "log", 1)
@@ -14,8 +14,8 @@ def write(data, offset=0, file=1, **fields):
 
 
 def files(operations, mode, **options):
-    tree = crash_state(operations, mode, **options)
-    return None if tree is None else {path: tree.content(path) for path in tree.paths()}
+    kept = surviving(operations, mode, **options)
+    return None if kept is None else {path: Tree(kept).content(path) for path in Tree(kept).paths()}
 
 
 @pytest.mark.parametrize(

@@ -12,7 +12,7 @@ import pytest
 from seatrial.harness.local.interruptions import Interruption
 from seatrial.harness.local.linux import disk_faults
 from seatrial.harness.local.linux.disk_faults import CallFault, DiskCalls, unavailable
-from seatrial.harness.local.persistence import PAGE, Mode, Tree, crash_state
+from seatrial.harness.local.persistence import PAGE, Mode, Tree, surviving
 from seatrial.harness.local.process import Processes
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(unavailable() is not None, reason=str(unavailable()))]
@@ -174,7 +174,9 @@ def test_a_node_can_be_killed_at_an_exact_operation(tmp_path, action, content):
             recording = await bench.disks.record(1, bench.data)
             trigger = await recording.inject(CallFault(action, kind="write", nth=2))
             node = bench.start("[os.write(f, byte) for byte in (b'a', b'b', b'c')]")
-            assert await recording.wait_until_fired(trigger, 60)
+            async with asyncio.timeout(60):
+                while not await recording.fired(trigger):
+                    await asyncio.sleep(0.01)
             await recording.position()
             node.end(signal.SIGKILL)
             await node.wait()
@@ -193,7 +195,7 @@ def test_a_recording_continues_its_history_and_adopts_the_files_of_the_driver(tm
             await bench.run("")
             return await recording.finish()
 
-    after = crash_state(asyncio.run(run()), Mode.POWER)
+    after = Tree(surviving(asyncio.run(run()), Mode.POWER))
     assert (after.content("log"), after.content("config")) == (b"", b"setting")
 
 

@@ -6,12 +6,10 @@ from collections.abc import Awaitable, Callable
 from dataclasses import replace
 
 from seatrial.harness.cluster.driver import NoAnswer
-from seatrial.harness.cluster.driver_calls import ask
 from seatrial.harness.explore.conversation import Conversation, Refused
 from seatrial.harness.explore.registers import Abilities, Registers
 from seatrial.harness.explore.subject import Subject
 from seatrial.harness.local.cluster import ProcessCluster
-from seatrial.harness.local.nodes import http_client
 from seatrial.harness.trial.phases import endpoints_of
 from seatrial.harness.workloads.base import Request
 from seatrial.harness.workloads.detect_protocol import find_dialect, with_http
@@ -51,16 +49,14 @@ async def maintain(
     The retries also stop if `excused()` returns True, which means that a failure is expected. Raises Refused after
     `timeout` seconds.
     """
-    place = cluster.places[node - 1]
-    async with http_client(timeout) as http:
 
-        async def attempt() -> bool:
-            return await _attempt(talk, ask(http, cluster.driver.maintain, operation, place)) or await excused()
+    async def attempt() -> bool:
+        return await _attempt(talk, cluster.maintain(operation, node)) or await excused()
 
-        try:
-            await talk.until(attempt, timeout)
-        except Refused as error:
-            raise Refused(f"the maintenance operation {operation} failed: {error}") from None
+    try:
+        await talk.until(attempt, timeout)
+    except Refused as error:
+        raise Refused(f"the maintenance operation {operation} failed: {error}") from None
 
 
 async def _attempt(talk: Conversation, call: Awaitable[object]) -> bool:

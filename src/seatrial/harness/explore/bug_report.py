@@ -11,6 +11,7 @@ from seatrial.harness.explore.records import (
     CHECK_FAILS,
     OUTAGES,
     RECOVERY,
+    SECOND_START,
     Injection,
     Outcome,
     Step,
@@ -87,6 +88,8 @@ def _steps(subject: Subject, trail: Sequence[Injection], outcome: Outcome) -> It
             yield "Shut it down gracefully." if fault.graceful and fault.mode == "kill" else f"Cause {cause}."
         if fault.is_error and fault.is_live and not (fault.graceful or fault.sudden):
             yield "Kill the process."
+    if outcome.logs[-1][0] == SECOND_START:
+        yield "Start the store without any fault, write two more values, and kill the process."
     yield "Start the store without any fault, and read the data."
 
 

@@ -213,6 +213,7 @@ def _strength(failure: Failure) -> tuple[int, ...]:
         failure.fault.computed,
         failure.fault.is_error and (failure.fault.graceful or failure.fault.sudden),
         len(failure.damaged),
+        failure.fault.mode == "kill" and not failure.fault.at.phase.startswith(STEADY),
         failure.entry.position,
     )
 

@@ -35,6 +35,7 @@ from seatrial.harness.explore.records import (
     PARTIAL,
     RECOVERED,
     RECOVERY,
+    SECOND_START,
     SHUTDOWN,
     STEADY,
     SYNC_THEN_POWER,
@@ -131,7 +132,7 @@ class NodeBench(Bench):
         logs = [*outcome.logs, ("the next start, without faults", recovery.log)]
         if not recovery.symptoms and experiment.mode in RESTARTED_TWICE:
             last = await start_again()
-            logs.append(("a second start, after new writes and a kill", last.log))
+            logs.append((SECOND_START, last.log))
         if not last.symptoms:
             self.passed.add(outcome.state.identity())
         symptoms = [one for one in last.symptoms if one.kind in OUTAGES or one.facts - experiment.inherited]

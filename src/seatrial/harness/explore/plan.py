@@ -144,7 +144,7 @@ class Plan:
         entry.taken = True
         entry.number = self._completed = self._completed + 1
         self._posix_failures += entry.experiment.mode == "posix" and bool(outcome.symptoms)
-        summary = Outcome(reached=outcome.reached, abstained=outcome.abstained, seconds=outcome.seconds)
+        summary = replace(outcome, state=None, start=None, sooner=(), recovery=None, logs=())
         entry.outcome = outcome if outcome.symptoms or outcome.error else summary
 
     def settled(self) -> dict[str, bool]:
@@ -203,7 +203,7 @@ class NodePlan(Plan):
         *earlier, last = experiment.trail
         for fault, state in outcome.sooner:
             sooner = replace(experiment, trail=(*earlier, fault), state=state, pending=())
-            self._push(Entry(sooner, entry.position, entry.cells, f"{entry.key} {fault.sudden}"), _error_lane(last), -1)
+            self._push(Entry(sooner, entry.position, entry.cells, f"{entry.key} {fault.sudden}"), _error_lane(last), 1)
         if last.is_error and all(fault.sudden for fault, _ in outcome.sooner):  # The shutdown made no difference.
             trail = (*earlier, msgspec.structs.replace(last, graceful=False))
             entry.experiment = experiment = replace(
@@ -216,10 +216,12 @@ class NodePlan(Plan):
         entry.followers = self.entries[planned:]
 
     def shorter(self, trail: Sequence[Injection]) -> Iterator[tuple[Injection, ...]]:
-        """Yield the last fault alone: at the same operation of the workload, or after a graceful shutdown."""
+        """Yield a failed sync without its power failure, and the last fault alone or after a graceful shutdown."""
+        last, points = trail[-1], _crash_points(self._recorded)
+        if last.mode == SYNC_THEN_POWER:
+            yield (*trail[:-1], msgspec.structs.replace(last, mode="EIO"))
         if len(trail) == 1:
             return
-        last, points = trail[-1], _crash_points(self._recorded)
         same = [index for index, point in points.items() if point.label == last.at.label and point.phase != SHUTDOWN]
         for index in reversed(same[-OCCURRENCES_MAX:] if last.at.phase == RECOVERED else ()):
             if self._recorded.crash(index + 1, last.mode) is not None:

@@ -29,6 +29,7 @@ SYNC_THEN_POWER = "EIO+power"
 FLIP, CUT = CORRUPTIONS = ("flip", "cut")
 COMMAND: Final = "command"  # The only phase of an ordinary program.
 CHECK_FAILS: Final = "check-fails"
+SECOND_START: Final = "a second start, after new writes and a kill"  # The title of that log.
 MAINTENANCE: Final = "maintenance: "  # The start of the name of a phase.
 CHANGES: Final = NAMES | ATTRIBUTES | {"write", "truncate"}
 LOOKUPS: Final = ("stat", "fstat", "access")

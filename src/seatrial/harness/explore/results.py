@@ -23,7 +23,7 @@ from seatrial.harness.explore.explorer import Exploration
 from seatrial.harness.explore.findings import Finding, describe
 from seatrial.harness.explore.logs import LINE_MAX, complaint_in
 from seatrial.harness.explore.plan import Entry, Plan
-from seatrial.harness.explore.records import MODES, NOT_SITES, Injection, Outcome, Site, strongest_mode
+from seatrial.harness.explore.records import MODES, NOT_SITES, SECOND_START, Injection, Outcome, Site, strongest_mode
 from seatrial.harness.explore.reproducer import write_script
 from seatrial.harness.explore.subject import Subject
 from seatrial.harness.local.persistence import Tree
@@ -198,7 +198,7 @@ def _write_finding(result: Exploration, finding: Finding, directory: Path) -> di
 def _cause(outcome: Outcome, fault: Injection, routine: Collection[str]) -> str:
     """Return the log line that names the cause: the reaction to an injected error, or else the last complaint."""
     if fault.is_error and len(outcome.logs) > 1:
-        lines = outcome.logs[-2 - (outcome.logs[-1][0].startswith("a second"))][1].splitlines()
+        lines = outcome.logs[-2 - (outcome.logs[-1][0] == SECOND_START)][1].splitlines()
         texts = [os.strerror(one.error).lower() for one in (outcome.state.before if outcome.state else ()) if one.error]
         if reports := [line for line in lines if any(text in line.lower() for text in texts)]:
             return complaint_in(reports[0]) or reports[0][:LINE_MAX]
@@ -233,8 +233,7 @@ def _last_operations(outcome: Outcome) -> list[str]:
     if failed is None:
         return [one.describe() for one in shown[-OPERATIONS_SHOWN:]]
     # When a node destroys data in reaction to an error, it usually removes or truncates a file.
-    later = shown[failed + 1 :]
-    reaction = [one for one in later if one.kind in ("unlink", "rename", "truncate")] or later
+    reaction = damage.reaction(outcome.state) or shown[failed + 1 :]
     return list(dict.fromkeys(one.describe() for one in (shown[failed], *reaction)))[:OPERATIONS_SHOWN]
 
 

@@ -152,12 +152,6 @@ def surviving(operations: Sequence[Operation], mode: Mode, *, auto_da_alloc: boo
     return kept
 
 
-def crash_state(operations: Sequence[Operation], mode: Mode, *, auto_da_alloc: bool = False) -> Tree | None:
-    """Return the directory after a crash that follows the last operation, or None if the mode does not apply."""
-    kept = surviving(operations, mode, auto_da_alloc=auto_da_alloc)
-    return None if kept is None else Tree(kept)
-
-
 class _Syncs:
     """The position of the last sync of each file and page in a log."""
 

@@ -39,7 +39,6 @@ from seatrial.inputs.cancellation import run_shielded
 PYTHON = (sys.executable, "-I", "-S")
 ANSWER_S = 30.0  # The supervisor normally responds within a millisecond, but the host may be overloaded.
 NAME = "the seccomp supervisor"
-POLL_S: Final = 0.01
 ACTIONS: Final = ("short", "stop", "stop-after")
 # A self-test program. Its second write must fail, and its first write must be lost in a power failure.
 PROBE: Final = """
@@ -445,19 +444,15 @@ class CallFault:
             "stop-after" blocks only the later ones.
         label, kind, phase: The values that the `Operation` must have. An empty string matches any value.
         masks: The patterns of the random parts of names, which labels omit (see `persistence.label_of`).
-        files: A glob pattern that the path must match.
-        nth: The number of the first matching operation to affect, counted from 1.
-        times: How many consecutive matching operations to affect, or 0 for no limit.
+        nth: The number of the matching operation to affect, counted from 1.
     """
 
     action: str
     label: str = ""
     masks: tuple[str, ...] = ()
     kind: str = ""
-    files: str = "*"
     phase: str = ""
     nth: int = 1
-    times: int = 1
 
     def __post_init__(self) -> None:
         if self.action not in (*ACTIONS, *errno.errorcode.values()):
@@ -488,28 +483,10 @@ class Recording:
         fields = asdict(trigger)
         if trigger.action not in ACTIONS:
             fields["error"] = getattr(errno, fields.pop("action"))
-        return await self._disks.add_rule(self.node, **fields)
+        return await self._disks.add_rule(self.node, times=1, **fields)
 
     async def fired(self, trigger: int) -> bool:
         return bool((await self._disks.ask(self.node, "hits", rule=trigger))["hit"])
-
-    async def wait_until_fired(self, trigger: int, timeout: float) -> bool:
-        """Wait up to `timeout` seconds for a scheduled fault, and return whether it happened.
-
-        `trigger` is the id that `inject` returned.
-        """
-        deadline = time.monotonic() + timeout
-        while not (fired := await self.fired(trigger)) and time.monotonic() < deadline:
-            await asyncio.sleep(POLL_S)
-        return fired
-
-    async def operations(self) -> list[Operation]:
-        """Return the log so far, including the history that it began with."""
-        await self._disks.ask(self.node, "dump", path=str(self.transfer.resolve()))
-        try:
-            return [Operation(*fields) for fields in marshal.loads(self.transfer.read_bytes())]
-        finally:
-            self.transfer.unlink()
 
     async def problems(self) -> list[str]:
         """Return the reasons why the log may be incomplete."""
@@ -517,6 +494,8 @@ class Recording:
 
     async def finish(self) -> list[Operation]:
         """Return the log of a node that is down, stop recording and remove the triggers."""
-        operations = await self.operations()
+        await self._disks.ask(self.node, "dump", path=str(self.transfer.resolve()))
+        operations = [Operation(*fields) for fields in marshal.loads(self.transfer.read_bytes())]
+        self.transfer.unlink()
         await self._disks.stop_recording(self.node)
         return operations
