@@ -15,7 +15,7 @@ import warnings
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, Literal
 
 import pytest
 
@@ -180,15 +180,7 @@ class ClusterTestRunner:
             f"verdict: UNKNOWN: {'the test did not finish' if by_test else 'the simulation failed'}, so the "
             "system was not checked",
         ]
-        return pytest.TestReport(
-            nodeid=item.nodeid,
-            location=item.location,
-            keywords=dict.fromkeys(item.keywords, 1),
-            outcome="failed",
-            longrepr=reason,
-            when="call" if by_test else "setup",  # pytest reports a setup failure as an error
-            sections=[("seatrial", "\n".join(told))],
-        )
+        return _error(item, reason, when="call" if by_test else "setup", sections=[("seatrial", "\n".join(told))])
 
     def _complete(self, report: pytest.TestReport, wanted: ClusterRequest, runs: Runs) -> None:
         properties: list[tuple[str, Any]] = [
@@ -209,15 +201,16 @@ class ClusterTestRunner:
             report.sections.append(("repetition", told))
 
 
-def _error(item: pytest.Item, reason: str) -> pytest.TestReport:
-    """Build the report for a test that could not start."""
+def _error(item: pytest.Item, reason: str, when: Literal["setup", "call"] = "setup", **more: Any) -> pytest.TestReport:
+    """Build the report for a test that could not start or did not finish."""
     return pytest.TestReport(
         nodeid=item.nodeid,
         location=item.location,
         keywords=dict.fromkeys(item.keywords, 1),
         outcome="failed",
         longrepr=reason,
-        when="setup",  # pytest reports a setup failure as an error
+        when=when,  # pytest reports a setup failure as an error
+        **more,
     )
 
 

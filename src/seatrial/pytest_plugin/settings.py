@@ -28,7 +28,6 @@ from seatrial.exit_status import without_linux
 ENVIRONMENTS = ("sim", "local", "netns", "exact")
 USUAL = ENVIRONMENTS[:2]  # The environments of a test without the `environments` mark.
 TEST_TIMEOUT_S = 60.0
-REAL_TIMEOUT_S = 120.0  # The real-time limit of a simulated test, whose own timeout is in virtual time.
 SEED_MAX = (1 << 32) - 1
 MARK_SETTINGS = ("nodes", "system", "options", "boot", "timeout", "version", "needs", "scope")
 SCOPES = ("function", "class", "module", "package", "session")

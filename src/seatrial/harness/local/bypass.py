@@ -13,19 +13,20 @@ import socket
 import struct
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from ipaddress import IPv6Address
+from itertools import islice, takewhile
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from seatrial.harness.local.linux.seccomp_calls import copy_descriptor
 from seatrial.harness.local.process_tree import unless_gone
 from seatrial.harness.local.subreaper import list_proc
 from seatrial.harness.node import Address
 
 LISTEN, TIME_WAIT = "0A", "06"
 ANY_HOST: Final = "0.0.0.0"
-PIDFD_OPEN, PIDFD_GETFD = 434, 438  # These have the same numbers on every architecture.
 SIOCGSTAMP: Final = 0x8906
 _LIBC: Final = ctypes.CDLL(None, use_errno=True)
 BRIEF_CONNECTIONS_MIN: Final = 10  # Start-up and reconnecting clients leave a few closed connections too.
@@ -123,6 +124,18 @@ def listeners_of(pids: Sequence[int]) -> list[Socket]:
     return [one for pid in pids[:1] for one in _read_tables(pid) if one.inode in inodes and not one.remote.port]
 
 
+def has_foreign_listener(addresses: Collection[Address], pids: Sequence[int]) -> bool:
+    """Return whether a socket that none of a node's processes holds listens at one of the node's addresses.
+
+    Such a server was started through another program, such as a container daemon, and process faults cannot reach it.
+    """
+    try:
+        found = {one.inode for one in _read_tables(*pids[:1], only_listeners=True) if one.local in addresses}
+        return bool(found - {inode for pid in pids for _, inode in _socket_descriptors(pid)})
+    except PermissionError:  # The owner of a socket cannot be determined.
+        return False
+
+
 def _socket_descriptors(pid: int) -> Iterator[tuple[int, str]]:
     """Yield the number and the inode of each socket of a process. Raises PermissionError if they are hidden."""
     with unless_gone(pid):
@@ -133,10 +146,11 @@ def _socket_descriptors(pid: int) -> Iterator[tuple[int, str]]:
                     yield int(descriptor), link[8:-1]
 
 
-def _read_tables(process: int | str = "self") -> Iterator[Socket]:
-    for table in ("tcp", "tcp6", "udp", "udp6"):
-        with suppress(FileNotFoundError, ProcessLookupError):  # The kernel may have no IPv6.
-            for fields in map(str.split, Path(f"/proc/{process}/net/{table}").read_text().splitlines()[1:]):
+def _read_tables(process: int | str = "self", *, only_listeners: bool = False) -> Iterator[Socket]:
+    for table in ("tcp", "tcp6", "udp", "udp6"):  # The kernel may have no IPv6, and it lists TCP listeners first.
+        with suppress(FileNotFoundError, ProcessLookupError), Path(f"/proc/{process}/net/{table}").open() as lines:
+            rows = map(str.split, islice(lines, 1, None))
+            for fields in takewhile(lambda row: row[3] == LISTEN or not only_listeners, rows):
                 yield Socket(table[:3], _address(fields[1]), _address(fields[2]), fields[3], fields[9])
 
 
@@ -159,13 +173,11 @@ def _accepted_unix_sockets() -> set[str]:
 @contextmanager
 def _borrowed(pid: int, descriptor: int) -> Iterator[int]:
     """Yield a duplicate of a descriptor of another process. Raises OSError."""
-    with ExitStack() as stack:
-        copy = pid
-        for number, arguments in ((PIDFD_OPEN, (0,)), (PIDFD_GETFD, (descriptor, 0))):
-            if (copy := _LIBC.syscall(*map(ctypes.c_long, (number, copy, *arguments)))) < 0:
-                raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
-            stack.callback(os.close, copy)
+    copy = copy_descriptor(pid, descriptor)
+    try:
         yield copy
+    finally:
+        os.close(copy)
 
 
 def _has_received(pid: int, descriptor: int) -> bool:

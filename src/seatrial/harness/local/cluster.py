@@ -25,8 +25,8 @@ from seatrial.harness.cluster.message_filters import FilterFault, NodeFilters, f
 from seatrial.harness.cluster.node_group import ExitReport
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.cluster.status import NodeStatus
+from seatrial.harness.local.bypass import has_foreign_listener
 from seatrial.harness.local.linux import disk_faults
-from seatrial.harness.local.listeners import has_foreign_listener
 from seatrial.harness.local.machine_faults import LocalMachines
 from seatrial.harness.local.netns.client import Network
 from seatrial.harness.local.nodes import ANSWER_S, Nodes, http_client
@@ -181,7 +181,7 @@ class ProcessCluster(Nodes, Cluster):
             return False
         pids = family(self._pid(node))
         listen, foreign = self._node(node).place.ports, self.driver.companion_ports
-        return has_foreign_listener([str(address) for port, address in listen.items() if port not in foreign], pids)
+        return has_foreign_listener([address for port, address in listen.items() if port not in foreign], pids)
 
     def log_files(self, node: int, pattern: str = "") -> Sequence[Path]:
         if pattern:
