@@ -14,6 +14,7 @@ from psycopg.conninfo import conninfo_to_dict
 
 from seatrial.api import Client, Driver, Failed, Node, Service, Status
 from seatrial.systems.documented import CRASHES, POWER, lost_in
+from seatrial.systems.documented import LOSSES as LOSSES  # Copies of earlier drivers import it from here.
 
 PRIMARY = 1
 GUARANTEES = {  # The consistency level that PostgreSQL documents for each isolation level.

@@ -6,6 +6,7 @@ Invariant: only regular files inside the run directory are read.
 from __future__ import annotations
 
 import re
+from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -73,7 +74,7 @@ def first_incident(records: RunRecords, faults: Sequence[FaultRow]) -> Incident 
         cause = next((fault for fault in later[:FAULTS_LISTED] if fault.id in reacted), later[0])
         recovered_ns, event = _recovery(records, cause)
         lines = _log_lines(records.run, min(cause.begin_ns, recovered_ns) - AFTER_NS, recovered_ns)
-        marks = [LogLine(cause.begin_ns, "", cause.description), LogLine(recovered_ns, "", event)]
+        marks = [LogLine(cause.begin_ns, "", f"{cause.kind}: {cause.description}"), LogLine(recovered_ns, "", event)]
         marks.append(LogLine(time_ns, "", "the first lost write is acknowledged"))
     else:
         lines = _log_lines(records.run, time_ns - BEFORE_NS, time_ns)
@@ -93,7 +94,7 @@ def _recovery(records: RunRecords, fault: FaultRow) -> tuple[int, str]:
             leaders[sample.group] = sample.node
         elif sample.role == "leader" and leaders.get(sample.group, sample.node) != sample.node:
             return sample.time_ns, f"node {sample.node} is the new leader"
-    return fault.end_ns, f"healed: {fault.description}"
+    return fault.end_ns, f"{fault.kind} is healed"
 
 
 def _log_lines(run: RunDirectory, begin_ns: int, time_ns: int) -> list[LogLine]:
@@ -108,9 +109,20 @@ def _log_lines(run: RunDirectory, begin_ns: int, time_ns: int) -> list[LogLine]:
     for (node, name), sizes in sorted(by_file.items()):
         if run.holds(run.node(node) / name):
             near = _lines_between(run.node(node) / name, sizes, begin_ns, time_ns + AFTER_NS)
+            near = _without_repeats(near)
             before = sum(line.time_ns <= time_ns for line in near)
             lines += near[max(before - LINES_BEFORE, 0) : before + LINES_AFTER]
     return lines
+
+
+def _without_repeats(lines: Sequence[LogLine]) -> list[LogLine]:
+    """Keep only the first three of the lines that differ only in numbers, so that a flood does not hide the others."""
+    seen: Counter[str] = Counter()
+    kept = []
+    for line in lines:
+        seen[pattern := re.sub(r"\d+", "", line.text)] += 1
+        kept += [line] if seen[pattern] <= 3 else []
+    return kept
 
 
 def _lines_between(path: Path, sizes: Sequence[LogSize], begin_ns: int, end_ns: int) -> list[LogLine]:
