@@ -67,6 +67,7 @@ nightly: test-all scenarios-sim client-versions ## every test and group, all kno
 	$(BIN)/seatrial sim --level core --seeds 20000 --coverage
 	$(BIN)/seatrial sim --seeds 2000 --coverage
 	$(BIN)/seatrial sim --mutant all
+	scripts/test-arm64.sh
 
 bench: $(STAMP)  ## all benchmarks, one after the other
 	for b in benchmarks/[a-z]*.py; do echo "== $$b"; $(BIN)/python $$b || exit 1; done

@@ -44,13 +44,13 @@ ATTACH_ROUNDS: Final = 3  # A process can fork between being listed and being at
 
 # The requirements of each capability, for the documentation, which is independent of the host.
 TAKES: Final = {
-    "disks": "Linux 5.19, x86-64",
-    "calls": "Linux 5.19, x86-64",
+    "disks": "Linux 5.19",
+    "calls": "Linux 5.19",
     "files": "yes",
     "limits": "Linux",
     "output": "Linux, x86-64",
     "clocks": "Linux, x86-64",
-    "power": "Linux 5.19, x86-64",
+    "power": "Linux 5.19",
     "images": "Linux, root",
 }
 _UNAVAILABLE: Final[Mapping[str, Callable[[], str | None]]] = {

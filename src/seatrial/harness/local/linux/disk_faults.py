@@ -56,7 +56,7 @@ sys.exit("an injected write error had no effect")
 @cache
 def unavailable() -> str | None:
     """Try a disk fault on a throw-away process. Return the reason if it does not work on this host, or None."""
-    if reason := unsupported_host():
+    if reason := unsupported_host(arm64=True):
         return reason
     try:
         with tempfile.TemporaryDirectory(prefix="seatrial-probe-") as directory:

@@ -58,6 +58,8 @@ def unavailable() -> str | None:
 
 def with_tracee(pid: int, act: Callable[[Tracee], T]) -> T:
     """Call `act` while the process is stopped, and return its result. Raises OSError, with ESRCH if it has exited."""
+    if reason := unsupported_host():
+        raise OSError(errno.ENOSYS, reason)
 
     def alone() -> T:
         tracee = Tracee(pid)

@@ -14,31 +14,56 @@ import os
 import struct
 import sys
 
-# System call numbers on x86-64.
+IS_ARM64 = os.uname().machine == "aarch64"
+SHARED_FROM = 424  # From this number on, a system call has the same number on all architectures.
+# The other numbers on arm64, which has only the `*at` form of calls such as `open` and `rename`.
 # fmt: off
-WRITES = {
-    "write": 1, "pwrite64": 18, "writev": 20, "pwritev": 296, "pwritev2": 328, "sendfile": 40, "splice": 275,
-    "copy_file_range": 326, "ftruncate": 77, "truncate": 76, "fallocate": 285,
-}
-SYNCS = {"fsync": 74, "fdatasync": 75, "sync_file_range": 277, "msync": 26, "sync": 162, "syncfs": 306}
-OPENS = {"open": 2, "openat": 257, "creat": 85, "openat2": 437}
-ASYNCHRONOUS = {"io_uring_enter": 426, "io_submit": 209}
-NAMES = {
-    "mkdir": 83, "mkdirat": 258, "unlink": 87, "unlinkat": 263, "rmdir": 84, "rename": 82, "renameat": 264,
-    "renameat2": 316, "link": 86, "linkat": 265, "symlink": 88, "symlinkat": 266,
-}
-READS = {"read": 0, "pread64": 17, "readv": 19, "preadv": 295, "preadv2": 327, "getdents": 78, "getdents64": 217}
-ATTRIBUTES = {
-    "chmod": 90, "fchmod": 91, "fchmodat": 268, "fchmodat2": 452, "setxattr": 188, "lsetxattr": 189, "fsetxattr": 190,
-    "removexattr": 197, "lremovexattr": 198, "fremovexattr": 199,
-}
-LOOKUPS = {
-    "stat": 4, "fstat": 5, "lstat": 6, "newfstatat": 262, "statx": 332, "access": 21, "faccessat": 269,
-    "faccessat2": 439,
+ARM64 = {
+    "write": 64, "pwrite64": 68, "writev": 66, "pwritev": 70, "pwritev2": 287, "sendfile": 71, "splice": 76,
+    "copy_file_range": 285, "ftruncate": 46, "truncate": 45, "fallocate": 47, "fsync": 82, "fdatasync": 83,
+    "sync_file_range": 84, "msync": 227, "sync": 81, "syncfs": 267, "openat": 56, "mkdirat": 34, "unlinkat": 35,
+    "renameat": 38, "renameat2": 276, "linkat": 37, "symlinkat": 36, "io_submit": 2, "fchmod": 52, "fchmodat": 53,
+    "setxattr": 5, "lsetxattr": 6, "fsetxattr": 7, "removexattr": 14, "lremovexattr": 15, "fremovexattr": 16,
+    "mmap": 222, "close": 57, "io_setup": 0, "read": 63, "pread64": 67, "readv": 65, "preadv": 69, "preadv2": 286,
+    "getdents64": 61, "fstat": 80, "newfstatat": 79, "statx": 291, "faccessat": 48, "seccomp": 277,
 }
 # fmt: on
+
+
+def _native(calls: dict[str, int]) -> dict[str, int]:
+    """Translate system call numbers of x86-64 for this host, and omit the calls that it does not have."""
+    if not IS_ARM64:
+        return calls
+    return {name: ARM64.get(name, number) for name, number in calls.items() if name in ARM64 or number >= SHARED_FROM}
+
+
+# The numbers below are those of x86-64.
+# fmt: off
+WRITES = _native({
+    "write": 1, "pwrite64": 18, "writev": 20, "pwritev": 296, "pwritev2": 328, "sendfile": 40, "splice": 275,
+    "copy_file_range": 326, "ftruncate": 77, "truncate": 76, "fallocate": 285,
+})
+SYNCS = _native({"fsync": 74, "fdatasync": 75, "sync_file_range": 277, "msync": 26, "sync": 162, "syncfs": 306})
+OPENS = _native({"open": 2, "openat": 257, "creat": 85, "openat2": 437})
+ASYNCHRONOUS = _native({"io_uring_enter": 426, "io_submit": 209})
+NAMES = _native({
+    "mkdir": 83, "mkdirat": 258, "unlink": 87, "unlinkat": 263, "rmdir": 84, "rename": 82, "renameat": 264,
+    "renameat2": 316, "link": 86, "linkat": 265, "symlink": 88, "symlinkat": 266,
+})
+READS = _native({
+    "read": 0, "pread64": 17, "readv": 19, "preadv": 295, "preadv2": 327, "getdents": 78, "getdents64": 217,
+})
+ATTRIBUTES = _native({
+    "chmod": 90, "fchmod": 91, "fchmodat": 268, "fchmodat2": 452, "setxattr": 188, "lsetxattr": 189, "fsetxattr": 190,
+    "removexattr": 197, "lremovexattr": 198, "fremovexattr": 199,
+})
+LOOKUPS = _native({
+    "stat": 4, "fstat": 5, "lstat": 6, "newfstatat": 262, "statx": 332, "access": 21, "faccessat": 269,
+    "faccessat2": 439,
+})
+# fmt: on
 FOR_FAULTS = WRITES | SYNCS | OPENS | NAMES | ASYNCHRONOUS
-FOR_RECORDING = FOR_FAULTS | ATTRIBUTES | {"mmap": 9, "close": 3, "io_uring_setup": 425, "io_setup": 206}
+FOR_RECORDING = FOR_FAULTS | ATTRIBUTES | _native({"mmap": 9, "close": 3, "io_uring_setup": 425, "io_setup": 206})
 MAP_SHARED = 1
 # The syscalls that each scope intercepts. Some are intercepted only if the argument at a given index matches a bit
 # mask.
@@ -52,12 +77,12 @@ SCOPES = {
 }
 WITHOUT_RINGS = "without-rings"
 
-AUDIT_ARCH_X86_64 = 0xC000003E
+AUDIT_ARCH = 0xC00000B7 if IS_ARM64 else 0xC000003E
 LOAD, JUMP_IF_EQUAL, JUMP_IF_AT_LEAST, JUMP_IF_SET, RETURN = 0x20, 0x15, 0x35, 0x45, 0x06
 ALLOW, NOTIFY, FAIL = 0x7FFF0000, 0x7FC00000, 0x00050000
 PR_SET_NO_NEW_PRIVS = 38
 PR_SET_PTRACER, ANYBODY = 0x59616D61, -1
-SYS_SECCOMP, SET_MODE_FILTER = 317, 1
+SYS_SECCOMP, SET_MODE_FILTER = _native({"seccomp": 317})["seccomp"], 1
 NEW_LISTENER = 1 << 3
 WAIT_KILLABLE = 1 << 5  # Once the supervisor has received a call, only a fatal signal interrupts it.
 CAUSES = {
@@ -76,8 +101,10 @@ def instructions(scope: str = "faults") -> tuple[bytes, int]:
     calls, conditions = SCOPES[scope]
     allow, notify = -2, -1  # As jump targets, these stand for the last two instructions.
     # Each step is a BPF instruction: opcode, jump if true, jump if false, operand.
-    steps = [(LOAD, 0, 0, 4), (JUMP_IF_EQUAL, 0, allow, AUDIT_ARCH_X86_64), (LOAD, 0, 0, 0)]
+    steps = [(LOAD, 0, 0, 4), (JUMP_IF_EQUAL, 0, allow, AUDIT_ARCH), (LOAD, 0, 0, 0)]
     for name, (argument, bits) in conditions.items():
+        if name not in calls:
+            continue
         steps += [(JUMP_IF_EQUAL, 0, 2, calls[name]), (LOAD, 0, 0, 16 + 8 * argument)]
         steps += [(JUMP_IF_SET, notify, allow, bits)]
     numbers = {number for name, number in calls.items() if name not in conditions}

@@ -1,0 +1,55 @@
+"""The checks that scripts/test-arm64.sh runs in its guest. Arguments are `host`, `sound` or planted bugs."""
+
+import ast
+import contextlib
+import io
+import json
+import platform
+import sys
+import time
+from pathlib import Path
+
+from seatrial.cli import run_arguments
+
+EXPLORE = Path(__file__).parents[1] / "harness/explore"
+BUGS = next(
+    ast.literal_eval(statement.value)
+    for statement in ast.parse((EXPLORE / "test_explore.py").read_text()).body
+    if isinstance(statement, ast.Assign) and ast.unparse(statement.targets[0]) == "BUGS"
+)
+STORES = {"directory-not-synced": "FilePerKey", "mapping-not-synced": "Mapped"}
+
+
+def seatrial(line):
+    with contextlib.redirect_stdout(io.StringIO()) as output:
+        run_arguments([*line.split(), "--json"])
+    return json.loads(output.getvalue())
+
+
+def explore(bug, mode):
+    store = f"{EXPLORE}/planted_store.py:{STORES.get(bug, 'Store')}"
+    return seatrial(f"explore --system {store} --option bug={bug} --faults {mode} --operations 9 --jobs 1 --budget 30m")
+
+
+def check(name):
+    if name == "host":
+        faults = seatrial("doctor")["faults"]
+        assert faults["disk-full"] is faults["power-failure"] is None, faults
+        assert "x86-64" in faults["clock-skew"], faults
+    elif name == "sound":
+        verdict = explore("", "power")
+        assert verdict["validity"] == "VALID", verdict
+    else:
+        mode, symptom, site = BUGS[name]
+        verdict = explore(name, mode)
+        found = [(one["mode"], one["symptom"], site in one["site"]["label"]) for one in verdict["findings"]]
+        assert found == [(mode, symptom, True)], verdict
+
+
+if __name__ == "__main__":
+    print(platform.platform())
+    assert platform.machine() == "aarch64"
+    for name in sys.argv[1:] or ["host", "sound", *BUGS]:
+        began = time.monotonic()
+        check(name)
+        print(f"passed  {name}  {time.monotonic() - began:.0f} s")
