@@ -260,7 +260,7 @@ def test_settings_in_the_harness_environment_do_not_reach_the_nodes(
 
 async def every_cut_link_holds_bytes(cluster: Any) -> bool:
     """Return whether each cut link has held a heartbeat. A node that is descheduled sends none."""
-    proxies = (await cluster.links._client.proxies()).values()
+    proxies = (await cluster.links._client._ask("GET", "/proxies")).values()
     held = [name for proxy in proxies for name, toxic in proxy["counters"]["toxics"].items() if toxic["bytes_held"]]
     return all(f"hold-1-{source}-{target}-upstream" in held for source, target in cluster.links.cuts.links())
 

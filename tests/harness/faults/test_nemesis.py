@@ -86,7 +86,7 @@ async def run_until_it_takes_effect(cluster: Any, fault: PlannedFault) -> list[F
     """Keep a link fault active until the proxy has counted an effect. A node that is descheduled sends no heartbeat."""
 
     async def effects() -> int:
-        proxies = (await cluster.links._client.proxies()).values()
+        proxies = (await cluster.links._client._ask("GET", "/proxies")).values()
         toxics = [toxic for proxy in proxies for toxic in proxy["counters"]["toxics"].values()]
         return sum(toxic.get(name, 0) for toxic in toxics for name in PROOF)
 
