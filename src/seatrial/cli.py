@@ -201,10 +201,7 @@ def run(
     shrink: Annotated[
         bool, Option("--shrink", help="After an INVALID run, search for the smallest set of faults that reproduces it.")
     ] = False,
-    until: Annotated[
-        str | None,
-        Option(help="Replay a run of --env exact up to this time, and keep its files and last system calls."),
-    ] = None,
+    until: Annotated[str | None, Option(help="Stop an exact replay at this time; keep its files and calls.")] = None,
     repeat: Annotated[
         int | None, Option(help="Run this many times with consecutive seeds, and keep the runs that are not VALID.")
     ] = None,
@@ -241,9 +238,7 @@ def run(
     if until is not None:
         from seatrial.harness.trial.exact_replay import until_command
 
-        if json or shrink or view or junit or (repeat, budget, on) != (None, None, None):
-            raise BadTrial("--until stops one replay and gives no verdict; only --out can be added")
-        return until_command(trial, parse_duration(until), out)
+        return until_command(trial, parse_duration(until), out, others=(json, shrink, view, junit, repeat, budget, on))
     command = _one_or_many(repeat, budget, jobs, on, view=view, keep_going=keep_going, verbose=verbose)
     return command(trial, out=out, json=json, junit_file=junit, then=_shrinker(json) if shrink else None)
 
@@ -254,7 +249,9 @@ def _one_or_many(
     if (runs, budget, jobs, on) == (None, None, 1, None):
         from seatrial.harness.trial.run_command import run_command
 
-        return partial(run_command, keep_going=keep_going, verbose=verbose, page=_page() if view else None)
+        if view:
+            from seatrial.harness.view.replay import shown
+        return partial(run_command, keep_going=keep_going, verbose=verbose, page=shown if view else None)
     from seatrial.harness.trial.repeat import Repeats, repeat_command
 
     if view:
@@ -270,12 +267,6 @@ def _shrinker(json: bool) -> Any:
     from seatrial.harness.trial.shrink import shrink_run
 
     return partial(shrink_run, out=sys.stderr if json else sys.stdout)
-
-
-def _page() -> Any:
-    from seatrial.harness.view.replay import shown
-
-    return shown
 
 
 def explore(

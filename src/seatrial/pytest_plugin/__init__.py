@@ -25,7 +25,7 @@ pytest_plugins = ["seatrial.pytest_plugin.hooks"] if _IS_SUPPORTED else []
 MARKS = (
     "cluster(nodes=3, system='own', version=None, options={}, boot=True, timeout=60, needs=[], scope='function'): "
     "configure the test's cluster",
-    "environments(*names, reason=None): skip the test outside these environments ('sim', 'local', 'netns')",
+    "environments(*names, reason=None): skip the test outside these environments ('sim', 'local', 'netns', 'exact')",
     "real(): a simulated test that should also run on real processes (`-m real --cluster-env=local`)",
 )
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import shlex
 import shutil
 import sys
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final, TextIO
 
@@ -25,8 +25,13 @@ FUTURES: Final = 3  # A failure counts as inevitable if it occurs in this many o
 RESOLUTION_NS: Final = 100_000_000
 
 
-def until_command(trial: Trial, until_s: float, out: Path | None) -> int:
-    """Replay a recorded run up to a time of its history, keep its files and return the exit status. Raises BadTrial."""
+def until_command(trial: Trial, until_s: float, out: Path | None, *, others: Sequence[object]) -> int:
+    """Replay a recorded run up to a time of its history, keep its files and return the exit status.
+
+    `others` holds the values of the options that do not apply. Raises BadTrial.
+    """
+    if any(others):
+        raise BadTrial("--until stops one replay and gives no verdict; only --out can be added")
     if trial.environment != "exact" or trial.recording is None:
         raise BadTrial("--until needs the trial.toml of a finished run with --env exact")
     run = RunDirectory(out if out is not None else fresh_directory(trial))
