@@ -26,14 +26,14 @@ SYSTEMS = {
 WAIT_S = 30
 # These nodes store nothing.
 CLIENT = """
-from seatrial.api import Client
+from seatrial.api import Client, Failed
 
 class Idle(Client):
     async def read(self, key):
-        raise OSError("no store")
+        return None
 
     async def write(self, key, value):
-        pass
+        raise Failed("no store")
 """
 
 
