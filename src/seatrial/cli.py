@@ -19,6 +19,7 @@ from seatrial import __version__
 from seatrial.exit_status import explain, print_error, run_command
 from seatrial.harness.trial.model import Trial
 from seatrial.harness.trial.settings import BadTrial, parse_duration, parse_options, words
+from seatrial.info_commands import catalogue, docs, examples
 from seatrial.inputs.click_commands import Argument, Json, Option, command_of
 from seatrial.server_commands import members, serve, sim
 
@@ -560,25 +561,6 @@ def report(
     return report_command(run_directory, allow_code=allow_code)
 
 
-def catalogue(
-    what: Annotated[str, Argument(help="What to list: systems, faults, workloads, checkers or environments.")],
-    *,
-    json: Json = False,
-) -> int:
-    """List the systems, faults, workloads, checkers or environments.
-
-    The list also shows what this host lacks to use each one.
-
-    Example:
-
-    \b
-        seatrial list faults
-    """
-    from seatrial.harness.trial.list_command import catalogue_command
-
-    return catalogue_command(what, json=json)
-
-
 def doctor(
     *,
     system: Annotated[
@@ -636,39 +618,6 @@ def zoo(
     from seatrial.harness.zoo.command import zoo_command
 
     return zoo_command(name, seeds=seeds, save=save, json=json)
-
-
-def docs(
-    page: Annotated[
-        str | None,
-        Argument(help="The documentation page to show, such as first-run. Without it, all pages are listed."),
-    ] = None,
-) -> int:
-    """Print a page of the documentation.
-
-    Example:
-
-    \b
-        seatrial docs first-run
-    """
-    from seatrial.harness.trial.docs_command import docs_command
-
-    return docs_command(page)
-
-
-def examples(
-    directory: Annotated[Path, Argument(help="The destination directory. Default: examples.")] = Path("examples"),
-) -> int:
-    """Copy the documentation's example files to a directory.
-
-    Example:
-
-    \b
-        seatrial examples my-examples
-    """
-    from seatrial.harness.trial.docs_command import examples_command
-
-    return examples_command(directory)
 
 
 def proxy() -> int:

@@ -1,0 +1,60 @@
+"""The commands that print lists, the manual and the examples. `cli` adds them to the command line."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Annotated
+
+from seatrial.inputs.click_commands import Argument, Json
+
+
+def catalogue(
+    what: Annotated[str, Argument(help="What to list: systems, faults, workloads, checkers or environments.")],
+    *,
+    json: Json = False,
+) -> int:
+    """List the systems, faults, workloads, checkers or environments.
+
+    The list also shows what this host lacks to use each one.
+
+    Example:
+
+    \b
+        seatrial list faults
+    """
+    from seatrial.harness.trial.list_command import catalogue_command
+
+    return catalogue_command(what, json=json)
+
+
+def docs(
+    page: Annotated[
+        str | None,
+        Argument(help="The documentation page to show, such as first-run. Without it, all pages are listed."),
+    ] = None,
+) -> int:
+    """Print a page of the documentation.
+
+    Example:
+
+    \b
+        seatrial docs first-run
+    """
+    from seatrial.harness.trial.docs_command import docs_command
+
+    return docs_command(page)
+
+
+def examples(
+    directory: Annotated[Path, Argument(help="The destination directory. Default: examples.")] = Path("examples"),
+) -> int:
+    """Copy the documentation's example files to a directory.
+
+    Example:
+
+    \b
+        seatrial examples my-examples
+    """
+    from seatrial.harness.trial.docs_command import examples_command
+
+    return examples_command(directory)
