@@ -99,5 +99,5 @@ def test_the_stored_episodes_are_reported_checked_and_replayed_with_the_same_fau
 def test_the_stored_finding_is_reproduced(release):
     replay = release / "explored/findings/1/replay.json"
     replay.write_text(replay.read_text().replace("/home/user/store", str(release)))
-    status, output = seatrial(release, "explore", "--replay", "explored/findings/1")
+    status, output = seatrial(release, "explore", "--replay", "explored/findings/1", "--allow-code")
     assert status == 1, output
