@@ -176,6 +176,12 @@ def test_a_harness_that_did_not_keep_up_does_not_blame_the_system(seconds, place
     assert_unknown(judged(standstills=standstills, unfinished=["no response"]), text)
 
 
+@pytest.mark.parametrize(("place", "validity"), [(None, Validity.VALID), ("Mine.read (mine.py:3)", Validity.UNKNOWN)])
+def test_many_short_stalls_count_only_if_a_method_of_the_user_caused_them(place, validity):
+    stalls = [Standstill(time_ns=n * SECOND, end_ns=n * SECOND + SECOND * 3 // 4, place=place) for n in range(20)]
+    assert judged(standstills=stalls).validity is validity
+
+
 def test_a_run_without_an_acknowledgement_is_unknown():
     assert_unknown(judged(load(write="fail", read="fail")), "no operation was acknowledged")
 

@@ -22,6 +22,8 @@ ASSUMPTIONS: Final = "assumptions"
 # With this many kinds of faults, as with `--faults all`, the user has not chosen them for this system.
 MANY_KINDS: Final = 12
 IDLE_NS_MIN: Final = 1_500_000_000  # At the lowest rate, a shorter time without a request is the usual pause.
+# At a high rate, one turn of the event loop can take almost this long. The harness is then busy, not stalled.
+BUSY_NS_MAX: Final = 1_000_000_000
 STALLED_SHARE_MAX: Final = 0.5
 STALLED_NS_MIN: Final = 2_000_000_000
 BLOCKED_NS_MAX: Final = 5_000_000_000  # for one call of a user's method, during which no fault is injected or healed
@@ -113,7 +115,8 @@ def harness_kept_up(claims: Claims, evidence: Evidence) -> Iterator[str]:
     for end_ns in (whole_ns, evidence.duration_ns):
         places: Counter[str | None] = Counter()
         for still in evidence.standstills:
-            places[still.place] += max(0, min(still.end_ns, end_ns) - still.time_ns)
+            if still.place or still.end_ns - still.time_ns > BUSY_NS_MAX:
+                places[still.place] += max(0, min(still.end_ns, end_ns) - still.time_ns)
         if is_blocked or places.total() > max(STALLED_SHARE_MAX * end_ns, STALLED_NS_MIN):
             time = f"for {places.total() / 1e9:.0f} of {end_ns / 1e9:.0f} s"
             if place := next((place for place, _ in places.most_common() if place), None):
