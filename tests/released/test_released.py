@@ -69,8 +69,16 @@ def test_each_import_that_the_pages_show_works(release: Path) -> None:
         (node.module, name.name) for node in imports for name in node.names if str(node.module).startswith("seatrial")
     }
     assert len(shown) > 10
+    optional = set()
     for module, name in shown:
-        exec(f"from {module} import {name}")
+        try:
+            exec(f"from {module} import {name}")
+        except ModuleNotFoundError as error:
+            if str(error.name).startswith("seatrial"):
+                raise
+            optional.add(error.name)
+    if optional:
+        pytest.skip(f"some imports need the client libraries of named systems: {', '.join(sorted(optional))}")
 
 
 @pytest.mark.slow

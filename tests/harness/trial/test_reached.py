@@ -38,7 +38,7 @@ def test_elections_and_errors_belong_to_the_fault_that_was_active():
         duration_ns=29 * SECOND,
     )
     summary = msgspec.convert(reached(evidence, [Availability().check(evidence)]), Reached)
-    assert summary.describe() == "1 election, 1 restart, longest outage 3.0 s"
+    assert summary.describe() == "1 election, 1 restart, longest outage 3.0 s for writes"
     assert [one.describe() for one in summary.reactions] == ["", "1 election, 3 client errors"]
     assert summary.describe_reactions() == "kill 1/2"
 

@@ -15,6 +15,7 @@ from seatrial.env import Rng
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.node import Node
 from seatrial.harness.workloads.base import Completion, Request, SetupFailed, Unsupported
+from seatrial.harness.workloads.key_scope import ScopedChecker
 from seatrial.history import Json, OpType
 from seatrial.inputs.cancellation import cancel_and_wait
 
@@ -142,7 +143,7 @@ class TemplateWorkload:
         return self
 
     def final(self, endpoints: Sequence[Node]) -> Sequence[Request]:
-        return [Request("finish", NAME), *(Request("check", one.key) for one in self._named(FINALLY, EVENTUALLY))]
+        return [Request("finish", f"{NAME}."), *(Request("check", one.key) for one in self._named(FINALLY, EVENTUALLY))]
 
     async def perform(self, request: Request) -> Completion:
         if request.f == "finish":
@@ -180,7 +181,7 @@ class TemplateWorkload:
         pass
 
     def checkers(self) -> Sequence[Checker]:
-        return [CommandsSucceed()]
+        return [ScopedChecker(CommandsSucceed(), NAME, f"{NAME}.", has_final_reads=False)]
 
 
 def _recorded(command: Command, result: Result) -> Json:
@@ -190,11 +191,10 @@ def _recorded(command: Command, result: Result) -> Json:
 class CommandsSucceed:
     """The checker that every command of a test template exited with status 0."""
 
-    name = f"commands ({NAME})"
+    name = "commands"
 
     def check(self, evidence: Evidence) -> Verdict:
-        ops = [op for op in evidence.history if op.type is OpType.OK and (op.key or "").partition(".")[0] == NAME]
-        results = [(op, result) for op in ops for result in op.value]
+        results = [(op, result) for op in evidence.history if op.type is OpType.OK for result in op.value]
         anomalies = [
             Anomaly(
                 name="command-failed",
