@@ -51,7 +51,7 @@ MAY_IMPORT = {
     "harness.faults": "harness.cluster harness.workloads.kafka",
     "harness.maelstrom": "harness.cluster harness.node harness.program harness.workloads.program_client",
     "harness.compose": "harness.assertion_files harness.cluster harness.containers harness.local harness.node "
-    "harness.systems harness.workloads.base checkers",
+    "harness.systems harness.workloads.base harness.workloads.key_scope checkers",
     "harness.containers": "harness.cluster harness.node harness.systems.installer harness.systems.package_managers",
     "harness.systems": "harness.cluster harness.compose.driver harness.containers harness.maelstrom "
     "harness.node harness.workloads.program_client",
