@@ -230,7 +230,7 @@ def test_a_run_that_is_ended_early_says_where_its_files_are_and_can_be_judged(
     judged = subprocess.run([*LAUNCH, "report", "my run"], cwd=tmp_path, capture_output=True, text=True, timeout=60)
     assert (judged.returncode, judged.stdout) == (0, "my run/report.html\n")
     summary = " ".join(judged.stderr.split())
-    assert "VALID linearizability (kv)" in summary and "the run was interrupted" in summary
+    assert "passed linearizability (kv)" in summary and "the run was interrupted" in summary
 
 
 @pytest.mark.slow

@@ -28,9 +28,9 @@ from seatrial.inputs.plugins import BadExtension
 TOML = (
     'name = "store"\ncommand = ["store", "--segment={segment}"]\n[ports]\npeer = 7000\n[tunables]\nsegment = [8, 1]\n'
 )
-# The node's term rises with each start, or falls with the option `forgetful`.
+# The node's term rises with each start, or falls with the option `forgetful`. Clients wait while it does not run.
 STORE = """
-import sys
+import asyncio, psutil
 from seatrial.api import Client, Driver, Status
 
 class Registers(Client):
@@ -38,7 +38,15 @@ class Registers(Client):
     async def read(self, key):
         return self.values.get(key)
     async def write(self, key, value):
+        while not is_running(self.node):
+            await asyncio.sleep(0.01)
         self.values[key] = value
+
+def is_running(node):
+    try:
+        return psutil.Process(int((node.directory / "pid").read_text())).status() == psutil.STATUS_SLEEPING
+    except (psutil.NoSuchProcess, ValueError):
+        return False
 
 class Store(Driver):
     clients = {"kv": Registers}
@@ -46,7 +54,7 @@ class Store(Driver):
     starts = 0
     def start(self, node):
         self.starts += 1
-        return ["sh", "-c", f"echo restored; touch {node.directory}/{self.starts}; exec sleep 600"]
+        return ["sh", "-c", f"echo restored; cd {node.directory}; echo $$ > pid; touch {self.starts}; exec sleep 600"]
     async def ready(self, node):
         (node.directory / str(self.starts)).stat()
     async def status(self, node):
@@ -86,7 +94,9 @@ def test_a_digest_counts_only_if_the_replica_applied_nothing_while_it_was_read()
         5,
         "state",
     )
-    assert status_of(statuses(5, 6), digest=True).digest is None
+    assert status_of(statuses(5, 6, 7, 8), digest=True).digest is None
+    settled = status_of(statuses(5, 6, 6), digest=True)
+    assert (settled.last_applied, settled.digest) == (6, "state")
     assert status_of(statuses(5)).digest is None
 
 

@@ -18,6 +18,7 @@ from seatrial.harness.cluster.status import UP, NodeStatus
 from seatrial.harness.node import Node
 from seatrial.inputs import cancellation, plugins
 
+DIGEST_ATTEMPTS = 3
 # The cluster's HTTP client. A driver keeps none of its own, because it can outlive the cluster and its event loop.
 _http: ContextVar[httpx.AsyncClient] = ContextVar("http")
 
@@ -70,7 +71,8 @@ async def statuses_of(
     statuses = await _reported(http, driver, node, nodes)
     if not statuses and driver.sharded:
         return (NodeStatus(node=node.id, group=driver.group, role=UP),)
-    if digest and driver.implements("digest"):
+    # A digest is useless if the node's position changed meanwhile, for example through background work. Then try again.
+    for _ in range(DIGEST_ATTEMPTS if digest and driver.implements("digest") else 0):
         value = encodable(str(await ask(http, driver.digest, node)))
         applied = {status.group: status.applied for status in statuses}
         # A committed entry may change the state before the node reports it as applied.
@@ -80,6 +82,8 @@ async def statuses_of(
             )
             for s in await _reported(http, driver, node, nodes)
         ]
+        if all(status.digest is not None for status in statuses):
+            break
     return tuple(node_status(driver, node.id, status, digest=digest) for status in statuses)
 
 

@@ -57,6 +57,7 @@ def _findings(summary: RunSummary, verbose: bool) -> list[Paragraph]:
     parts = [part for pair in (found if verbose else found[:1]) for part in _example(*pair)]
     undecided = [one for one in summary.checkers if one.validity == "UNKNOWN" and one.reason]
     if summary.validity == "UNKNOWN" and undecided:
+        undecided.sort(key=lambda one: one.checker != "assumptions")  # An incomplete run explains the other reasons.
         reasons = dict.fromkeys(one.brief_reason for one in undecided)
         return [*(Paragraph("", reason) for reason in reasons), Paragraph("", "This is not a pass.")]
     if not found:
