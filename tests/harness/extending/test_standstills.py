@@ -53,7 +53,7 @@ def test_a_call_that_blocks_for_ever_is_named_and_ends_the_run(tmp_path, words, 
 
 
 def test_it_is_told_long_before_and_one_signal_is_enough(tmp_path):
-    with running(tmp_path, client="Blocking", limits="blocking.LOOKS_UNTIL_TOLD = 3") as process:
+    with running(tmp_path, client="Blocking", limits="blocking.LOOKS_UNTIL_REPORTED = 3") as process:
         assert blamed(next(line for line in process.stderr if "stubborn.py" in line)) == "threading.Event().wait()"
         started = psutil.Process(process.pid).children(recursive=True)
         process.terminate()

@@ -200,7 +200,7 @@ async def injected(fault: Fault, cluster: Cluster, nodes: Sequence[int], rng: Rn
         try:
             effect = await anext(steps)
         except Exception as error:
-            begun.set_exception(_as_told(fault, error))
+            begun.set_exception(_as_cluster_error(fault, error))
             return
         if effect is not None and effect.description:
             injection.description = effect.description
@@ -216,7 +216,7 @@ async def injected(fault: Fault, cluster: Cluster, nodes: Sequence[int], rng: Rn
             # The exits are still the fault's effect, unless the undo failed because a node did not start.
             if fault.may_exit and not isinstance(error, NodeExited):
                 await _start_who_gave_up(cluster, exits)
-            raise _as_told(fault, error) from error
+            raise _as_cluster_error(fault, error) from error
         if fault.may_exit:
             await _start_who_gave_up(cluster, exits)
         injection.complete(effect)
@@ -252,7 +252,7 @@ async def injected(fault: Fault, cluster: Cluster, nodes: Sequence[int], rng: Rn
             cluster.may_exit.subtract(excusing)
 
 
-def _as_told(fault: Fault, error: Exception) -> Exception:
+def _as_cluster_error(fault: Fault, error: Exception) -> Exception:
     if isinstance(error, ClusterError | TimeoutError):
         return error
     failed = FaultFailed(f"the fault {fault.name} raised an error: {plugins.where(error)}")

@@ -7,8 +7,9 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import AsyncGenerator, Mapping
-from contextlib import AsyncExitStack, suppress
+from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Mapping
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, suppress
+from functools import partial
 from typing import Annotated, Any, ClassVar, Literal
 
 import msgspec
@@ -31,9 +32,7 @@ class DiskFull(Fault):
 
     async def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
         effect = Effect(description=f"the disk of {node_names(nodes)} is full")
-        async with AsyncExitStack() as stack:
-            for node in nodes:
-                await stack.enter_async_context(cluster.machines.full_disk(node, effect.counted))
+        async with _on_each(cluster.machines.full_disk(node, effect.counted) for node in nodes):
             yield effect
         _require_calls(effect, "write")
 
@@ -51,9 +50,7 @@ class SlowDisk(Fault):
 
     async def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
         effect = Effect(description=f"each sync of {node_names(nodes)} takes {self.delay_ms:g} ms more")
-        async with AsyncExitStack() as stack:
-            for node in nodes:
-                await stack.enter_async_context(cluster.machines.slow_disk(node, self.delay_ms, effect.counted))
+        async with _on_each(cluster.machines.slow_disk(node, self.delay_ms, effect.counted) for node in nodes):
             yield effect
         _require_calls(effect, "sync")
 
@@ -72,11 +69,17 @@ class DiskError(Fault):
 
     async def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
         effect = Effect(description=f"the next {self.on} of {node_names(nodes)} fails")
-        async with AsyncExitStack() as stack:
-            for node in nodes:
-                await stack.enter_async_context(cluster.machines.failing_disk(node, self.on, effect.counted))
+        async with _on_each(cluster.machines.failing_disk(node, self.on, effect.counted) for node in nodes):
             yield effect
         _require_calls(effect, self.on)
+
+
+@asynccontextmanager
+async def _on_each(contexts: Iterable[AbstractAsyncContextManager[object]]) -> AsyncIterator[None]:
+    async with AsyncExitStack() as stack:
+        for context in contexts:
+            await stack.enter_async_context(context)
+        yield
 
 
 def _require_calls(effect: Effect, call: str | None) -> None:
@@ -113,9 +116,7 @@ class OnCalls(Fault):
             which = f"{self.on} {self.nth}" + (f" to {self.nth + self.times - 1}" if self.times > 1 else "")
         effect = Effect(description=f"{which} of {node_names(nodes)} to {self.files} {does}")
         how |= {"files": self.files, "nth": self.nth, "times": self.times}
-        async with AsyncExitStack() as stack:
-            for node in nodes:
-                await stack.enter_async_context(cluster.machines.hit_calls(node, self.on, effect.counted, **how))
+        async with _on_each(cluster.machines.hit_calls(node, self.on, effect.counted, **how) for node in nodes):
             yield effect
         _require_calls(effect, self.on if (self.nth, self.files) == (1, "*") else None)
 
@@ -166,9 +167,7 @@ class OpenFiles(Fault):
 
     async def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
         effect = Effect(description=f"no more {self.what} for {node_names(nodes)}")
-        async with AsyncExitStack() as stack:
-            for node in nodes:
-                await stack.enter_async_context(cluster.machines.limited(node, self.what, effect.counted))
+        async with _on_each(cluster.machines.limited(node, self.what, effect.counted) for node in nodes):
             yield effect
 
 
@@ -185,9 +184,7 @@ class StallOutput(Fault):
 
     async def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
         effect = Effect(description=f"the output of {node_names(nodes)} is stalled")
-        async with AsyncExitStack() as stack:
-            for node in nodes:
-                await stack.enter_async_context(cluster.machines.stalled_output(node, effect.counted))
+        async with _on_each(cluster.machines.stalled_output(node, effect.counted) for node in nodes):
             yield effect
         effect.bit = effect.counted["bytes_unread"] > 0
         if not effect.bit:
@@ -209,12 +206,8 @@ class ClockSkew(Fault):
     async def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
         off = f"off by {format_ms(self.offset_ms)} and drifts by {self.drift_ppm} ppm"
         effect = Effect(description=f"the clock of {node_names(nodes)} is {off}")
-        async with AsyncExitStack() as stack:
-            for node in nodes:
-                context = cluster.machines.skewed_clock(
-                    node, effect.counted, offset_ms=self.offset_ms, drift_ppm=self.drift_ppm
-                )
-                await stack.enter_async_context(context)
+        skew = partial(cluster.machines.skewed_clock, offset_ms=self.offset_ms, drift_ppm=self.drift_ppm)
+        async with _on_each(skew(node, effect.counted) for node in nodes):
             yield effect
         if "clock_readers" in effect.counted:  # Only real processes report their reads.
             _require_clock_reads(effect, effect.counted["clock_readers"])
@@ -240,11 +233,8 @@ class ClockJump(Fault):
         async def jump() -> None:
             while not over.is_set():
                 off: Counter[str] = Counter()
-                async with AsyncExitStack() as stack:
-                    for node in nodes:
-                        offset_ms = rng.uniform(-self.offset_ms, self.offset_ms)
-                        context = cluster.machines.skewed_clock(node, off, offset_ms=offset_ms, drift_ppm=0)
-                        await stack.enter_async_context(context)
+                skew, most_ms = partial(cluster.machines.skewed_clock, drift_ppm=0), self.offset_ms
+                async with _on_each(skew(node, off, offset_ms=rng.uniform(-most_ms, most_ms)) for node in nodes):
                     with suppress(TimeoutError):
                         await asyncio.wait_for(over.wait(), self.every_ms / 1000)
                 if distorted := off.pop("deadlines_distorted", 0):

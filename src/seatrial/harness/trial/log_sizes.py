@@ -15,6 +15,7 @@ import msgspec
 
 from seatrial.harness.report.incident import LogSize
 from seatrial.harness.rundir import RunDirectory
+from seatrial.inputs.cancellation import cancel_and_wait
 
 INTERVAL_S: Final = 0.1
 
@@ -29,11 +30,11 @@ class LogSizes:
     def sample(self, time_ns: int) -> None:
         """Record the current sizes. An I/O error costs only the log excerpt of the report, so it is ignored."""
         with suppress(OSError):
-            sizes = {path: path.stat().st_size for path in self._run.node(0).parent.glob("[0-9]/*.log")}
+            sizes = {path: path.stat().st_size for path in self._run.node(0).parent.glob("*/*.log")}
             changed = [
                 LogSize(time_ns, int(path.parent.name), path.name, size)
                 for path, size in sizes.items()
-                if size != self._sizes.get(path, 0)
+                if path.parent.name.isdecimal() and size != self._sizes.get(path, 0)
             ]
             if changed:
                 with self._run.log_sizes.open("ab") as file:
@@ -59,6 +60,4 @@ async def sampling_logs(run: RunDirectory) -> AsyncIterator[Callable[[Callable[[
     try:
         yield lambda now_ns: tasks.append(asyncio.create_task(sample(now_ns), name="log sizes"))
     finally:
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        await cancel_and_wait(tasks)

@@ -21,7 +21,7 @@ from seatrial.inputs import plugins
 T = TypeVar("T")
 LOOK_S: Final = 1.0
 SAMPLES_PER_LOOK: Final = 5
-LOOKS_UNTIL_TOLD: Final = 10
+LOOKS_UNTIL_REPORTED: Final = 10
 LOOKS_UNTIL_GIVEN_UP: Final = 300  # Equal to the longest time that injecting a fault may take.
 LOOKS_WHEN_INTERRUPTED: Final = 3
 ADVICE: Final = "move blocking calls to asyncio.to_thread, or write the client's method as a plain `def`"
@@ -97,7 +97,7 @@ class _Watch(threading.Thread):
         if looks >= (LOOKS_WHEN_INTERRUPTED if is_interrupted else LOOKS_UNTIL_GIVEN_UP):
             self._reason = self._reason or (f"{INTERRUPTED}; {found}" if is_interrupted else found)
             signal.pthread_kill(self._main, _SIGNAL)
-        elif looks == LOOKS_UNTIL_TOLD:
+        elif looks == LOOKS_UNTIL_REPORTED:
             print_error(found)
 
     def interrupt(self, *_: object) -> None:

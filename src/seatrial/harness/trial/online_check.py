@@ -53,11 +53,11 @@ async def checked_online(run: RunDirectory) -> AsyncIterator[asyncio.Future[str]
             start_new_session=True,  # Ctrl-C must reach only the harness, which then stops the child.
         )
     assert process.stdout is not None
-    told = asyncio.ensure_future(_read_violation(process.stdout))
+    violation = asyncio.ensure_future(_read_violation(process.stdout))
     try:
-        yield told
+        yield violation
     finally:
-        told.cancel()
+        violation.cancel()
         with contextlib.suppress(ProcessLookupError):
             process.kill()
         await process.wait()
@@ -83,7 +83,7 @@ class Watch:
         ]
         self._of_statuses = Checks(cluster=status_checkers(driver))
         self._nodes = tuple(range(1, trial.nodes + 1))
-        self._said: list[StatusSample] = []
+        self._statuses: list[StatusSample] = []
         self._faults: list[FaultEvent] = []  # A fault may wipe a node, whose term then starts again.
 
     def add_records(
@@ -100,9 +100,9 @@ class Watch:
             with contextlib.suppress(OutOfBudget), budget(seconds=CHECK_S_MAX):
                 if found := recent.violation():
                     return f"{checker.name}: {found}"
-        self._said = [*self._said[-STATUSES_KEPT:], *statuses]
+        self._statuses = [*self._statuses[-STATUSES_KEPT:], *statuses]
         self._faults += faults
-        evidence = Evidence(history=History(), statuses=self._said, faults=self._faults, nodes=self._nodes)
+        evidence = Evidence(history=History(), statuses=self._statuses, faults=self._faults, nodes=self._nodes)
         verdicts = self._of_statuses.judge(evidence)
         broken = (one for one in verdicts if one.validity is Validity.INVALID)
         return next((f"{one.checker}: {one.anomalies[0].message}" for one in broken), "")

@@ -197,9 +197,13 @@ def _unpack(files: Files, root: Path) -> None:
 def _at_home(trial: Trial, seed: int, root: Path, verdict: Verdict, files: Files) -> Verdict:
     """Store the files that a worker sent, and return the verdict with local paths."""
     run, stored = _directory(root, seed), RunDirectory(root).trial
-    replay = replace(trial, seed=seed).command(stored) + (f" --seed {seed}" if trial.plan else "")
-    verdict = verdict | {"seed": seed, "replay": replay, "run_directory": str(run.root), "report": str(run.report)}
     _unpack(files, run.root)
+    if run.trial.exists():  # An exact run repeats only with the recording that is beside its own trial file.
+        replay = replace(trial, seed=seed).command(run.trial)
+    else:
+        replay = replace(trial, seed=seed).command(stored)
+        replay += f" --seed {seed}" if replay == shlex.join(["seatrial", "run", str(stored)]) else ""
+    verdict = verdict | {"seed": seed, "replay": replay, "run_directory": str(run.root), "report": str(run.report)}
     if run.verdict.name in files:
         write(run, verdict)
         render(run)

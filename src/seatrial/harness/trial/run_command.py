@@ -111,8 +111,8 @@ def run_in_environment(
 def _without_verdict(trial: Trial, run: RunDirectory, reason: str, *, json: bool) -> int:
     """Report why there is no verdict, and where the records are."""
     if json:
-        told = {"validity": "UNKNOWN", "reason": reason, "seed": trial.seed, "run_directory": str(run.root)}
-        print(json_library.dumps(told))
+        result = {"validity": "UNKNOWN", "reason": reason, "seed": trial.seed, "run_directory": str(run.root)}
+        print(json_library.dumps(result))
     if run.history.exists():
         directory = shlex.quote(str(run.root))
         print(

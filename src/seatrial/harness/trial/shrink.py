@@ -166,13 +166,13 @@ class _Runs:
             verdict = run_in_environment(trial, self._place, Console(sys.stderr, quiet=True), quiet=True)
             if found_in(verdict) & self._wanted:
                 begun = len(_as_it_went(trial.plan, self._place))
-            told = str(verdict["validity"]) if begun is None else "fails"
+            outcome = str(verdict["validity"]) if begun is None else "fails"
         except (CouldNotRun, CannotRecord, BadTrial) as error:
-            told = f"could not run: {explain(error) if isinstance(error, OSError) else error}"
+            outcome = f"could not run: {explain(error) if isinstance(error, OSError) else error}"
         finally:
             shutil.rmtree(self._place.root, ignore_errors=True)
         size = f"{len(trial.plan)} faults in {trial.duration_s:.3g} s"
-        print(f"run {self._count}: {size}: {told}", file=sys.stderr, flush=True)
+        print(f"run {self._count}: {size}: {outcome}", file=sys.stderr, flush=True)
         return begun
 
 

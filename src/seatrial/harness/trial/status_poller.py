@@ -68,8 +68,8 @@ class StatusPoll:
 
     def _note(self, status: NodeStatus) -> None:
         now_ns = self._now_ns()
-        told, told_ns = self._last.get((status.node, status.group), (None, 0))
-        if status == told and now_ns - told_ns < UNCHANGED_MAX_NS:
+        last, last_ns = self._last.get((status.node, status.group), (None, 0))
+        if status == last and now_ns - last_ns < UNCHANGED_MAX_NS:
             return
         self._last[status.node, status.group] = status, now_ns
         sample = StatusSample(time_ns=now_ns, **{name: getattr(status, name) for name in FIELDS})

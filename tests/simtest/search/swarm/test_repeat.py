@@ -15,6 +15,8 @@ import psutil
 import pytest
 
 from seatrial.cli import run_arguments
+from seatrial.harness.trial.model import Trial
+from seatrial.harness.trial.repeat import _at_home
 
 ROOT = Path(__file__).parents[4]
 RUN = [sys.executable, "-m", "seatrial", "run", "--nodes", "1", "--workload", "kv", "--seed", "4", "--out", "runs"]
@@ -98,3 +100,12 @@ def test_nonsense_is_refused_before_the_first_run(words, said, tmp_path, capsys)
     assert run_arguments(["run", *words.split(), "--out", str(tmp_path / "runs")]) == 64
     assert said in capsys.readouterr().err
     assert not (tmp_path / "runs").exists()
+
+
+@pytest.mark.parametrize("environment", ["exact", "local"])
+def test_a_seed_is_replayed_from_its_own_trial_file_if_that_was_kept(environment, tmp_path):
+    plan = ({"at_us": 1, "duration_us": 1, "kind": "kill", "target": "one"},) if environment == "local" else ()
+    trial = Trial(environment=environment, plan=plan)
+    kept = _at_home(trial, 4, tmp_path, {}, {"trial.toml": b""})
+    assert kept["replay"] == f"seatrial run {tmp_path}/seed-4/trial.toml"
+    assert _at_home(trial, 5, tmp_path, {}, {})["replay"] == f"seatrial run {tmp_path}/trial.toml --seed 5"
