@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Run real-process tests against the wheel without extras, and so without uvloop and numpy.
+# Run real-process tests against the wheel without extras, and so without uvloop.
 # The tests run outside the checkout, so that they cannot use a file that the wheel lacks. PYTHON builds the wheel.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -21,7 +21,7 @@ from importlib.util import find_spec
 import seatrial
 
 assert not seatrial.__file__.startswith(sys.argv[1]), seatrial.__file__
-assert not (extras := [name for name in ("uvloop", "numpy", "grpc") if find_spec(name)]), extras
+assert not (extras := [name for name in ("uvloop", "grpc") if find_spec(name)]), extras
 EOF
 # Type checkers must resolve the import paths that earlier releases documented.
 cat >old_imports.py <<'EOF'

@@ -94,7 +94,6 @@ import contextlib
 import dataclasses
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
-from importlib.util import find_spec
 from operator import is_
 from pathlib import Path
 from typing import Final, NamedTuple, cast
@@ -192,7 +191,7 @@ def load_suspects(path: Path) -> StoredHistory | None:
 
     Return None if the file needs `load`. Raises OSError or UnreadableHistory.
     """
-    if not path.is_file() or path.stat().st_size < SUSPECTS_BYTES_MIN or not find_spec("numpy"):
+    if not path.is_file() or path.stat().st_size < SUSPECTS_BYTES_MIN:
         return None
     with paused_gc(), contextlib.suppress(NotPlain):
         from seatrial.checkers.formats.list_steps import ListSteps  # these import NumPy
@@ -306,7 +305,7 @@ def _load_plain(path: Path, operations: Collection[str]) -> StoredHistory:
         columns = _columns(pairs)
         history = ColumnHistory.paired(cast(Sequence[Op], ops), ops.requests, ops.first_of)
         history.columns = {key: columns[key] for key in dict.fromkeys(key for _, key in ops.first_of) if key in columns}
-    elif {*operations} == LOG_OPERATIONS and path.stat().st_size >= LOG_BYTES_MIN and find_spec("numpy"):
+    elif {*operations} == LOG_OPERATIONS and path.stat().st_size >= LOG_BYTES_MIN:
         logs = logs_of(pairs)
         history = LogHistory.paired(cast(Sequence[Op], ops), ops.requests, ops.first_of)
         history.logs = logs

@@ -1,7 +1,5 @@
 """A vectorized version of the `partition_log` rules that quickly clears long logs.
 
-Importing it without NumPy raises ImportError.
-
 Invariant: the result is True only if `partition_log` would find nothing wrong and nothing unchecked. All other logs go
 to `partition_log` for a diagnosis.
 """

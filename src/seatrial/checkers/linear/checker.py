@@ -153,9 +153,11 @@ class Linearizability:
         return None if MISMATCH in columns.kind else Finding(True)
 
     def _violation(self, columns: Columns) -> Violation | None:
-        large = self.numpy_from is not None and len(columns) >= self.numpy_from
-        if large and _passes_vectorized_check(columns):
-            return None
+        if self.numpy_from is not None and len(columns) >= self.numpy_from:
+            from seatrial.checkers.linear.unique_values_numpy import is_linearizable  # importing NumPy is slow
+
+            if is_linearizable(columns):
+                return None
         columns.put_in_order()
         return check_unique(columns)
 
@@ -293,15 +295,6 @@ class _Judged:
             del self.anomalies[key]
         else:
             self.anomalies[key] = _anomaly(columns, proved, self.history)
-
-
-def _passes_vectorized_check(columns: Columns) -> bool:
-    """Return True if NumPy is available and its check passes. The import is slow, so use it only for large keys."""
-    try:
-        from seatrial.checkers.linear.unique_values_numpy import is_linearizable
-    except ImportError:
-        return False
-    return is_linearizable(columns)
 
 
 def _unexplained(columns: Columns, finding: Finding) -> Anomaly:

@@ -1,7 +1,5 @@
 """A vectorized version of the zone check in `unique_values`, several times faster on large histories.
 
-Importing it without NumPy raises ImportError.
-
 Invariant: it agrees with `unique_values.check_unique` on every input. It only reports whether there is a violation, and
 the plain check identifies it.
 """
